@@ -37,6 +37,7 @@ class Output(TypedDict, total=False):
     slowest: tuple[str, float, float] | None
     differ: list[str]
     again: list[str]
+    warnings: list[str]
 
 
 def app_file(typed: str) -> str:
@@ -110,7 +111,7 @@ def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) 
                 f"The job is still running. Run the same command with --name {job.name} to follow "
                 "its progress and get the output."
             ) from None
-    for warning in summary.pop("warnings"):
+    for warning in summary["warnings"]:
         listener.warn(warning)
     text = (
         f"{summary['output']}: {plural(summary['lines'], 'line')} in {summary['seconds']:.1f} s "

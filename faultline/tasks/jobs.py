@@ -155,6 +155,7 @@ class TaskOptions(TypedDict, total=False):
     folder: Annotated[File, "Directory for intermediate files (default: next to the output)."]
     skip_bad_records: Annotated[Number, "Number of bad records that each map task may skip."]
     encoding: Encoding
+    encoding_errors: EncodingErrors
 
 
 def _warn_of_unused(

@@ -66,6 +66,10 @@ def parts(output: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in output.iterdir()}
 
 
+def one_part(content: bytes) -> dict[str, bytes]:
+    return {f"_CONTENTS-1-parts-{len(content)}-bytes": b"", "_SUCCESS": b"", "part-00000": content}
+
+
 def sequential(app: Path, pattern: str, output: Path, *options: str) -> dict[str, bytes]:
     """What one process makes."""
     given = ["--app", app, "--input", pattern, "--output", output, *options]
@@ -165,6 +169,33 @@ def test_an_app_that_fails(cluster: TestCluster, folder: Path) -> None:
     answer = cluster.json("map-reduce", *given)
     assert (answer["lines"], len(answer["skipped"])) == (2, 1)
     assert where in answer["skipped"][0]
+    (folder / "numbers").write_text("x\n")
+    given = options(app, f"{folder}/numbers", folder / "none", "--skip-bad-records", "1")
+    assert "nothing to reduce" in cluster.json("map-reduce", *given, code=1)["error"]["message"]
+
+
+def test_checks_and_warnings_are_the_same_as_on_other_engines(
+    cluster: TestCluster, folder: Path
+) -> None:
+    (folder / "in").write_bytes(b"\xef\xbb\xbfheader\n1\n2\n6 \xff\n")
+    source = """
+from collections import namedtuple
+Row = namedtuple("Row", "number")
+def map(place, line):
+    if place[1]: yield "mean", Row(int(line[0]))
+def reduce(key, rows): yield key, sum(row.number for row in rows) / len(list(rows))
+"""
+    (app := folder / "app.py").write_text(source)
+    given = options(app, f"{folder}/in", folder / "out", "--encoding-errors", "replace")
+    answer = cluster.json("map-reduce", *given)
+    assert parts(folder / "out") == one_part(b"mean\tmean\t3.0\n")
+    assert ["key twice" in warning for warning in answer["warnings"]] == [True]
+    assert cluster.json("verify", "--job", answer["job"])["verdict"] == "valid"
+    app.write_text(
+        f"{source}def combine(key, rows): yield Row(sum(r[0] for r in rows) / len(rows))"
+    )
+    given = options(app, f"{folder}/in", folder / "wrong", "--encoding-errors", "replace")
+    assert "changes the result" in cluster.json("map-reduce", *given, code=1)["error"]["message"]
 
 
 def test_tasks_that_hang_and_die(cluster: TestCluster, folder: Path) -> None:
@@ -233,7 +264,11 @@ def test_interrupted_and_taken_up_again(
     os.killpg(process.pid, signal.SIGINT)
     out, _ = ended(process, 130)
     assert "the same command with --name mr-again" in " ".join(out.split())
-    cluster.fab("map-reduce", *given)
+    changed = [word if word != "30" else "7" for word in given]
+    warnings = " ".join(cluster.json("map-reduce", *changed, "--no-speculation")["warnings"])
+    assert "--maps was ignored" in warnings
+    assert "without --no-speculation" in warnings
+    assert "input" not in warnings
     assert parts(folder / "out") == expected
     refused = cluster.json("map-reduce", *given, code=2)["error"]["message"]
     assert "already exists" in refused
@@ -270,4 +305,4 @@ def test_output_can_be_collected_after_a_refused_upload(cluster: TestCluster, fo
     assert "--name mr-upload" in cluster.json("map-reduce", *given, code=2)["error"]["message"]
     output.rmdir()
     cluster.fab("map-reduce", *given)
-    assert parts(output) == {"_SUCCESS": b"", "part-00000": b"a\t1\n"}
+    assert parts(output) == one_part(b"a\t1\n")

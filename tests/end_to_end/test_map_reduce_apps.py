@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.support import ended, host_names, job_files, jobs_on_disk, start, until
-from tests.end_to_end.test_map_reduce import options, parts
+from tests.end_to_end.test_map_reduce import one_part, options, parts
 from tests.netns import TestCluster
 from tests.provision.build import own_wheels
 from tests.wc.mapreduce.spark import JAVA, SPARK, needs_spark
@@ -79,7 +79,7 @@ def test_all_five_engines_write_identical_bytes(
     for engine in ("sequential", "processes", "dask", "spark", "cluster"):
         output = folder / engine
         answer = cluster.json("map-reduce", *given, "--engine", engine, "--output", str(output))
-        assert parts(output) == {"_SUCCESS": b"", "part-00000": expected}, engine
+        assert parts(output) == one_part(expected), engine
     # If the originals change, expect the job to be verified with the files that it used
     app.with_name("helper.py").unlink()
     (app.parent / "data/skip.txt").write_text("10,1\n")
@@ -100,7 +100,7 @@ def test_a_job_only_resumes_with_the_same_files(
         "    while not os.path.exists(line):\n        time.sleep(0.05)\n    return 1, 2\n"
     )
     (folder / "in").write_text(str(gate))
-    given = options(app, f"{folder}/in", folder / "out", "--name", "mr-files")
+    given = options(app, f"{folder}/in*", folder / "out", "--name", "mr-files")
     process = start(cluster, *given, command="map-reduce")
     try:
         until(lambda: job_files(cluster, "mr-files-map", "spec.json"))
@@ -114,7 +114,9 @@ def test_a_job_only_resumes_with_the_same_files(
     assert "its files" in cluster.json("map-reduce", *given, code=2)["error"]["message"]
     # If the change is undone, expect the job to finish
     data.write_text(original)
-    cluster.fab("map-reduce", *given)
+    (folder / "in2").write_text("added later")
+    (warning,) = cluster.json("map-reduce", *given)["warnings"]
+    assert f"{folder}/in2 was added" in warning
     assert parts(folder / "out")["part-00000"].startswith(b"1\t2\tm\t")
 
 
@@ -152,5 +154,5 @@ def test_one_job_reads_the_output_of_another(
     # If its output directory is the next job's input, expect the fields to arrive unchanged
     given = options(app, f"{folder}/first", folder / "second", "--reader", "fields")
     job = cluster.json("map-reduce", *given)["job"]
-    assert parts(folder / "second") == {"_SUCCESS": b"", "part-00000": expected}
+    assert parts(folder / "second") == one_part(expected)
     assert cluster.json("verify", "--job", job)["verdict"] == "valid"

@@ -150,7 +150,11 @@ def test_map_reduce_from_a_store_into_it(stored: tuple[TestCluster, Store], tmp_
     answer = cluster.json("map-reduce", *given)
     assert answer["lines"] == 30
     found = store.ask({}, "data/out")
-    assert set(found) == {"data/out/_SUCCESS", "data/out/part-00000", "data/out/part-00001"}
+    assert {key for key in found if "_CONTENTS" not in key} == {
+        "data/out/_SUCCESS",
+        "data/out/part-00000",
+        "data/out/part-00001",
+    }
     lines = sorted("".join(found.values()).splitlines())
     assert lines == sorted(b"".join(texts.values()).decode().splitlines())
     assert cluster.json("verify", "--job", "mr-stored")["verdict"] == "valid"

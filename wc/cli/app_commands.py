@@ -5,16 +5,17 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 import msgspec
 
 from wc.cli.file_commands import Answer
 from wc.core.config import Config
+from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.shipment import Shipment
-from wc.jobs.tasks import Tasks
-from wc.mapreduce.app_output import STDERR, STDOUT, redirected
+from wc.jobs.tasks import VERSION, Tasks
+from wc.mapreduce import combiner_check
+from wc.mapreduce.app_output import discard_output
 from wc.mapreduce.errors import AppError
 from wc.mapreduce.on_cluster import job_of
 from wc.mapreduce.readers import SPLITTABLE
@@ -28,23 +29,20 @@ class TaskRequest(msgspec.Struct):
 
     ``publishes`` is True if the output is published by a host rather than by the controller.
     ``job`` is the name of the job that runs the reduce tasks. ``inputs`` are the --input globs.
+    ``files`` are input files on which to check the combine function. ``escapes`` is the app's
+    `escape` setting.
     """
 
     tasks: Tasks
     publishes: bool
     job: str = ""
     inputs: list[str] = []
+    files: list[InputFile] = []
+    escapes: bool = True
 
 
 def read_request() -> TaskRequest:
     return msgspec.json.decode(sys.stdin.read(), type=TaskRequest)
-
-
-@contextmanager
-def discard_output() -> Iterator[None]:
-    """Discard the app's output, because standard output is reserved for the JSON response."""
-    with open(os.devnull, "w") as null, redirected(null.fileno(), STDOUT, STDERR):
-        yield
 
 
 def check(tasks: Tasks) -> Answer:
@@ -55,8 +53,9 @@ def check(tasks: Tasks) -> Answer:
             "directory that all hosts share."
         )
     with discard_output():
-        reader = job_of(tasks, {}).app.reader
-    return {"reader": reader, "splittable": reader in SPLITTABLE}
+        app = job_of(tasks, {}).app
+    settings = {"reader": app.reader, "combines": app.combines, "escapes": app.escapes}
+    return {**settings, "splittable": app.reader in SPLITTABLE}
 
 
 def saved_app(cfg: Config, job: str) -> Shipment:
@@ -64,8 +63,9 @@ def saved_app(cfg: Config, job: str) -> Shipment:
     return Shipment(cfg.jobs / job / "app")
 
 
-def _platform(_: Config, __: argparse.Namespace) -> Answer:
-    return {"python": sys.version_info[:3], "machine": os.uname().machine}
+def _platform(_: Config, options: argparse.Namespace) -> Answer:
+    answer = {"python": sys.version_info[:3], "machine": os.uname().machine}
+    return {**answer, "tasks": VERSION} if options.tasks else answer
 
 
 def _install(_: Config, __: argparse.Namespace) -> Answer:
@@ -76,7 +76,14 @@ def _install(_: Config, __: argparse.Namespace) -> Answer:
 
 
 def _check(_: Config, __: argparse.Namespace) -> Answer:
-    return check(read_request().tasks)
+    request = read_request()
+    if not request.files:
+        return check(request.tasks)
+    job = job_of(request.tasks, combiner_check.sample(request.files, request.tasks.reader))
+    try:
+        return {"warnings": job.check_combiner()}
+    except AppError as error:
+        return {"error": str(error)}
 
 
 def _save(cfg: Config, _: argparse.Namespace) -> Answer:

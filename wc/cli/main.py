@@ -57,7 +57,7 @@ SIMPLE_COMMANDS = {
 
 
 @cache
-def parser() -> argparse.ArgumentParser:
+def parser() -> argparse.ArgumentParser:  # noqa: PLR0915
     parser = argparse.ArgumentParser(
         prog="python -m wc",
         description=__doc__,
@@ -164,6 +164,9 @@ def parser() -> argparse.ArgumentParser:
         command(name, text)
     for name in ("watch", "work", "findings", "expect-output"):
         commands.choices[name].add_argument("--job", required=True, help="Job name.")
+    commands.choices["platform"].add_argument(
+        "--tasks", action="store_true", help="Also print the newest version of map-reduce jobs."
+    )
     return parser
 
 

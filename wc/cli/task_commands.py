@@ -14,14 +14,15 @@ import msgspec
 
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
-from wc.cli.app_commands import TaskRequest, check, discard_output, read_request, saved_app
+from wc.cli.app_commands import TaskRequest, check, read_request, saved_app
 from wc.cli.file_commands import Answer
 from wc.cli.top import top
 from wc.core.config import Config
 from wc.inputs.expand import InputError
 from wc.inputs.split_reader import BadInput
 from wc.jobs.shipment import Shipment
-from wc.mapreduce import chaining, output, summary
+from wc.mapreduce import chaining, contents, output, summary
+from wc.mapreduce.app_output import discard_output
 from wc.mapreduce.errors import AppError
 from wc.mapreduce.job import Counters
 from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
@@ -68,9 +69,11 @@ def _end(cfg: Config, _: argparse.Namespace) -> Answer:
         counted.update(_counters(replicas, name))
     figures = summary.figures(counted, job.notes())
     if request.publishes:
+        if tasks.version >= 3:
+            contents.record(job.output, escapes=request.escapes)
         output.publish(job.output, tasks.output)
     maps = len(splits_of(tasks.maps, replicas))
-    return {**figures, "maps": maps, "warnings": list(summary.warnings(figures))}
+    return {**figures, "maps": maps}
 
 
 def _counters(replicas: ReplicaSet, name: str) -> Counters:

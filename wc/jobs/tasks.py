@@ -18,7 +18,9 @@ from wc.jobs.workspace import Workspace
 
 #: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
 #: floats apart, does not escape backslashes, and applies arguments after the app has been loaded.
-VERSION: Final = 2
+#: Version 2 passes named tuples as plain tuples, allows only one pass over a key's values, counts a
+#: byte order mark in the first line's offset, and does not check the app or record its output.
+VERSION: Final = 3
 
 
 class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -30,10 +32,11 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``maps``: in the reduce phase, the name of the job that ran the map tasks.
     - ``most_bad``: how many bad records each map task may skip.
     - ``seconds``: the time limit for each task.
-    - ``version``: the version of the rules for numbers, escapes and --arg.
+    - ``version``: the version of the rules that the tasks follow (see VERSION).
     - ``workspace``: where the app runs. Each host adds the paths of any uploads.
     - ``shipped``: a hash of the files and packages that the app declares, or "" if it has none.
     - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
+    - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
     """
 
     kind: Literal["map", "reduce"]
@@ -47,10 +50,11 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     maps: str = ""
     most_bad: int = 0
     seconds: float = 600.0
-    version: Literal[1, 2] = 1
+    version: Literal[1, 2, 3] = 1
     workspace: Workspace = Workspace()
     shipped: str = ""
     encoding: str = ""
+    errors: str = "strict"
 
     @property
     def uploads(self) -> Path:
@@ -67,6 +71,8 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             del values["version"], values["workspace"], values["shipped"]
         if not self.encoding:
             del values["encoding"]
+        if self.errors == "strict":
+            del values["errors"]
         return values
 
     def remove_files(self) -> None:

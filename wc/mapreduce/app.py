@@ -26,7 +26,9 @@ from typing import Any
 from wc.core.files.printable import printable
 from wc.mapreduce.encoding import NotEncodable, encode_typed
 from wc.mapreduce.errors import AppError
+from wc.mapreduce.loops import Loops
 from wc.mapreduce.readers import place
+from wc.mapreduce.values import Values
 
 Function = Callable[[Any, Any], Iterable[Any]]
 #: Types that can always be encoded (apart from integers larger than 255 bytes).
@@ -34,7 +36,7 @@ PLAIN = frozenset((str, bytes, int, float))
 #: The exceptions to catch from app code. SystemExit is included so that an app can't make us exit.
 FAILURES = (Exception, SystemExit)
 #: How Python's messages refer to the iterators that we pass to an app.
-ITERATOR_TYPE = re.compile(r"""['"](map|list_iterator|tuple_iterator)['"]""")
+ITERATOR_TYPE = re.compile(r"""['"](Values|list_iterator|map)['"]""")
 
 
 @dataclass(frozen=True)
@@ -69,12 +71,33 @@ class Locations:
 
 @dataclass(frozen=True)
 class App:
-    """A loaded app. ``functions`` contains "map", "reduce" and optionally "combine"."""
+    """A loaded app.
+
+    - ``functions``: "map", "reduce" and optionally "combine".
+    - ``reduce_uses_key``: False if reduce() never looks at its key.
+    - ``loops``: the loops in its source, or None in a job that follows the rules before version 3.
+    - ``rereads``: the functions that may make several passes, and so need a list or a Spool.
+    - ``noticed``: the warnings about it so far.
+    """
 
     locations: Locations
     reader: str
     functions: Mapping[str, Function]
     escapes: bool
+    reduce_uses_key: bool
+    loops: Loops | None
+    rereads: frozenset[str]
+    noticed: set[str]
+
+    @property
+    def warnings(self) -> set[str]:
+        return self.noticed | {
+            f"{self.locations.format(*loop)}: The app read only some of a key's values here, or "
+            "may have meant to, so the next pass continued from where this one stopped. To start "
+            "again each time, use `values = list(values)`. To continue, use "
+            "`values = iter(values)`."
+            for loop in (self.loops.unclear if self.loops else ())
+        }
 
     @property
     def combines(self) -> bool:
@@ -92,15 +115,18 @@ class App:
         """
         return self.functions["map"](key, value)
 
-    def combine(self, key: Any, values: Iterator[Any]) -> Iterator[Any]:
+    def combine(self, key: Any, values: Iterable[Any]) -> Iterator[Any]:
         """Call the app's combine function for a key. Raises AppError if it fails."""
         return self._call("combine", key, values)
 
-    def reduce(self, key: Any, values: Iterator[Any]) -> Iterator[Any]:
+    def reduce(self, key: Any, values: Iterable[Any]) -> Iterator[Any]:
         """Call the app's reduce function for a key. Raises AppError if it fails."""
         return self._call("reduce", key, values)
 
-    def _call(self, function: str, key: Any, values: Iterator[Any]) -> Iterator[Any]:
+    def _call(self, function: str, key: Any, items: Iterable[Any]) -> Iterator[Any]:
+        values = (
+            Values(items, self.loops) if self.loops and function in self.rereads else iter(items)
+        )
         try:
             for value in self.functions[function](key, values):
                 if type(value) not in PLAIN and not (
@@ -139,6 +165,8 @@ def describe(error: BaseException) -> str:
             f"{text}. reduce() and combine() take a key and an iterator over its values. Use "
             "`list(values)` if you need a list."
         )
+    if isinstance(error, AttributeError) and type(error.obj) is tuple:
+        return f"{text}. Subclasses of tuple arrive as plain tuples, unless they are named tuples."
     if isinstance(error, ModuleNotFoundError):
         return (
             f"{text} in {sys.executable}. Declare your own modules in the app with "

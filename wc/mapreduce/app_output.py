@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-STDOUT, STDERR = 1, 2
+STDIN, STDOUT, STDERR = 0, 1, 2
 
 
 @contextmanager
@@ -24,6 +24,13 @@ def redirected(target: int, *descriptors: int) -> Iterator[None]:
         for descriptor, copy in saved.items():
             os.dup2(copy, descriptor)
             os.close(copy)
+
+
+@contextmanager
+def discard_output() -> Iterator[None]:
+    """Discard an app's output, and give it no input, so that it cannot wait at a hidden prompt."""
+    with open(os.devnull, "r+") as null, redirected(null.fileno(), STDIN, STDOUT, STDERR):
+        yield
 
 
 def _flush() -> None:

@@ -7,17 +7,23 @@ number. Strings are compared by code point, tuples element by element, and numbe
 The *typed* form is a subset of FoundationDB's tuple encoding (`design/tuple.md` in its repository),
 which sorts all ints before all floats. The *comparable* form only differs for floats: it stores 4.0
 as the int 4, and 4.5 as the int 4 followed by FRACTION and the typed float.
+
+A named tuple's typed form is NAMED, the name of its class and the tuple. Its comparable form is
+that of a plain tuple, so the two are equal, as they are in Python.
 """
 
 from __future__ import annotations
 
 import math
 import struct
-from functools import lru_cache
+from collections import namedtuple
+from contextlib import suppress
+from functools import lru_cache, reduce
+from importlib import import_module
 from numbers import Integral
 from typing import Any
 
-BYTES, STR, TUPLE, ZERO, FLOAT = 0x01, 0x02, 0x05, 0x14, 0x21
+BYTES, STR, TUPLE, NAMED, ZERO, FLOAT = 0x01, 0x02, 0x05, 0x06, 0x14, 0x21
 #: Markers in the comparable form. LOWEST precedes negative infinity, and sorts before all ints.
 #: FRACTION sorts after anything else that can follow an int.
 LOWEST, FRACTION = b"\x0a", b"\xfe"
@@ -39,26 +45,28 @@ class NotEncodable(TypeError):
 def encode(value: Any) -> bytes:
     """Encode a value. Raises NotEncodable if it is not supported."""
     typed = encode_typed(value)
-    return b"".join(comparable(value, typed)) if FLOAT in typed else typed
+    return b"".join(comparable(value, typed)) if FLOAT in typed or NAMED in typed else typed
 
 
 def comparable(value: Any, typed: bytes) -> tuple[bytes, bytes]:
     """Return a value's comparable form, and its ``typed`` form if that is needed to restore it.
 
-    The second item is empty unless the value contains a float that equals an int.
+    The second item is empty unless the value contains a named tuple, or a float that equals an int.
     """
-    whole: list[float] = []
-    return _comparable(value, whole), typed if whole else b""
+    changed: list[Any] = []
+    return _comparable(value, changed), typed if changed else b""
 
 
-def _comparable(value: Any, whole: list[float]) -> bytes:
-    """Build the comparable form, adding the floats that it turns into ints to ``whole``."""
+def _comparable(value: Any, changed: list[Any]) -> bytes:
+    """Build the comparable form, adding the items whose types it loses to ``changed``."""
     if isinstance(value, tuple):
-        return b"\x05%b\0" % b"".join([_comparable(item, whole) for item in value])
+        if hasattr(value, "_fields"):
+            changed.append(value)
+        return b"\x05%b\0" % b"".join([_comparable(item, changed) for item in value])
     if not isinstance(value, float):
         return encode_typed(value)
     if value.is_integer():
-        whole.append(value)
+        changed.append(value)
         return encode_typed(int(value))
     if math.isfinite(value):
         return encode_typed(math.floor(value)) + FRACTION + encode_typed(value)
@@ -67,7 +75,7 @@ def _comparable(value: Any, whole: list[float]) -> bytes:
     return (LOWEST if value < 0 else b"") + encode_typed(value)
 
 
-def encode_typed(value: Any) -> bytes:
+def encode_typed(value: Any) -> bytes:  # noqa: PLR0911
     """Return a key's or value's typed form. Raises NotEncodable if it is not supported."""
     kind: type = type(value)
     if kind is str:
@@ -82,11 +90,53 @@ def encode_typed(value: Any) -> bytes:
         raw = struct.pack(">d", value)
         # Flip every bit if the number is negative. Otherwise, flip only the sign bit.
         return b"\x21" + (_inverted(raw) if raw[0] & 0x80 else bytes([raw[0] | 0x80]) + raw[1:])
+    if is_named(value):
+        return _class_name(kind) + encode_typed(tuple(value))
     return encode_typed(plain(value))
 
 
+def is_named(value: Any) -> bool:
+    return isinstance(value, tuple) and hasattr(value, "_fields")
+
+
+def without_names(value: Any) -> Any:
+    """Replace any named tuples in a value with plain tuples."""
+    if type(value) is list:  # map() can yield a pair as a list
+        return list(map(without_names, value))
+    return tuple(map(without_names, value)) if isinstance(value, tuple) else value
+
+
+@lru_cache(256)
+def _class_name(kind: Any) -> bytes:
+    return bytes([NAMED]) + encode_typed(
+        " ".join([kind.__module__, kind.__qualname__, *kind._fields])
+    )
+
+
+@lru_cache(256)
+def _find_class(name: str) -> Any:
+    """Return a named tuple's class, or one with the same fields if it is local to a function."""
+    module_name, qualified, *fields = name.split(" ")
+    candidates: list[Any] = []
+    with suppress(ImportError, AttributeError):
+        module = import_module(module_name)
+        candidates += vars(module).values()  # The variable can have any name.
+        candidates.insert(0, reduce(getattr, qualified.split("."), module))
+    for kind in candidates:
+        is_class = isinstance(kind, type) and kind.__qualname__ == qualified
+        if is_class and getattr(kind, "_fields", None) == tuple(fields):
+            return kind
+    return namedtuple(qualified.rpartition(".")[2], fields, rename=True)
+
+
+def forget_classes() -> None:
+    """Clear the caches, because loading an app creates new classes with the same names."""
+    _find_class.cache_clear()
+    _recent.cache_clear()
+
+
 def plain(value: Any) -> Any:
-    """Convert a value such as a NumPy number or a named tuple to the equivalent built-in type.
+    """Convert a value such as a NumPy number to the equivalent built-in type.
 
     Raises NotEncodable if it does not correspond to an int, float, str, bytes or tuple.
     """
@@ -150,7 +200,7 @@ def decode_cached(data: bytes) -> Any:
     return _recent(data) if len(data) < SHORT_VALUE else decode(data)
 
 
-def _decode(data: bytes, position: int) -> tuple[Any, int]:
+def _decode(data: bytes, position: int) -> tuple[Any, int]:  # noqa: PLR0911
     """Decode the value at ``position`` and return it with the offset of the next byte."""
     kind, position = data[position], position + 1
     if kind in (BYTES, STR):
@@ -169,6 +219,10 @@ def _decode(data: bytes, position: int) -> tuple[Any, int]:
         raw = data[position : position + 8]
         raw = bytes([raw[0] & 0x7F]) + raw[1:] if raw[0] & 0x80 else _inverted(raw)
         return struct.unpack(">d", raw)[0], position + 8
+    if kind == NAMED:
+        name, position = _decode(data, position)
+        value, position = _decode(data, position)
+        return tuple.__new__(_find_class(name), value), position
     if kind == LOWEST[0]:
         return _decode(data, position)
     size, negative = abs(kind - ZERO), kind < ZERO

@@ -21,7 +21,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, groupby, islice
 from operator import itemgetter
 from pathlib import Path
@@ -33,24 +33,30 @@ from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.tasks import VERSION
 from wc.jobs.workspace import Workspace
-from wc.mapreduce import runs
+from wc.mapreduce import combiner_check, runs
 from wc.mapreduce.app import FAILURES, App
+from wc.mapreduce.app_output import discard_output
 from wc.mapreduce.encoding import decode, decode_cached, require_encodable
 from wc.mapreduce.errors import AppError
 from wc.mapreduce.loading.loader import load
 from wc.mapreduce.loading.source import AppSource
 from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
 from wc.mapreduce.output import PART
-from wc.mapreduce.readers import records
-from wc.mapreduce.rows import line, raw_line
+from wc.mapreduce.readers import ReadOptions, records
+from wc.mapreduce.rows import line, raw_line, repeats_key
 from wc.mapreduce.runs import DamagedRun
+from wc.mapreduce.values import stored
 
 #: A task's named counters, such as "records". They are summed across tasks.
 Counters = Counter[str]
 #: The counter name prefix for skipped records. The rest of the name is the error message.
 SKIPPED_PREFIX = "left out: "
+#: The counter name prefix for warnings. The rest of the name is the message.
+WARNING_PREFIX = "warning: "
 #: How many map tasks a reduce task may rerun to replace missing or corrupt files.
 MAX_RERUNS = 1000
+#: How many of a reduce task's lines must contain their key twice before we assume that all do.
+CHECKED_LINES = 1000
 
 
 @dataclass(frozen=True)
@@ -63,6 +69,7 @@ class MapReduceJob:
     - ``most_bad``: how many bad records each map task may skip.
     - ``version``: the version of the rules that the tasks follow (wc/jobs/tasks.py).
     - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
+    - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
     """
 
     app_path: str
@@ -76,12 +83,13 @@ class MapReduceJob:
     workspace: Workspace = field(default_factory=Workspace)
     version: int = VERSION
     encoding: str = ""
+    errors: str = "strict"
 
     @cached_property
     def app(self) -> App:
         """The app. Loading it changes this process's working directory and imports."""
-        source, is_old = AppSource(self.app_path, self.source), self.version == 1
-        return load(source, self.workspace, self.arguments, self.reader, late_arguments=is_old)
+        source = AppSource(self.app_path, self.source)
+        return load(source, self.workspace, self.arguments, self.reader, version=self.version)
 
     def __getstate__(self) -> dict[str, object]:
         """Exclude the loaded app when pickling. Each process loads its own copy.
@@ -125,6 +133,14 @@ class MapReduceJob:
             )
         return ""
 
+    def check_combiner(self, _: object = None) -> list[str]:
+        """Try the combine function on this job's splits, and return any warning.
+
+        This changes the app's state, so no task may use this copy of it. May raise AppError.
+        """
+        with discard_output():
+            return combiner_check.check(self.app, [*self.splits.values()], self.encoding)
+
     def map(
         self, name: str, *, again: bool = False, on_file: Callable[[str], object] = lambda _: None
     ) -> Counters:
@@ -135,10 +151,18 @@ class MapReduceJob:
         passed to ``records``. May raise AppError, OSError or BadInput.
         """
         counted: Counters = Counter()
-        app, number = self.app, 0
+        app, number, skipped = self.app, 0, 0
+
+        def skip(reason: str) -> bool:
+            nonlocal skipped
+            skipped += 1
+            counted[f"{SKIPPED_PREFIX}{reason}"] += 1
+            return skipped <= self.most_bad
+
+        options = ReadOptions(self.errors, skip, app.noticed.add, self.version)
         with self._task(name, self.folder / name, again=again) as (file, scratch):
             made = MapOutput(app, self.reduces, scratch, typed=self.version == 1)
-            inputs = records(self.splits[name], app.reader, on_file, self.encoding)
+            inputs = records(self.splits[name], app.reader, on_file, self.encoding, options)
             for number, (key, value) in enumerate(inputs, 1):  # noqa: B007
                 try:
                     pairs = app.map(key, value)
@@ -147,15 +171,20 @@ class MapReduceJob:
                     raise
                 except FAILURES as error:
                     failure = app.map_failure(error, key)
-                    if counted.total() >= self.most_bad:
+                    lost = " The whole chunk was skipped." if app.reader == "chunk" else ""
+                    if not skip(f"{sentence(failure)}{lost}" if lost else str(failure)):
                         raise failure from error
-                    counted[f"{SKIPPED_PREFIX}{failure}"] += 1
+                    counted["failed"] += self.version >= 3
                 if made.size > MAX_BYTES:
                     made.limit()
             counted["records"] = number
             for number, size in enumerate(made.write(file)):
                 counted[PART.format(number)] = size
-        return +counted
+        return counted + self._warnings()
+
+    def _warnings(self) -> Counters:
+        messages = self.app.warnings if self.version >= 3 else ()
+        return Counter(f"{WARNING_PREFIX}{message}" for message in messages)
 
     def reduce(self, number: int) -> Counters:
         """Run a reduce task and return a counter with the number of lines written.
@@ -176,17 +205,22 @@ class MapReduceJob:
 
     def _reduce(self, number: int) -> Counters:
         name, lines = PART.format(number), 0
-        format_line = line if self.app.escapes and self.version > 1 else raw_line
+        unescaped = partial(raw_line, warn=self.app.noticed.add)
+        format_line = line if self.app.escapes and self.version > 1 else unescaped
+        repeats = self.version >= 3 and self.app.reduce_uses_key
         with self._task(name, self.output / name) as (file, scratch):
             made = [runs.read(self.folder / task, number) for task in self.splits]
-            for key, values in groups(runs.merge(made, scratch)):
+            kept_in = scratch if "reduce" in self.app.rereads else None
+            for key, values in groups(runs.merge(made, scratch), kept_in):
                 for value in self.app.reduce(key, values):
                     try:
                         file.write(format_line(key, value))
                     except ValueError as error:  # a lone surrogate, or an int with too many digits
                         raise self.app.failure("reduce", error, f"key {key!r}") from error
                     lines += 1
-        return +Counter(lines=lines)
+                    if repeats and lines <= CHECKED_LINES:
+                        repeats = repeats_key(key, value)
+        return Counter(lines=lines, repeats=lines * repeats) + self._warnings()
 
     @contextmanager
     def _task(
@@ -232,8 +266,13 @@ class MapReduceJob:
         return {}
 
 
-def groups(pairs: Iterable[runs.Pair]) -> Iterator[tuple[Any, Iterator[Any]]]:
-    """Decode sorted pairs, and yield each key with an iterator over its values."""
+def groups(
+    pairs: Iterable[runs.Pair], scratch: Path | None = None
+) -> Iterator[tuple[Any, Iterable[Any]]]:
+    """Decode sorted pairs, and yield each key with its values.
+
+    The values can only be read once, unless there is a ``scratch`` directory to keep them in.
+    """
     for encoded, group in groupby(pairs, key=itemgetter(0)):
         key = decode(encoded)
         values: Iterator[bytes] = map(itemgetter(1), group)
@@ -241,7 +280,7 @@ def groups(pairs: Iterable[runs.Pair]) -> Iterator[tuple[Any, Iterator[Any]]]:
             while (first := next(values)).startswith(TYPED_KEY):
                 key = decode(first.removeprefix(TYPED_KEY))
             values = chain((first,), values)
-        yield key, map(decode_cached, values)
+        yield key, stored(values, scratch) if scratch else map(decode_cached, values)
 
 
 def _checked(pairs: Iterable[Any], app: App) -> list[tuple[Any, Any]]:

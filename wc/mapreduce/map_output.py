@@ -7,7 +7,7 @@ task must produce identical output.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from operator import itemgetter
 from pathlib import Path
@@ -18,11 +18,13 @@ from wc.mapreduce import runs
 from wc.mapreduce.app import App
 from wc.mapreduce.encoding import (
     FLOAT,
+    NAMED,
     NotEncodable,
     comparable,
     decode,
     encode,
     encode_typed,
+    is_named,
     plain,
 )
 from wc.mapreduce.runs import Blocks, Pair
@@ -34,7 +36,8 @@ ITEM, OBJECT, KEY = 8, 60, 250
 #: A list that contains just one of these types can be sorted without encoding its values.
 ORDERED = ({int}, {str}, {bytes})
 #: The key 4.0 is stored as 4, so that the two are grouped together. To restore the float, the group
-#: starts with an extra value that consists of this prefix and the key's typed form.
+#: starts with an extra value that consists of this prefix and the key's typed form. The same goes
+#: for named tuples.
 TYPED_KEY = b"\0"
 
 
@@ -79,7 +82,7 @@ class MapOutput:
                 elif kind is str or kind is bytes:
                     cost = OBJECT + len(value)
                 else:
-                    if kind is not tuple and kind is not float:
+                    if kind is not tuple and kind is not float and not is_named(value):
                         item = plain(value)  # combine gets the same types as reduce
                     cost = OBJECT + 2 * len(encode_typed(item))
             size += cost
@@ -108,7 +111,7 @@ class MapOutput:
             return name
         if isinstance(key, str):  # a subclass, such as NumPy's
             return str.__str__(key)
-        if FLOAT in name:
+        if FLOAT in name or NAMED in name:
             name, typed = comparable(key, name)
             if typed > self._typed_keys.get(name, b""):
                 self._typed_keys[name] = typed
@@ -143,10 +146,10 @@ class MapOutput:
         self._groups = {name: values for name, values in self._groups.items() if values}
         self._typed_keys = {n: key for n, key in self._typed_keys.items() if n in self._groups}
 
-    def _in_order(self, values: Sequence[Any]) -> Iterator[Any]:
+    def _in_order(self, values: list[Any]) -> list[Any]:
         if len(values) == 1:
-            return iter((values[0],))
-        return iter(sorted(values, key=None if set(map(type, values)) in ORDERED else self._encode))
+            return values
+        return sorted(values, key=None if set(map(type, values)) in ORDERED else self._encode)
 
     def _parts(self) -> Iterator[Iterable[Pair]]:
         """Yield the sorted pairs for each reduce task in turn."""

@@ -18,15 +18,17 @@ from wc.jobs.manifests.splits import FileSplit
 from wc.mapreduce import runs
 from wc.mapreduce.job import MapReduceJob, groups
 from wc.mapreduce.output import PART
-from wc.mapreduce.readers import records
+from wc.mapreduce.readers import ReadOptions, records
 from wc.mapreduce.rows import fields, parse
 
 
 def write_intermediate(job: MapReduceJob, folder: Path) -> None:
     """Write each map task's input and output to ``folder``. Raises OSError on failure."""
+    _ = job.app  # It may define the classes of named tuples.
     for name, split in job.splits.items():
         path = folder / f"{_prefix(job)}-{name}"
-        path.write_text("".join(text for _, text in records(split, "chunk")), "utf-8")
+        chunks = records(split, "chunk", encoding=job.encoding, options=ReadOptions("replace"))
+        path.write_text("".join(text for _, text in chunks), "utf-8")
         for number in range(job.reduces):
             with path.with_name(f"{path.name}-{number}").open("w") as file:
                 pairs = chain.from_iterable(runs.read(job.folder / name, number))

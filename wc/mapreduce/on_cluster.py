@@ -21,7 +21,7 @@ def job_of(tasks: Tasks, splits: Mapping[str, Split]) -> MapReduceJob:
     return MapReduceJob(
         tasks.app, tasks.source, tasks.arguments, tasks.reader, splits, tasks.reduces,
         Path(tasks.folder), tasks.most_bad, workspace=workspace, version=tasks.version,
-        encoding=tasks.encoding,
+        encoding=tasks.encoding, errors=tasks.errors,
     )  # fmt: skip
 
 

@@ -1,7 +1,9 @@
 """Publish a job's output.
 
 The output is a directory with one part file per reduce task and a _SUCCESS file that marks it as
-complete. If the destination is a URL, the parts are uploaded first and _SUCCESS last. An
+complete, as well as a record of its contents (contents.py).
+
+If the destination is a URL, the parts are uploaded first and _SUCCESS last. An
 interrupted upload can be repeated: parts that are already there are kept if they match ours, and
 different output is never overwritten.
 """
@@ -23,6 +25,7 @@ from wc.core.files.atomic_file import replacing, sync_folder
 from wc.core.files.printable import printable
 from wc.inputs import storage
 from wc.inputs.storage import listing, s3, writing
+from wc.mapreduce.contents import is_record
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"
 PART_NAME = re.compile(r"part-\d{5,}")
@@ -54,7 +57,7 @@ def require_available(output: str) -> None:
 def _is_taken(url: str) -> bool:
     """Return True if the URL holds anything other than the parts of an interrupted upload."""
     if names := _remote_names(url):
-        return not all(map(PART_NAME.fullmatch, names))
+        return not all(PART_NAME.fullmatch(name) or is_record(name) for name in names)
     system, path = storage.filesystem(url)
     # Reading may be forbidden. That is safe, because we never write to this exact path.
     with suppress(storage.StorageError), storage.translate_errors(url):
@@ -90,6 +93,9 @@ def _upload(folder: Path, url: str) -> None:
             raise _conflict(url, name)
         if storage.status(f"{url}/{name}").size == parts[name].stat().st_size:
             del parts[name]
+    records = {path.name for path in folder.iterdir() if is_record(path.name)}
+    for name in sorted(set(filter(is_record, existing)) - records):
+        raise _conflict(url, name)
     if parts and SUCCESS in existing:
         raise _conflict(url, SUCCESS)
     for name, part in parts.items():
@@ -98,7 +104,8 @@ def _upload(folder: Path, url: str) -> None:
         finally:  # Even if this attempt succeeds, an earlier one may have been killed.
             if part.stat().st_size > s3.CHUNK_BYTES:
                 s3.abort_uploads(f"{url}/{name}")
-    writing.upload(b"", f"{url}/{SUCCESS}")
+    for name in (*records, SUCCESS):
+        writing.upload(b"", f"{url}/{name}")
 
 
 def _starts_with(part: Path, url: str) -> bool:
@@ -139,7 +146,7 @@ def digests(output: str) -> dict[str, str]:
         files = {path.name: str(path) for path in Path(output).iterdir()}
     digests = {}
     for name, path in sorted(files.items()):
-        if name != SUCCESS:
+        if name != SUCCESS and not is_record(name):
             with storage.open_file(path) as file:
                 digests[name] = hashlib.file_digest(
                     cast(Any, storage.buffered(file)), "sha256"

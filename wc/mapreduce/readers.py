@@ -9,14 +9,18 @@ fields          Like `lines`, but parses each line of another job's output into 
 A line belongs to the split where it starts, so split boundaries can fall anywhere. Lines end with
 "\\n" or "\\r\\n" (or "\\r" if the file contains no "\\n"), and all endings are normalized to "\\n".
 Byte order marks are removed, and compressed files are decompressed. Offsets refer to the
-decompressed bytes, in the file's own encoding.
+decompressed bytes, in the file's own encoding, except that the first line is always at offset 0.
 """
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import cache, partial
 from io import BufferedReader, BytesIO
+from itertools import accumulate, count, islice
 from typing import Any, BinaryIO, NamedTuple
 
 from wc.core.files.links import without_secret
@@ -27,7 +31,8 @@ from wc.inputs.not_utf8 import explain
 from wc.inputs.split_reader import BadInput, open_split
 from wc.inputs.transcoding import WrongEncoding, line_range
 from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
-from wc.mapreduce import rows, transcoded
+from wc.jobs.tasks import VERSION
+from wc.mapreduce import chaining, rows, transcoded
 
 #: How many bytes the line readers read at a time.
 BLOCK_BYTES = 64 << 10
@@ -39,14 +44,34 @@ class _NotUtf8(Exception):
     """The input is not valid UTF-8. The argument is the offset of the invalid byte."""
 
 
+class ReadOptions(NamedTuple):
+    """How a reader deals with bad input.
+
+    - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
+    - ``skip``: is told why a record cannot be read, and returns True to skip it instead of failing.
+    - ``warn``: is told if a record may have been misread.
+    - ``version``: the version of the rules to follow (wc/jobs/tasks.py).
+    """
+
+    errors: str = "strict"
+    skip: Callable[[str], bool] = lambda _: False
+    warn: Callable[[str], object] = lambda _: None
+    version: int = VERSION
+
+
 class _Source(NamedTuple):
-    """A file that is open at ``begin``. The records that start before ``end`` are to be read."""
+    """A file that is open at ``begin``. The records that start before ``end`` are to be read.
+
+    ``mark`` is the length of the file's byte order mark.
+    """
 
     file: BinaryIO
     path: str
     codec: str
     begin: int
     end: int
+    mark: int
+    options: ReadOptions
 
     @property
     def name(self) -> str:
@@ -54,7 +79,11 @@ class _Source(NamedTuple):
 
 
 def records(
-    split: Split, reader: str, on_file: Callable[[str], object] = lambda _: None, encoding: str = ""
+    split: Split,
+    reader: str,
+    on_file: Callable[[str], object] = lambda _: None,
+    encoding: str = "",
+    options: ReadOptions = ReadOptions(),  # noqa: B008 - immutable
 ) -> Iterator[Record]:
     """Yield the records in a split.
 
@@ -65,13 +94,17 @@ def records(
     if isinstance(split, SharedSplit):
         for path, size, mtime_ns in split.files:
             on_file(path)
-            yield from records(
-                FileSplit(path, 0, size, size, mtime_ns, "none"), reader, encoding=encoding
-            )
+            whole = FileSplit(path, 0, size, size, mtime_ns, "none")
+            yield from records(whole, reader, encoding=encoding, options=options)
         return
     with open_split(split) as file:
         try:
-            yield from READERS[reader](_source(file, split, encoding))
+            source = _source(file, split, encoding, options)
+            found = READERS[reader](source)
+            if source.mark and reader in SPLITTABLE and options.version >= 3:
+                for (path, offset), value in islice(found, 1):
+                    yield (path, 0 if offset == source.mark else offset), value
+            yield from found
         except _NotUtf8 as error:
             reason = explain(split.path, error.args[0])
             raise BadInput(f"{printable(split.path)} {reason}") from None
@@ -79,7 +112,7 @@ def records(
             raise BadInput(str(error)) from None
 
 
-def _source(file: BufferedReader, split: FileSplit, encoding: str) -> _Source:
+def _source(file: BufferedReader, split: FileSplit, encoding: str, options: ReadOptions) -> _Source:
     """Determine a file's encoding, and move to the first line of the split."""
 
     def read_at(offset: int, length: int) -> bytes:
@@ -100,7 +133,7 @@ def _source(file: BufferedReader, split: FileSplit, encoding: str) -> _Source:
     elif mark:
         begin = file.seek(mark)
         end = max(end, begin + 1)  # Even a tiny first split owns the first line.
-    return _Source(file, split.path, codec, begin, end)
+    return _Source(file, split.path, codec, begin, end, mark, options)
 
 
 def place(key: Any, reader: str) -> str:
@@ -113,7 +146,7 @@ def place(key: Any, reader: str) -> str:
 def _lines(source: _Source) -> Iterator[Record]:
     file, path, position, end = source.file, source.name, source.begin, source.end
     if source.codec:
-        for position, text in transcoded.lines(*source):
+        for position, text in _transcoded(source):
             yield (path, position), _clean(text).removesuffix("\n")
         return
     while position < end and (
@@ -124,7 +157,10 @@ def _lines(source: _Source) -> Iterator[Record]:
             try:
                 text = line.decode()
             except UnicodeDecodeError:
-                text = _text(line, position)  # raises _NotUtf8
+                if (replaced := _text(source, line, position)) is None:
+                    position += len(line)
+                    continue
+                text = replaced
             if not is_clean:
                 text = _clean(text)
             yield (path, position), text[:-1] if text[-1:] == "\n" else text
@@ -132,35 +168,74 @@ def _lines(source: _Source) -> Iterator[Record]:
 
 
 def _numbered_lines(source: _Source) -> Iterator[Record]:
-    for number, ((path, _), line) in enumerate(_lines(source), 1):
-        yield (path, number), line
+    numbers = count(1)
+
+    def skip(reason: str) -> bool:
+        next(numbers)  # A skipped line keeps its number.
+        return source.options.skip(reason)
+
+    for (path, _), line in _lines(source._replace(options=source.options._replace(skip=skip))):
+        yield (path, next(numbers)), line
 
 
 def _fields(source: _Source) -> Iterator[Record]:
+    escapes = cache(partial(_escapes, source))
     for key, line in _lines(source):
         try:
-            yield key, rows.parse(line)
+            yield key, rows.parse(line) if "\\" in line and escapes() else tuple(line.split("\t"))
         except ValueError as error:
-            raise BadInput(
+            reason = (
                 f"{place(key, 'fields')}: {error} The `fields` reader expects escaped map-reduce "
                 "output. Use the `lines` reader for other files."
-            ) from None
+            )
+            if not source.options.skip(reason):
+                raise BadInput(reason) from None
+
+
+def _escapes(source: _Source) -> bool:
+    """Return True if the backslashes in a file should be read as escapes."""
+    if source.options.version < 3:
+        return True
+    if contents := chaining.contents_of(source.path):
+        return contents.escapes
+    source.options.warn(
+        f"The `fields` reader treated the backslashes in {printable(os.path.dirname(source.name))} "
+        "as escapes, but these files do not record how they were written. If their app set "
+        "`escape = False`, or they predate the `fields` reader, use the `lines` reader."
+    )
+    return True
 
 
 def _file(source: _Source) -> Iterator[Record]:
-    yield source.name, _clean(_all_text(source._replace(end=sys.maxsize)))
+    yield source.name, _all_text(source._replace(end=sys.maxsize))[1]
 
 
 def _chunk(source: _Source) -> Iterator[Record]:
-    if text := _all_text(source):
-        yield (source.name, source.begin), _clean(text)
+    offset, text = _all_text(source)
+    if text:
+        yield (source.name, offset), text
 
 
-def _all_text(source: _Source) -> str:
+def _all_text(source: _Source) -> tuple[int, str]:
+    """Return the offset and text of a source's lines, without any that are skipped."""
     if source.codec:
-        return "".join(text for _, text in transcoded.lines(*source))
-    size = -1 if source.end == sys.maxsize else max(0, source.end - source.begin)
-    return _text(_whole_lines(source.file, source.begin, size), source.begin)
+        lines = _transcoded(source)
+    else:
+        size = -1 if source.end == sys.maxsize else max(0, source.end - source.begin)
+        block = _whole_lines(source.file, source.begin, size)
+        with suppress(UnicodeDecodeError):
+            return source.begin, _clean(block.decode("utf-8", source.options.errors))
+        offsets = accumulate(map(len, BytesIO(block)), initial=source.begin)
+        texts = (
+            (at, _text(source, raw, at)) for raw, at in zip(BytesIO(block), offsets, strict=False)
+        )
+        lines = ((at, text) for at, text in texts if text is not None)
+    offset, first = next(lines, (source.begin, ""))
+    return offset, _clean(first + "".join(text for _, text in lines))
+
+
+def _transcoded(source: _Source) -> Iterator[tuple[int, str]]:
+    return transcoded.lines(*source[:5], source.options.errors, source.options.skip)
 
 
 def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
@@ -177,11 +252,15 @@ def _clean(text: str) -> str:
     return text.replace("\r\n", "\n").replace("\ufeff", "")
 
 
-def _text(raw: bytes, position: int) -> str:
+def _text(source: _Source, line: bytes, position: int) -> str | None:
+    """Decode a line. Returns None if it is invalid and has been skipped."""
     try:
-        return raw.decode()
+        return line.decode("utf-8", source.options.errors)
     except UnicodeDecodeError as error:
-        raise _NotUtf8(position + error.start) from None
+        offset = position + error.start
+    if source.options.skip(f"{printable(source.path)} is not valid UTF-8 at byte {offset}."):
+        return None
+    raise _NotUtf8(offset)
 
 
 READERS: dict[str, Callable[[_Source], Iterator[Record]]] = {

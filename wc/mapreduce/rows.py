@@ -8,6 +8,7 @@ are escaped as in PostgreSQL's COPY format, so that they can be read back exactl
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from itertools import chain
 from typing import Any
 
@@ -35,15 +36,22 @@ def line(key: Any, value: Any) -> bytes:
     return f"{row}\n".encode()
 
 
-def raw_line(key: Any, value: Any) -> bytes:
+def raw_line(key: Any, value: Any, warn: Callable[[str], object] = lambda _: None) -> bytes:
     """Format a line for an app with `escape = False`.
 
-    Only newlines are escaped, and tabs in a key that is followed by a value.
+    Only newlines are escaped, and tabs in a key that is followed by a value. This cannot be
+    reversed, so ``warn`` is told about it.
     """
     keys, values = fields(key), fields(value)
-    if values:
-        keys = tuple(text.replace("\t", r"\t") for text in keys)
-    return "\t".join(keys + values).replace("\n", r"\n").encode("utf-8", "surrogateescape") + b"\n"
+    row = "\t".join(keys + values)
+    if "\n" in row or (values and "\t" in "".join(keys)):
+        warn(
+            r"The output has a newline or a key with a tab, which was written as \n or \t. With "
+            "`escape = False`, it cannot be read back. Remove the character or that setting."
+        )
+        keys = tuple(text.replace("\t", r"\t") for text in keys) if values else keys
+        row = "\t".join(keys + values).replace("\n", r"\n")
+    return row.encode("utf-8", "surrogateescape") + b"\n"
 
 
 def fields(value: Any) -> tuple[str, ...]:
@@ -53,6 +61,12 @@ def fields(value: Any) -> tuple[str, ...]:
     if isinstance(value, tuple):
         return tuple(chain.from_iterable(map(fields, value))) if value else ()
     return (value.decode("utf-8", "surrogateescape") if isinstance(value, bytes) else str(value),)
+
+
+def repeats_key(key: Any, value: Any) -> bool:
+    """Return True if a value starts with the fields of its key."""
+    start = "".join(f"{text}\t" for text in fields(key))
+    return bool(start) and "\t".join((*fields(value), "")).startswith(start)
 
 
 def parse(text: str) -> tuple[str, ...]:

@@ -6,7 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any
 
-from wc.mapreduce.job import SKIPPED_PREFIX, Counters
+from wc.jobs.manifests.manifest import InputFile
+from wc.mapreduce.errors import AppError
+from wc.mapreduce.job import SKIPPED_PREFIX, WARNING_PREFIX, Counters
 
 #: Warn if a reduce task takes longer than both SLOW times the median and SLOW_SECONDS.
 SLOW, SLOW_SECONDS = 2.0, 1.0
@@ -24,23 +26,62 @@ def figures(
     - ``slowest``: the slowest reduce task, as [name, seconds, median seconds].
     - ``differ``: tasks that produced different results when rerun.
     - ``again``: tasks that were rerun because their output was missing or corrupt.
+    - ``warnings``: the messages for the user about all of this, and about the app.
     """
     times = {name: min(float(run["seconds"]) for run in runs) for name, runs in notes.items()}
     reduces = {name: seconds for name, seconds in times.items() if name.startswith("part-")}
     slowest = max(reduces, key=reduces.__getitem__, default=None)
-    return {
+    found = {
         "lines": counted["lines"],
         "records": counted["records"],
-        "shuffled": sum(size for name, size in counted.items() if name.startswith("part-")),
-        "skipped": [
-            name.removeprefix(SKIPPED_PREFIX) for name in counted if name.startswith(SKIPPED_PREFIX)
-        ],
+        "shuffled": _shuffled(counted),
+        "skipped": _messages(counted, SKIPPED_PREFIX),
         "slowest": [slowest, reduces[slowest], round(median(reduces.values()), 3)]
         if slowest
         else None,
         "differ": [name for name, runs in notes.items() if not all(run["same"] for run in runs)],
         "again": [name for name, runs in notes.items() if any(run["again"] for run in runs)],
     }
+    about_app = sorted(_messages(counted, WARNING_PREFIX))
+    if 0 < counted["repeats"] == counted["lines"]:
+        about_app.append(
+            "reduce() yields its key, so each line of the output has the key twice. The key is "
+            "written for you, so use `yield total` instead of `yield key, total`."
+        )
+    return {**found, "warnings": [*warnings(found), *about_app]}
+
+
+def require_usable_records(counted: Counters) -> None:
+    """Raise AppError if the map tasks produced nothing because they skipped their records.
+
+    A header or an empty line may still pass, so it is enough if map() failed on half of them.
+    """
+    skipped = _messages(counted, SKIPPED_PREFIX)
+    if skipped and not _shuffled(counted) and 2 * counted["failed"] >= counted["records"]:
+        raise AppError(
+            f"--skip-bad-records skipped {_plural(len(skipped), 'record')}, which left nothing to "
+            f"reduce. Fix the app or the input. The first error was: {skipped[0]}"
+        )
+
+
+def maps_warning(maps: int | None, files: Sequence[InputFile]) -> list[str]:
+    """Return a warning if files that cannot be split leave far fewer map tasks than requested."""
+    size = sum(file.size for file in files) // (maps or 1) + 1
+    tasks = sum(1 if file.whole else file.size // size + 1 for file in files)
+    if not maps or 2 * tasks > maps or not any(file.whole and file.size > size for file in files):
+        return []
+    return [
+        f"--maps {maps} has little effect, because the input cannot be split. A compressed file is "
+        "always a single map task, as is any file with the `file` or `numbered-lines` reader."
+    ]
+
+
+def _shuffled(counted: Counters) -> int:
+    return sum(size for name, size in counted.items() if name.startswith("part-"))
+
+
+def _messages(counted: Counters, prefix: str) -> list[str]:
+    return [name.removeprefix(prefix) for name in counted if name.startswith(prefix)]
 
 
 def _plural(count: int, noun: str) -> str:

@@ -2,32 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from io import BytesIO
 from typing import BinaryIO
 
 from wc.inputs.encodings import MARK_BYTES
-from wc.inputs.transcoding import Decoder, line_end
+from wc.inputs.transcoding import Decoder, WrongEncoding, line_end
 from wc.text.split_boundaries import BLOCK_BYTES
 
 
 def lines(
-    file: BinaryIO, path: str, codec: str, position: int, end: int
+    file: BinaryIO,
+    path: str,
+    codec: str,
+    position: int,
+    end: int,
+    errors: str,
+    skip: Callable[[str], bool],
 ) -> Iterator[tuple[int, str]]:
     """Yield the byte offset and text of each line up to ``end``, including its line ending.
 
-    ``file`` must be at ``position``. Raises WrongEncoding if a line cannot be decoded.
+    ``file`` must be at ``position``. Raises WrongEncoding if a line cannot be decoded, unless
+    ``skip`` returns True for the reason.
     """
-    decoder, newline = Decoder(path, codec, start=position), "\n".encode(codec)
+    decoder, newline = Decoder(path, codec, errors, position), "\n".encode(codec)
     for raw in _divide(file, newline, end - position):
-        if position <= MARK_BYTES and not raw.endswith(newline):  # the lines end with "\r"
-            for part in _divide(BytesIO(raw), "\r".encode(codec), len(raw)):
-                yield position, decoder.decode(part).replace("\r", "\n")
-                position += len(part)
-        else:
-            yield position, decoder.decode(raw)
-            position += len(raw)
-    decoder.decode(b"", final=True)
+        has_returns = position <= MARK_BYTES and not raw.endswith(newline)  # lines end with "\r"
+        for part in _divide(BytesIO(raw), "\r".encode(codec), len(raw)) if has_returns else [raw]:
+            try:
+                text = decoder.decode(part, final=True)
+            except WrongEncoding as error:
+                is_one_line = isinstance(error.__context__, UnicodeDecodeError)
+                if not (is_one_line and skip(str(error))):
+                    raise
+            else:
+                yield position, text.replace("\r", "\n") if has_returns else text
+            position += len(part)
 
 
 def _divide(file: BinaryIO, newline: bytes, size: int) -> Iterator[bytes]:

@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 from faultline.jobs.state.job_names import JobError
 from provision.user_files.owner import acting_as_owner
 from wc.core.files.atomic_file import sync_folder
+from wc.mapreduce import contents
 
 SUCCESS = "_SUCCESS"
 
@@ -35,9 +36,10 @@ def require_available(output: Path) -> None:
         ) from None
 
 
-def fetch(folder: Path, output: Path, reduces: int) -> None:
+def fetch(folder: Path, output: Path, reduces: int, escapes: bool | None = None) -> None:
     """Create the output directory atomically, with a copy of each reducer's part file.
 
+    ``escapes`` is the app's `escape` setting, or None if the job does not record its contents.
     Raises OSError on failure.
     """
     unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
@@ -53,6 +55,8 @@ def fetch(folder: Path, output: Path, reduces: int) -> None:
                 target.flush()
                 os.fsync(target.fileno())
         with acting_as_owner(output):
+            if escapes is not None:
+                contents.record(unfinished, escapes=escapes)
             (unfinished / SUCCESS).touch()
             sync_folder(unfinished)
             unfinished.rename(output)
@@ -71,7 +75,7 @@ def digests(output: Path) -> dict[str, str]:
     digest_by_name = {}
     with acting_as_owner(output):
         for path in sorted(output.iterdir()):
-            if path.name != SUCCESS:
+            if path.name != SUCCESS and not contents.is_record(path.name):
                 with path.open("rb") as file:
                     digest_by_name[path.name] = hashlib.file_digest(file, "sha256").hexdigest()
     return digest_by_name

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from faultline.jobs.mapreduce.hosts import is_output_local
+from faultline.jobs.option_values import ENCODING_ERRORS
 from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.planning.specifying import JobRequest, require_valid_name
@@ -44,6 +45,7 @@ class MapReduceRequest:
     - ``maps``: the approximate number of map tasks, or 0 to choose based on the number of workers.
     - ``speculate``: whether to run speculative copies of slow tasks.
     - ``archive``, ``pip``: the files and packages that the app declares, if any.
+    - ``warnings``: the warnings about the options.
     """
 
     name: str
@@ -54,6 +56,7 @@ class MapReduceRequest:
     tasks: Tasks
     archive: bytes
     pip: tuple[str, ...]
+    warnings: Sequence[str] = ()
 
     def phase(self, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str) -> JobRequest:
         """Return the request for the ordinary job that runs the map or the reduce tasks."""
@@ -61,7 +64,7 @@ class MapReduceRequest:
             input=self.input,
             name=name,
             tokenizer="whitespace",
-            encoding_errors="strict",
+            encoding_errors=tasks.errors,
             split_size=split,
             shared=True,
             speculate=self.speculate,
@@ -89,6 +92,7 @@ def request(
     task_timeout: QuantityOption = None,
     skip_bad_records: QuantityOption = None,
     encoding: TextOption = None,
+    encoding_errors: TextOption = None,
 ) -> MapReduceRequest:
     """Validate the options for `fab map-reduce --engine cluster`.
 
@@ -134,12 +138,14 @@ def request(
         workspace=workspace,
         shipped=hashlib.sha256(declared).hexdigest()[:16] if declared else "",
         encoding=encoding or "",
+        errors=ENCODING_ERRORS.optional("--encoding-errors", encoding_errors, "strict"),
     )
     number = count(1, 100_000).optional("--maps", maps, 0)
     globs = input_patterns.joined(inputs)
     return MapReduceRequest(
-        job_name, not name, globs, number, not no_speculation, tasks, archive, source.pip
-    )
+        job_name, not name, globs, number, not no_speculation, tasks, archive, source.pip,
+        source.warnings(arguments),
+    )  # fmt: skip
 
 
 def _folder(inventory: Inventory, typed: TextOption, output: str, name: str) -> str:

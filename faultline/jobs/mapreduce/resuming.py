@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying
+from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.build.cache import DATA
+from wc.core.files.printable import printable
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import Tasks
+
+#: What version 3 handles differently (wc/jobs/tasks.py).
+VERSION_2_RULES = "named tuples, byte order marks, `combine` and a second pass over the values"
 
 
 def find(cluster: JobHosts, request: MapReduceRequest) -> JobSpec | None:
@@ -53,9 +60,37 @@ def files_gone(job: str) -> JobError:
     )
 
 
-def older_version_warning(job: str) -> str:
+def older_version_warning(job: str, version: int) -> str:
+    rules = "numbers, escapes, hash(), --arg, " if version == 1 else ""
     return (
         f"Job {job} was started by an older version of faultline. It keeps the app that it started "
-        "with, and that version's handling of numbers, escapes, hash() and --arg. To rerun it with "
-        "this version, repeat the command with a new --name and --output."
+        f"with, and that version's handling of {rules}{VERSION_2_RULES}. To rerun it with this "
+        "version, repeat the command with a new --name and --output."
     )
+
+
+def ignored_changes(
+    cluster: JobHosts,
+    request: MapReduceRequest,
+    spec: JobSpec,
+    rows: Sequence[Row],
+    split: int | str,
+) -> Iterator[str]:
+    """Describe the options and input files that have changed since the map job ``spec`` started."""
+    remedy = "To start again, repeat the command with a new --name and --output."
+    if split not in ("auto", spec.split_bytes):
+        yield f"--maps was ignored, because job {request.name} has already started. {remedy}"
+    if request.speculate != spec.speculate:
+        started = "without" if spec.speculate else "with"
+        yield f"Job {request.name} was started {started} --no-speculation, which cannot be changed."
+    answers = cluster.on_all(
+        lambda host: cluster.ask(host, "files", "--job", spec.name), cluster.origins(spec)
+    ).values()
+    lists = [answer["files"] for answer in answers if not isinstance(answer, HostError)]
+    if len(lists) < len(spec.origins):
+        yield "Cannot check whether the input has changed, because a host is down."
+    elif changed := {(*row[:3],) for row in chain(*lists)} ^ {(*row[:3],) for row in rows}:
+        yield (
+            f"The output does not reflect the current input, because {printable(min(changed)[0])} "
+            f"was added, changed or removed after job {request.name} started. {remedy}"
+        )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,7 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from faultline.jobs.mapreduce import output, resuming, shipping
-from faultline.jobs.mapreduce.hosts import ask, is_output_local
+from faultline.jobs.mapreduce.hosts import ask, ask_host, is_output_local
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying, submission
 from faultline.jobs.planning.deal_files import Row, size_of
@@ -33,21 +34,27 @@ from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 from wc.jobs.findings import Findings
+from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.reading import Reading
-from wc.jobs.tasks import Tasks
+from wc.jobs.tasks import VERSION, Tasks
+from wc.mapreduce.combiner_check import evenly
+from wc.mapreduce.errors import AppError
+from wc.mapreduce.summary import maps_warning, require_usable_records
 
 #: The index of the "do not split this file" flag in a row returned by `plan`.
 WHOLE = 4
+#: How long to wait for a host to check the combine function, in seconds.
+CHECK_SECONDS = 300.0
 
 
 class IncompleteJobError(CommandError):
-    """The job produced no output because some tasks failed permanently."""
+    """The job produced no output because the app is wrong or some tasks failed permanently."""
 
     kind = "job"
     code = FAILED
 
 
-def run(
+def run(  # noqa: PLR0915
     cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: Callable[[], None]
 ) -> Answer:
     """Run a map-reduce job and return its summary (see wc/mapreduce/summary.py).
@@ -61,20 +68,31 @@ def run(
     start = time.monotonic()
     if is_output_local(cluster.inventory, request.tasks.output):
         output.require_available(Path(request.tasks.output))
-    hosts = shipping.platforms(cluster)
+    hosts, version = shipping.platforms(cluster)
     existing = resuming.find(cluster, request)
     tasks = resuming.tasks_for(request, existing) if existing else request.tasks
+    warnings = [*request.warnings]
+    if version < VERSION and not existing:
+        tasks = _for_older_hosts(tasks, warnings)
+        request = dataclasses.replace(request, tasks=tasks)
     opened = ask(cluster, "open-tasks", tasks, inputs=request.input.split("\n"))
     with _cleanup_on_error(cluster, request, resumed=opened["known"]) as keep:
         if existing and not opened["known"]:
             raise resuming.files_gone(existing.name)
-        if tasks.version == 1:
-            listener.warn(resuming.older_version_warning(request.name))
+        if existing and tasks.version < VERSION:
+            warnings.append(resuming.older_version_warning(request.name, tasks.version))
         if tasks.shipped and not existing:
             shipping.ship(cluster, request, hosts, listener)
         app = shipping.check(cluster, tasks, hosts)
         tasks = replace(tasks, reader=app["reader"])
-        rows, findings = _inputs(cluster, opened["inputs"], tasks.encoding, listener)
+        rows, findings = _inputs(cluster, opened["inputs"], tasks, listener)
+        files = [
+            InputFile._make([*row[:WHOLE], row[WHOLE] or not app["splittable"], False])
+            for row in rows
+        ]
+        warnings += maps_warning(request.maps, files)
+        if tasks.version >= 3 and app["combines"]:
+            warnings += _check_combiner(cluster, next(iter(hosts)), tasks, files)
 
         def follow_tasks(
             name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
@@ -100,14 +118,16 @@ def run(
             for row in rows:  # smaller files are never split anyway, and can share a task
                 row[WHOLE] |= size_of(row) > least
         maps = follow_tasks(f"{request.name}-map", tasks, rows, split)
-        sizes = dict(_counters(cluster, maps.name))
+        if maps.attached:
+            warnings += resuming.ignored_changes(cluster, request, maps.spec, rows, split)
+        sizes = _map_counters(cluster, maps.name)
         parts = [f"part-{number:05}" for number in range(tasks.reduces)]
         rows = [[f"{tasks.folder}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts]
         tasks = replace(tasks, kind="reduce", maps=maps.name)
         reduces = follow_tasks(request.name, tasks, rows, "auto")
         if tasks.shipped:
             shipping.save(cluster, reduces.spec, tasks, listener)
-        summary = _collect(cluster, tasks, reduces.name, request.name)
+        summary = _collect(cluster, tasks, reduces.name, request.name, app.get("escapes", True))
         ask(cluster, "clear-tasks", tasks)
     return {
         "job": reduces.name,
@@ -116,19 +136,47 @@ def run(
         "reduces": tasks.reduces,
         "seconds": round(time.monotonic() - start, 3),
         **summary,
+        "warnings": [*summary["warnings"], *warnings],
     }
 
 
-def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str) -> Answer:
+def _for_older_hosts(tasks: Tasks, warnings: list[str]) -> Tasks:
+    """Return the options for version 2, and add a warning. Raises JobError if they need more."""
+    remedy = "Run `fab provision` to upgrade them."
+    if tasks.errors != "strict":
+        raise JobError(f"The hosts are too old to use --encoding-errors in map-reduce. {remedy}")
+    warnings.append(
+        "The hosts run an older version of faultline, so this job uses that version's handling of "
+        f"{resuming.VERSION_2_RULES}. {remedy}"
+    )
+    return replace(tasks, version=2)
+
+
+def _check_combiner(
+    cluster: JobHosts, host: str, tasks: Tasks, files: list[InputFile]
+) -> list[str]:
+    """Return any warning about the combine function. Raises IncompleteJobError if it is wrong."""
+    chosen = cluster.inventory.host(host)
+    try:
+        answer = ask_host(cluster, chosen, "check-app", tasks, CHECK_SECONDS, files=evenly(files))
+    except HostError as error:  # If the app hangs or crashes, its tasks will explain why.
+        return [f"Cannot check the app's combine function. {error}"]
+    if "error" in answer:
+        raise IncompleteJobError(answer["error"])
+    return list(answer.get("warnings", ()))
+
+
+def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes: bool) -> Answer:
     """Write a finished job's output and return its statistics.
 
     Raises ConnectorError if a host cannot write it, or JobError if the controller cannot.
     """
     folder = Path(tasks.folder) / "output"
     try:
-        summary = ask(cluster, "end-tasks", tasks, job=job)
+        summary = ask(cluster, "end-tasks", tasks, job=job, escapes=escapes)
         if is_output_local(cluster.inventory, tasks.output):
-            output.fetch(folder, Path(tasks.output), tasks.reduces)
+            recorded_escapes = escapes if tasks.version >= 3 else None
+            output.fetch(folder, Path(tasks.output), tasks.reduces, recorded_escapes)
     except (HostError, OSError) as error:
         failure = ConnectorError if isinstance(error, HostError) else JobError
         raise failure(
@@ -166,9 +214,10 @@ def _cleanup_on_error(
 
 
 def _inputs(
-    cluster: JobHosts, globs: list[str], encoding: str, listener: Listener
+    cluster: JobHosts, globs: list[str], tasks: Tasks, listener: Listener
 ) -> tuple[list[Row], Findings]:
-    reading, findings = Reading(encoding=encoding), Findings()
+    errors = "replace" if tasks.most_bad else tasks.errors  # The tasks can skip invalid lines.
+    reading, findings = Reading(errors=errors, encoding=tasks.encoding), Findings()
     listings = plan(cluster, "\n".join(globs), reading, True, findings, report=listener.say)
     return [row for listing in listings.values() for row in listing], findings
 
@@ -190,9 +239,15 @@ def _report_and_record(
         )
 
 
-def _counters(cluster: JobHosts, job: str) -> list[tuple[str, int]]:
+def _map_counters(cluster: JobHosts, job: str) -> Counter[str]:
+    """Return a map job's counters. Raises IncompleteJobError if it skipped all of its input."""
     answer = cluster.first(
         lambda host: cluster.ask(host, "top", "--job", job, "--limit", "0"),
         cluster.inventory.replicas,
     )
-    return [(str(name), int(count)) for name, count in answer["words"]]
+    counted = Counter({str(name): int(count) for name, count in answer["words"]})
+    try:
+        require_usable_records(counted)
+    except AppError as error:
+        raise IncompleteJobError(str(error)) from None
+    return counted

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from faultline.jobs.mapreduce.hosts import ask_host
 from faultline.jobs.mapreduce.request import MapReduceRequest
@@ -11,27 +12,40 @@ from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.connect.contract import CommandFailed, ConnectionFailed
 from provision.connect.factory import capabilities
+from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener
 from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
-from wc.jobs.tasks import Tasks
+from wc.jobs.tasks import VERSION, Tasks
 
 #: The Python version and architecture of each reachable host, by host name.
 Platforms = Mapping[str, Answer]
 
 
-def platforms(cluster: JobHosts) -> Platforms:
-    """Ask the hosts for their platforms, skipping any host that is down.
+def platforms(cluster: JobHosts) -> tuple[Platforms, int]:
+    """Return the hosts' platforms, and the newest version of jobs that they can all run.
 
-    Raises HostError if no host responds, or if a host runs an older version of faultline.
+    Hosts that are down are skipped. Raises HostError if no host responds, or if one is too old.
     """
-    answers = cluster.ask_each(cluster.inventory.hosts, "platform")
+
+    def ask(host: Host) -> Any:
+        try:
+            return cluster.ask(host, "platform", "--tasks")
+        except HostError as error:
+            if not error.is_outdated:
+                raise
+            return cluster.ask(host, "platform")
+
+    answers = cluster.on_all(ask)
     for answer in answers.values():
         if isinstance(answer, HostError) and answer.is_outdated:
             raise answer
-    return {name: answer for name, answer in answers.items() if not isinstance(answer, HostError)}
+    hosts = {name: answer for name, answer in answers.items() if not isinstance(answer, HostError)}
+    if not hosts:
+        results_or_raise(answers)
+    return hosts, min(VERSION, *[answer.pop("tasks", 2) for answer in hosts.values()])
 
 
 def ship(
@@ -77,7 +91,7 @@ def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
 
 
 def check(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> Answer:
-    """Load the app on the hosts, and return its "reader" and whether its input is "splittable".
+    """Load the app on the hosts, and return its settings (see wc/cli/app_commands.py).
 
     Raises HostError if a reachable host cannot run the app.
     """

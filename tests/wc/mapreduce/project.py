@@ -15,9 +15,23 @@ def write(directory, files):
         (directory / name).write_text(text)
 
 
-def run(directory, source, *options, text="a\n", app="app.py", input="in", output="out", code=0):
-    """Run an app in ``directory``. Returns the output, or the error message if ``code`` is set."""
-    write(directory, {app: source, "in": text})
+def run(
+    directory,
+    source,
+    *options,
+    text="a\n",
+    app="app.py",
+    input="in",
+    output="out",
+    code=0,
+    warns=None,
+):
+    """Run an app in ``directory``. Returns the output, or the error message if ``code`` is set.
+
+    If ``warns`` is given, the job must have one warning that contains each of its strings.
+    """
+    write(directory, {app: source})
+    (directory / "in").write_bytes(text if isinstance(text, bytes) else text.encode())
     answers = []
     with chdir(directory):
         words = ["--app", app, "--input", input, "--output", output, "--json", *options]
@@ -25,4 +39,8 @@ def run(directory, source, *options, text="a\n", app="app.py", input="in", outpu
     if code:
         assert not (directory / output).exists()
         return json.loads(answers[0])["error"]["message"]
+    if warns is not None:
+        warnings = json.loads(answers[0])["warnings"]
+        assert len(warnings) == len(warns), warnings
+        assert all(text in warning for text, warning in zip(warns, warnings, strict=True)), warnings
     return "".join(part.read_text() for part in sorted((directory / output).glob("part-*")))

@@ -68,6 +68,39 @@ def test_the_builtin_map_still_works(tmp_path):
     assert run(tmp_path, source, text="a\na\n") == "a\t1,1\n"
 
 
+@pytest.mark.parametrize(
+    ("default", "value", "use", "warns"),
+    [
+        ("False", "False", "1 if A else 0", ["tests it as a bool"]),
+        ("200", "404", "int(404 == A)", ["compares it with a number"]),
+        ("False", "yes", "1 if A else 0", []),
+        ("False", "false", "int(A in (True, 'true'))", []),
+        ("200", "404", "int(404 == int(A)), A", []),
+    ],
+)
+def test_an_argument_that_is_mistaken_for_its_default_type(tmp_path, default, value, use, warns):
+    source = f"arguments = dict(a={default})\nA = arguments['a']\n{MAP}"
+    run(tmp_path, f"{source}def reduce(key, values): yield {use}", f"--arg=a={value}", warns=warns)
+
+
+def test_an_argument_that_names_a_file_outside_the_copy(tmp_path):
+    write(tmp_path, {"stop": "", "declared": ""})
+    source = f"files = ['declared']\narguments = dict(a='', b='')\n{MAP}{REDUCE}"
+    run(tmp_path, source, "--arg=a=stop", "--arg=b=declared", warns=[f"pass {tmp_path}/stop"])
+
+
+@pytest.mark.parametrize("module", ["random", "msgspec", "wc"])
+def test_a_module_that_cannot_be_replaced_is_reported(tmp_path, module):
+    write(tmp_path, {f"{module}.py": "", "json.py": "", "mine.py": f"import {module}"})
+    run(tmp_path, f"import mine\n{MAP}{REDUCE}", warns=[f"instead of {tmp_path}/{module}.py"])
+
+
+def test_a_package_that_cannot_be_replaced_is_reported(tmp_path):
+    write(tmp_path, {"site/msgspec-0.1.dist-info/METADATA": "Name: msgspec\nVersion: 0.1\n"})
+    source = f"pip = ['msgspec==0.1']\n{MAP}{REDUCE}"
+    run(tmp_path, source, "--packages=site", warns=["instead of 0.1"])
+
+
 def test_an_ambiguous_path_in_an_argument_is_refused(tmp_path):
     write(tmp_path, {"stop": "mine", "src/stop": "default"})
     source = f"files = ['stop']\narguments = dict(stop='')\n{MAP}{REDUCE}"

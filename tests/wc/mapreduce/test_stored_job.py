@@ -58,4 +58,6 @@ def reduce(word, counts):
     totals = found["totals/part-00000"] + found["totals/part-00001"]
     assert sorted(totals.splitlines()) == [b"1\t3", b"3\t1"]
     assert sorted((tmp_path / "seen").read_text()) == list("aaabcd")
-    assert {key.partition("/")[2] for key in found} == {"", "_SUCCESS", "part-00000", "part-00001"}
+    records = {"_CONTENTS-2-parts-16-bytes", "_CONTENTS-2-parts-8-bytes"}
+    names = {key.partition("/")[2] for key in found}
+    assert names == {"", "_SUCCESS", "part-00000", "part-00001", *records}

@@ -18,6 +18,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.wc.mapreduce import project
 from tests.wc.mapreduce.test_apps import lines, run
 from tests.wc.support.disk import record_syncs
 from wc.inputs.expand import expand_all
@@ -353,7 +354,8 @@ def test_what_an_app_prints_is_not_in_the_json(tmp_path: Path) -> None:
     assert json.loads(done.stdout)["lines"] == 1
     assert b"one\n" in done.stderr
     assert b"two\n" in done.stderr
-    assert {path.name for path in (tmp_path / "out").iterdir()} == {"_SUCCESS", "part-00000"}
+    names = {path.name for path in (tmp_path / "out").iterdir()}
+    assert names == {"_CONTENTS-1-parts-4-bytes", "_SUCCESS", "part-00000"}
 
 
 def test_an_input_that_changes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -427,3 +429,55 @@ def test_a_pickled_job_does_not_depend_on_the_version_of_python(tmp_path: Path) 
     [(_, split)] = Manifest(1 << 20, expand_all([__file__], Reading())).splits(1, 1)
     job = MapReduceJob("app.py", "", {}, "lines", {"0": split}, 1, tmp_path)
     assert Unpickler(BytesIO(pickle.dumps(job))).load() == job
+
+
+def test_skipping_everything_is_an_error(tmp_path: Path) -> None:
+    source = f"def map(place, line):\n    if place[1] and int(line): yield 1, 1\n{project.REDUCE}"
+    message = project.run(tmp_path, source, "--skip-bad-records=9", text="header\na\nb\n", code=1)
+    assert "skipped 2 records" in message
+    assert "ValueError" in message
+    text = "header\n0\n0\na\n"  # A filter may simply match nothing.
+    assert not project.run(tmp_path, source, "--skip-bad-records=9", text=text, warns=["Skipped"])
+
+
+@pytest.mark.parametrize("reader", sorted(READERS))
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
+def test_invalid_bytes_can_be_skipped_or_replaced(
+    tmp_path: Path, reader: str, encoding: str
+) -> None:
+    source = "def map(place, text): yield from ((word, 1) for word in ''.join(text).split())\n"
+    text = "é\n".encode(encoding) + b"a\x81\nb\n\x81"
+    given = (tmp_path, source + project.REDUCE, f"--reader={reader}", f"--encoding={encoding}")
+    warns = [f"at byte {text.index(0x81)}.", f"at byte {len(text) - 1}."]
+    assert warns[1][:-1] in project.run(*given, "--skip-bad-records=1", text=text, code=1)
+    assert project.run(*given, "--skip-bad-records=2", text=text, warns=warns) == "b\t1\né\t1\n"
+    options = ("--encoding-errors=replace", "--keep=kept")
+    found = project.run(*given, *options, text=text, output="replaced", warns=[])
+    assert found == "a\ufffd\t1\nb\t1\né\t1\n\ufffd\t1\n"
+
+
+def test_a_skipped_line_keeps_its_number(tmp_path: Path) -> None:
+    source = f"def map(place, line): yield line, place[1]\n{project.REDUCE}"
+    options = ("--reader=numbered-lines", "--skip-bad-records=1")
+    assert project.run(tmp_path, source, *options, text=b"a\n\xff\nb\n") == "a\t1\nb\t3\n"
+
+
+def test_options_without_an_effect_are_reported(tmp_path: Path) -> None:
+    source = project.MAP + project.REDUCE
+    assert "--engine sequential" in project.run(tmp_path, source, "--address=local[2]", code=2)
+    project.run(tmp_path, source, "--maps=4", text=gzip.compress(b"a\n"), warns=["--maps 4"])
+
+
+def test_a_version_2_job_keeps_its_rules(tmp_path: Path) -> None:
+    (tmp_path / "text").write_text("\ufeffa\n")
+    source = """
+from collections import namedtuple
+def map(place, line): yield place[1], namedtuple("Row", "line")(line)
+def reduce(offset, rows): yield repr(list(rows)), len(list(rows))
+"""
+    [(_, split)] = Manifest(9, expand_all([f"{tmp_path}/text"], Reading())).splits(1, 1)
+    job = MapReduceJob("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job", version=2)
+    job.make_folder()
+    job.map("0")
+    job.reduce(0)
+    assert (job.output / "part-00000").read_text() == "3\t[('a',)]\t0\n"

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tests.wc.mapreduce.project import MAP, REDUCE, run
+from tests.wc.mapreduce.project import MAP, REDUCE, run, write
 from wc.mapreduce import map_output, rows
 
 FROM_JSON = "import json\ndef map(place, line): yield json.loads(line)\n"
@@ -72,3 +72,65 @@ def test_one_jobs_output_is_the_next_jobs_input(tmp_path):
 def test_the_fields_reader_refuses_unknown_escapes(tmp_path):
     message = run(tmp_path, MAP + REDUCE, "--reader", "fields", text="a\nC:\\dir\n", code=1)
     assert r"in, byte 2: \d is not a valid escape" in message
+
+
+@pytest.mark.parametrize("source", ["first", "first/part-*"])
+def test_an_output_without_its_end_is_refused(tmp_path, source):
+    run(tmp_path, MAP + REDUCE, "--reduces=2", text="\n".join("abcdefg"), output="first")
+    last = tmp_path / "first/part-00001"
+    last.write_bytes(last.read_bytes()[:-4])
+    assert "24 of 28 bytes" in run(tmp_path, MAP + REDUCE, input=source, code=2)
+    last.unlink()
+    assert "part-00001 is missing" in run(tmp_path, MAP + REDUCE, input=source, code=2)
+
+
+FIELDS = f"reader = 'fields'\ndef map(place, row): yield len(row[0]), 1\n{REDUCE}"
+
+
+def test_the_fields_reader_leaves_unescaped_output_alone(tmp_path):
+    run(tmp_path, f"escape = False\n{MAP}{REDUCE}", text=r"C:\new\dir", output="first")
+    assert run(tmp_path, FIELDS, input="first", warns=[]) == "10\t1\n"
+
+
+def test_a_newline_in_unescaped_output_is_reported(tmp_path):
+    run(tmp_path, f"escape = False\nreader = 'file'\n{MAP}{REDUCE}", warns=["cannot be read back"])
+
+
+@pytest.mark.parametrize(("key", "warns"), [("a-b", []), (r"a\nb", ["backslashes in"])])
+def test_older_output_is_still_readable(tmp_path, key, warns):
+    write(tmp_path, {"old/_SUCCESS": "", "old/part-00000": f"{key}\t1\n"})
+    assert run(tmp_path, FIELDS, input="old", warns=warns) == "3\t1\n"
+
+
+def test_named_tuples_keep_their_class(tmp_path):
+    source = """
+import collections, typing
+Place = collections.namedtuple("OtherName", "city")
+class Sale(typing.NamedTuple):
+    amount: float
+    def doubled(self): return 2 * self.amount
+def map(place, line):
+    Local = collections.namedtuple("Local", "sale")
+    yield Place("Oslo") if line == "10" else ("Oslo",), (Local(Sale(eval(line))),)
+def combine(place, rows):
+    yield from (row for row in rows if row[0].sale.amount)
+def reduce(place, rows):
+    assert isinstance(place, Place)
+    yield tuple(row[0].sale.doubled() for row in rows)
+"""
+    found = run(tmp_path, source, "--maps=3", text="10\n2.0\n0\n1\n", warns=[])
+    assert found == "Oslo\t2\t4.0\t20\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "warns"),
+    [
+        ("yield key, len(values)", ["key twice"]),
+        ("return [(*key, 1)]", ["key twice"]),
+        ("yield from values", []),
+        ("yield key[0].upper(), key[1]", []),
+    ],
+)
+def test_a_reduce_function_that_yields_its_key_is_reported(tmp_path, body, warns):
+    source = f"def map(place, line): yield (line, 1), (line, 1, 2)\ndef reduce(key, values): {body}"
+    run(tmp_path, source, "--reduces=3", text="a\nb\n", warns=warns)

@@ -50,6 +50,8 @@ class PoolEngine(ABC):
         requests = [(pickled, method, (name,)) for pickled, name in zip(jobs, names, strict=True)]
         for index, reply in self.distribute(requests):
             task = f"running {method} task {names[index]}"
+            if method == "check_combiner":
+                task = "trying the app on a sample of the input"
             if method == "map":
                 task += f" ({job.splits[names[index]].describe()})"
             yield _result(reply, task)

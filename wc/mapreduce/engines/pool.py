@@ -99,11 +99,14 @@ class Pool:
             except OSError as error:
                 return self._worker, "unusable", f"Starting a task process failed: {error}"
             outcome, value = child.call((request, self._root if self._archive else "", sys.path))
-            if outcome in ("result", "unusable"):
+            is_check = request[1] == "check_combiner"
+            if outcome in ("result", "unusable") and not is_check:
                 self._idle.append(child)
                 break
             with self._lock:
-                child.kill()  # The failed attempt may have left state behind in the app.
+                child.kill()  # A failed attempt or a check may have left state behind in the app.
+            if is_check:
+                break
         return self._worker, outcome, value
 
     def close(self) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 import __future__
 
 import ast
+import dis
+import inspect
 import sys
 from collections.abc import Mapping
 from importlib.util import find_spec
@@ -12,12 +14,15 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from wc.core.files.printable import printable
+from wc.jobs.tasks import VERSION
 from wc.jobs.workspace import Workspace
-from wc.mapreduce.app import FAILURES, App, Locations, describe
+from wc.mapreduce.app import FAILURES, App, Function, Locations, describe
+from wc.mapreduce.encoding import forget_classes, without_names
 from wc.mapreduce.errors import AppError
-from wc.mapreduce.loading import environment, imports, returns
+from wc.mapreduce.loading import environment, imports, returns, shadowing
 from wc.mapreduce.loading.arguments import InsertHooks, Overrides
 from wc.mapreduce.loading.source import AppSource
+from wc.mapreduce.loops import Loops, reads_once
 from wc.mapreduce.readers import READERS
 
 DEFAULT_READER = "lines"
@@ -30,34 +35,60 @@ def load(
     arguments: Mapping[str, str],
     reader: str = "",
     *,
-    late_arguments: bool = False,
+    version: int = VERSION,
 ) -> App:
     """Load an app in its workspace, with ``arguments`` overriding its defaults.
 
-    With ``late_arguments``, module-level code sees the defaults, as it must in version 1 jobs.
+    ``version`` selects the rules that it follows (wc/jobs/tasks.py).
     Raises AppError if the app or its arguments are invalid.
     """
     path = printable(source.path)
     locations = Locations(source.path, *environment.enter(source, workspace))
+    warnings: set[str] = set()
+    forget_classes()
     try:
         tree = ast.parse(source.text, source.path)
-        if arguments and not late_arguments:
+        if arguments and version > 1:
             tree = InsertHooks().visit(tree)
-        module = _run(tree, locations, arguments)
+        module = _run(tree, locations, arguments, warnings)
     except FAILURES as error:
         raise AppError(f"{locations.of(error)}: {describe(error)}") from error
     _check_arguments(path, arguments, getattr(module, "arguments", {}))
     functions = {name: call for name in FUNCTIONS if callable(call := getattr(module, name, None))}
     if missing := [name for name in FUNCTIONS[:2] if name not in functions]:
         raise AppError(f"{path} must define a {'() and a '.join(missing)}() function.")
+    uses_key = _uses_key(functions["reduce"])
+    rereads = frozenset(
+        name for name in functions if not reads_once(functions[name], source.path, tree)
+    )
     for name, function in functions.items():
         if function is not sum:
             functions[name] = returns.checked(name, function, source.text, locations)
+            if version < 3 and name != "reduce":
+                functions[name] = _with_plain_tuples(functions[name])
     _keep_builtin_map(module)
     reader = reader or getattr(module, "reader", DEFAULT_READER)
     if reader not in READERS:
         raise AppError(f"{path}: The reader must be one of {', '.join(READERS)}, got {reader!r}.")
-    return App(locations, reader, functions, getattr(module, "escape", True) is not False)
+    warnings.update(shadowing.warnings(source, workspace, locations))
+    escapes = getattr(module, "escape", True) is not False
+    loops = Loops(source.path, source.text) if version >= 3 else None
+    return App(locations, reader, functions, escapes, uses_key, loops, rereads, warnings)
+
+
+def _with_plain_tuples(function: Function) -> Function:
+    return lambda key, value: map(without_names, function(key, value))
+
+
+def _uses_key(function: Any) -> bool:
+    """Return False if a function ignores its key, so that only its values can contain the key."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    if not code or code.co_argcount < 2:
+        return True
+    key = code.co_varnames[int(inspect.ismethod(function))]
+    operands = (one.argval for one in dis.get_instructions(code) if one.opcode in dis.haslocal)
+    is_read = any(key in (names if type(names) is tuple else [names]) for names in operands)
+    return is_read or key in code.co_cellvars
 
 
 def _keep_builtin_map(module: ModuleType) -> None:
@@ -82,7 +113,9 @@ def _check_arguments(path: str, arguments: Mapping[str, str], defaults: object) 
         raise AppError(f"{path} has no argument named {' or '.join(unknown)}. {hint}")
 
 
-def _run(tree: ast.Module, locations: Locations, arguments: Mapping[str, str]) -> ModuleType:
+def _run(
+    tree: ast.Module, locations: Locations, arguments: Mapping[str, str], warnings: set[str]
+) -> ModuleType:
     """Execute an app's source and return it as a module.
 
     Exceptions from the app propagate. Raises ImportError if the app's `map`, `combine` or `reduce`
@@ -91,7 +124,7 @@ def _run(tree: ast.Module, locations: Locations, arguments: Mapping[str, str]) -
     module = _new_module(locations.file)
 
     def execute(flags: int = 0) -> None:
-        overrides = Overrides(arguments, vars(module))
+        overrides = Overrides(arguments, vars(module), warnings)
         code = compile(tree, locations.app, "exec", flags, dont_inherit=True)
         exec(code, vars(module))  # noqa: S102 - running the user's code is the point
         overrides.apply()

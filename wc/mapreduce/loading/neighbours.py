@@ -73,12 +73,23 @@ def _find(name: str, app: str, directories: Sequence[str]) -> Path | None:
         return None
     # Only the working directory takes precedence over the standard library, as with `python -m`.
     for directory in directories[:1] if name in sys.stdlib_module_names else directories:
-        if os.path.isfile(f"{directory}/{name}/__init__.py"):
-            return Path(directory, name)
-        path = Path(directory, f"{name}.py")
-        if os.path.isfile(path) and os.path.realpath(path) != os.path.realpath(app):
+        path = module_in(directory, name)
+        if path and os.path.realpath(path) != os.path.realpath(app):
             return path
     return None
+
+
+def module_in(directory: str, name: str) -> Path | None:
+    """Return the package or module with this name in a directory, if there is one."""
+    if os.path.isfile(f"{directory}/{name}/__init__.py"):
+        return Path(directory, name)
+    return Path(directory, f"{name}.py") if os.path.isfile(f"{directory}/{name}.py") else None
+
+
+def imported_by(tree: ast.Module, own: Iterable[Path]) -> set[str]:
+    """Return the top-level names that an app or its ``own`` modules import."""
+    trees = [tree, *(parsed for path in own for parsed in _parse(path))]
+    return {name for parsed in trees for node in ast.walk(parsed) for name in imported(node)}
 
 
 def _parse(module: Path) -> Iterator[ast.Module]:

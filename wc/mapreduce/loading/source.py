@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import ast
 import filecmp
+import io
 import os
 import re
 import symtable
 import sys
+import tarfile
 import tokenize
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -93,6 +95,24 @@ class AppSource:
             return Workspace(is_copy=True)
         mentioned = neighbours.mentioned(self._tree, self.path, directories, arguments.values())
         return Workspace(directories[0], undeclared=tuple(mentioned))
+
+    def warnings(self, arguments: Mapping[str, str]) -> list[str]:
+        """Describe the arguments that name a file which the app's copy will not have."""
+        named = {
+            name: value
+            for name, value in arguments.items()
+            if self.files and os.path.isfile(value) and not os.path.isabs(value)
+        }
+        if not named:
+            return []
+        with tarfile.open(fileobj=io.BytesIO(self.archive())) as tar:
+            copied = tar.getnames()
+        return [
+            f"--arg {name}={value} names a file that the app cannot see, because it runs in a copy "
+            f"of its `files`. If it needs that file, pass {printable(absolute(value))} instead."
+            for name, value in named.items()
+            if os.path.normpath(value) not in copied
+        ]
 
     @cached_property
     def _tree(self) -> ast.Module:

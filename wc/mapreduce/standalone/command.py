@@ -68,6 +68,8 @@ def _parser() -> argparse.ArgumentParser:
         help="Directory in which the app's pip packages are installed.")  # fmt: skip
     add("--encoding", default="", metavar="NAME",
         help="Encoding of files without a byte order mark (default: utf-8).")  # fmt: skip
+    add("--encoding-errors", choices=("strict", "replace"), default="strict",
+        help="Fail on invalid bytes (the default), or replace them with U+FFFD.")  # fmt: skip
     add("--json", action="store_true", help="Print the result as JSON.")
     return parser
 
@@ -97,7 +99,7 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
     except KeyboardInterrupt:
         reason, code = "The job was interrupted. No output was written.", 130
     else:
-        for line in summary.warnings(figures):
+        for line in figures["warnings"]:
             print(line, file=sys.stderr)
         out(json.dumps(figures) if options.json else summary.line(figures))
         return 0

@@ -9,16 +9,18 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Any
 
 from wc.core.files.user_paths import absolute
 from wc.core.messages import plural, sentence
 from wc.inputs import storage
-from wc.mapreduce import mit_lab_files, summary
+from wc.mapreduce import contents, mit_lab_files, summary
 from wc.mapreduce.engines import ENGINES
 from wc.mapreduce.engines.base import Engine
 from wc.mapreduce.errors import UsageError
 from wc.mapreduce.job import Counters, MapReduceJob
+from wc.mapreduce.loading import environment
 from wc.mapreduce.output import PART, publish, require_available
 from wc.mapreduce.standalone.planning import plan
 from wc.mapreduce.standalone.stored_job import StoredJob
@@ -34,12 +36,16 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         options.keep.mkdir(parents=True, exist_ok=True)
     began, output = time.monotonic(), absolute(options.output)
     with ExitStack() as cleanup, ExitStack() as stored_files:
-        job = plan(options, cleanup)
+        job, sample, escapes, warnings = plan(options, cleanup)
         cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
         job.make_folder()
         with ENGINES[options.engine](options.address, job) as engine:
             job = _check_workers(engine, job, options, stored_files)
+            if sample:
+                with environment.restored():  # The sequential engine loads the app here.
+                    warnings += next(engine.run(replace(job, splits=sample), "check_combiner", [0]))
             counted = _progress("map", engine.run(job, "map", list(job.splits)), len(job.splits))
+            summary.require_usable_records(counted)
             if options.keep:
                 if isinstance(job, StoredJob):
                     job.fetch(job.splits)
@@ -51,13 +57,16 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         if options.keep:
             mit_lab_files.write_results(job, options.keep)
         notes = job.notes()
+        contents.record(job.output, escapes=escapes)
         _publish(job, output)
+    figures = summary.figures(counted, notes)
     return {
         "output": options.output,
         "maps": len(job.splits),
         "reduces": job.reduces,
         "seconds": round(time.monotonic() - began, 3),
-        **summary.figures(counted, notes),
+        **figures,
+        "warnings": [*figures["warnings"], *warnings],
     }
 
 

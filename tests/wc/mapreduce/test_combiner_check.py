@@ -1,0 +1,86 @@
+"""A combine function that changes the result is reported, and a correct one is not."""
+
+import random
+
+import pytest
+
+from tests.wc.mapreduce.project import run
+
+GENERATOR = random.Random(1)
+TEXT = "".join(f"k{GENERATOR.randrange(9)} {GENERATOR.uniform(-9, 9)}\n" for _ in range(400))
+
+
+def app(value, combine, reduce):
+    return f"""
+import heapq, json, random, statistics
+def map(place, line):
+    key, x = line.split()[0], float(line.split()[1])
+    yield key, {value}
+def add(rows): return tuple(sum(column) for column in zip(*rows))
+def variance(n, total, squares): return squares / n - (total / n) ** 2
+def combine(key, v): {combine}
+def reduce(key, v): {reduce or combine}
+"""
+
+
+@pytest.mark.parametrize(
+    ("value", "combine", "reduce"),
+    [
+        ("x", "yield sum(v)", ""),
+        ("x", "yield round(sum(v), 2)", ""),
+        ("x", "yield sum(v)", "yield json.dumps({'total': sum(v)})"),
+        ("x * 1e30", "yield sum(v)", ""),
+        ("float('nan')", "yield sum(v)", ""),
+        ("(1, x + 1e9, (x + 1e9) ** 2)", "yield add(v)", "yield variance(*add(v))"),
+        ("x", "yield len(v), sum(v)", "n, total = add(v); yield total / n"),
+        ("(x, key)", "yield from heapq.nlargest(3, v)", ""),
+        ("int(x)", "yield from set(v)", "yield len(set(v))"),
+        ("str(int(x))", "yield ','.join(v)", ""),
+        ("(int(x),)", "yield tuple({item for row in v for item in row})", ""),
+        ("x", "yield random.choice(list(v))", ""),
+    ],
+)
+def test_a_correct_combiner_is_not_accused(tmp_path, value, combine, reduce):
+    run(tmp_path, app(value, combine, reduce), text=TEXT, warns=[])
+
+
+@pytest.mark.parametrize(
+    ("value", "combine", "reduce"),
+    [
+        ("x", "yield statistics.mean(v)", ""),
+        ("int(x)", "yield round(statistics.mean(v), 1)", ""),
+        ("key", "yield len(v)", ""),
+        ("1", "yield sum(v)", "yield len(v)"),
+        ("x", "yield max(v)", "yield sum(v)"),
+    ],
+)
+def test_a_combiner_that_changes_a_number_is_refused(tmp_path, value, combine, reduce):
+    message = run(tmp_path, app(value, combine, reduce), text=TEXT, code=1)
+    assert "combine() changes the result" in message
+
+
+def test_the_builtin_sum_is_checked_too(tmp_path):
+    source = app("int(x)", "pass", "yield statistics.mean(v)") + "combine = sum"
+    assert "combine() changes the result" in run(tmp_path, source, text=TEXT, code=1)
+
+
+def test_a_combiner_that_yields_its_key_is_refused(tmp_path):
+    source = app("1", "yield key, sum(v)", "yield sum(v)")
+    assert "combine() yields its key" in run(tmp_path, source, text=TEXT, code=1)
+
+
+def test_a_combiner_that_may_be_an_approximation_gets_a_warning(tmp_path):
+    source = app("x", "yield from list(v)[::2]", "yield sum(v)")
+    run(tmp_path, source, text=TEXT, warns=["combine() changes the result"])
+
+
+def test_the_sample_grows_if_keys_are_rare(tmp_path):
+    text = "".join(f"k{number % 2000} {number**2}\n" for number in range(6000))
+    run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
+
+
+@pytest.mark.parametrize("engine", ["sequential", "processes"])
+def test_the_check_does_not_affect_the_state_of_the_app(tmp_path, engine):
+    source = app("1", "yield sum(v)", "sum(v); yield next(ROWS)") + "ROWS = iter(range(999))"
+    found = run(tmp_path, source, f"--engine={engine}", text="a 1\na 2\nb 3\n", warns=[])
+    assert found == "a\t0\nb\t1\n"

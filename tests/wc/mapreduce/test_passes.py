@@ -1,0 +1,73 @@
+"""Apps can read a key's values several times, or a few at a time."""
+
+import tracemalloc
+
+import pytest
+
+from tests.wc.mapreduce.project import run, write
+from wc.mapreduce import values
+from wc.mapreduce.encoding import encode
+
+START = """\
+import heapq, itertools, statistics, helper
+def map(place, line): yield (), int(line)
+def reduce(key, v):
+"""
+HELPER = """
+def mean(items): return sum(items) / len(list(items))
+def first(items):
+    for item in items: return item
+"""
+
+
+@pytest.mark.parametrize("batch", [2, 200])
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("yield sum(v) / sum(1 for _ in v)", "3.0"),
+        ("yield sum(v) / len(v), helper.mean(v), statistics.mean(v), next(v)", "3.0 3.0 3 1"),
+        ("yield from heapq.nlargest(2, v)\n yield sum(v)", "6 2 9"),
+        ("yield int(any(x > 1 for x in v)), int(2 in v), sum(v)", "1 1 9"),
+        ("for a in v:\n  yield sum(b > a for b in v)", "2 1 0"),
+        ("for a in v:\n  if a < 0: return\n yield sum(v)", "9"),
+        ("yield from itertools.islice(sorted(v), 1)\n yield sum(v)", "1 9"),
+        ("yield helper.mean(v)", "3.0"),
+        ("for _ in 'ab':\n  yield sum(v)", "9 9"),
+        ("yield tuple(sum(v) for _ in 'ab')", "9 9"),
+        ("yield next(v)\n yield statistics.fmean(v)", "1 4.0"),
+        ("while batch := list(itertools.islice(v, 2)):\n  yield sum(batch)", "3 6"),
+        ("yield sum(itertools.takewhile(bool, v))\n yield sum(v)", "9 0"),
+        ("yield from zip(v, v)", "1 2"),
+        ("for a in v:\n  yield a, next(v, 0)", "1 2 6 0"),
+        ("v = iter(v)\n for a in v: break\n yield sum(v)", "8"),
+    ],
+)
+def test_each_pass_sees_what_its_author_meant(tmp_path, monkeypatch, batch, body, expected):
+    monkeypatch.setattr(values, "BATCH", batch)
+    write(tmp_path, {"helper.py": HELPER})
+    assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[]).split() == expected.split()
+
+
+@pytest.mark.parametrize(
+    ("body", "where"),
+    [
+        ("for a in v: break\n yield sum(v)", "app.py, line 4"),
+        ("next(iter(v))\n yield sum(v)", "app.py, line 4"),
+        ("helper.first(v)\n yield sum(v)", "helper.py, line 4"),
+        ("next(v)\n yield sum(v) + sum(v)", "app.py, line 5"),
+    ],
+)
+def test_an_unclear_pass_continues_with_a_warning(tmp_path, body, where):
+    write(tmp_path, {"helper.py": HELPER})
+    assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[where]) == "8\n"
+
+
+def test_values_that_do_not_fit_in_memory_can_be_read_twice(tmp_path, monkeypatch):
+    monkeypatch.setattr(values, "MEMORY_BYTES", 100_000)
+    tracemalloc.start()
+    try:
+        items = values.stored((encode(f"{number:1000}") for number in range(20_000)), tmp_path)
+        assert sum(map(int, items)) == sum(map(int, items)) == sum(range(20_000))
+        assert tracemalloc.get_traced_memory()[1] < 5_000_000
+    finally:
+        tracemalloc.stop()
