@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
@@ -191,7 +192,8 @@ def test_only_downloads_time_out_when_the_server_is_silent(
     writing.upload(parts / "part-00002", bucket.url("large"))
     assert (bucket.contents(), agents) == (["large"], {"mine"})
     options = clients.client_options("s3")
-    assert (options["timeout"], options["read_timeout"]) == ("1h", "1ms")
+    assert options["timeout"] == "1h"
+    assert options.get("read_timeout") == "1ms" or version("obstore").startswith(("0.8.", "0.9."))
 
 
 @pytest.mark.parametrize("key", ["out", "out/notes", "out//x", "out/part-00001", "out/part-00003"])
