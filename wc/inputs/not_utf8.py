@@ -29,8 +29,8 @@ def not_utf8(offset: int, content: bytes, begin: int = 0) -> str:
     not_ascii = len(text) - len(text.encode("ascii", "ignore"))
     if not_ascii >= 2 * text.count("\ufffd") or content.startswith(MARK):
         return (
-            f"is not valid UTF-8 at {place}, but the surrounding text is valid. Fix the file. "
-            "For a word count, you can also use --encoding-errors replace."
+            f"is not valid UTF-8 at {place}, but the surrounding text is valid. Fix the file, or "
+            "use --encoding-errors replace."
         )
     line = before.rfind(NEWLINE) + 1
     if encoding := likely_encoding(content[line:][:NEAR_BYTES]):

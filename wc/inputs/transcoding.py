@@ -95,8 +95,8 @@ def line_end(block: bytes, newline: bytes, start: int = 0) -> int:
 def invalid(codec: str, offset: int) -> str:
     """Explain that a file cannot be decoded. The caller puts the path in front."""
     return (
-        f"is not valid {codec} at byte {offset}. Check the encoding, or fix the file. For a word "
-        "count, you can also use --encoding-errors replace."
+        f"is not valid {codec} at byte {offset}. Check the encoding, fix the file, or use "
+        "--encoding-errors replace."
     )
 
 

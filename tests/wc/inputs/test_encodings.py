@@ -72,7 +72,7 @@ def test_any_split_size_gives_the_same_words_and_lines(
     path.write_bytes(pack(text.encode(codec)))
     lines = plain.splitlines(keepends=True)
     starts = [len(text) - len("".join(lines[number:])) for number in range(len(lines))]
-    offsets = [len(text[:start].encode(codec)) for start in starts]
+    offsets = [0, *(len(text[:start].encode(codec)) for start in starts[1:])]
     for size in (*range(1, 12), 1000):
         # If it is split anywhere, expect the original text, with offsets in the file's own bytes
         parts = splits(path, option, size)
