@@ -55,14 +55,18 @@ class Loops:
 def _classify(tree: ast.Module) -> Iterator[tuple[int, Loop]]:
     """Yield the lines whose loops may stop early. A later item overrides an earlier one."""
     found: list[tuple[Loop, int, int | None]] = []
+    aliases = (node for node in ast.walk(tree) if isinstance(node, ast.alias))
+    calls = CALLS | {
+        one.asname: CALLS[one.name] for one in aliases if one.asname and one.name in CALLS
+    }
     for node in ast.walk(tree):
         match node:
             case ast.Call(ast.Name("next"), [ast.Name(), *_]):
                 pass  # This does not begin a loop.
             case ast.Call(_, [first, *_]) | ast.For(iter=first) if _is_copy(first):
                 pass
-            case ast.Call(ast.Name(name) | ast.Attribute(_, name)) if name in CALLS:
-                found.append((CALLS[name], node.lineno, node.end_lineno))
+            case ast.Call(ast.Name(name) | ast.Attribute(_, name)) if name in calls:
+                found.append((calls[name], node.lineno, node.end_lineno))
             case ast.Try(body):
                 found.append((Loop.MAY_STOP, node.lineno, body[-1].end_lineno))
             case ast.For():

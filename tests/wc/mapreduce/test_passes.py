@@ -36,6 +36,7 @@ def first(items):
         ("yield tuple(sum(v) for _ in 'ab')", "9 9"),
         ("yield next(v)\n yield statistics.fmean(v)", "1 4.0"),
         ("while batch := list(itertools.islice(v, 2)):\n  yield sum(batch)", "3 6"),
+        ("from itertools import islice as take\n yield sum(take(v, 5)), sum(take(v, 5))", "9 0"),
         ("yield sum(itertools.takewhile(bool, v))\n yield sum(v)", "9 0"),
         ("yield from zip(v, v)", "1 2"),
         ("for a in v:\n  yield a, next(v, 0)", "1 2 6 0"),
