@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from faultline.wc_client.hosts import HostError, JobHosts
+from provision.connect import ssh_config
 from provision.connect.contract import CommandFailed
 from provision.connect.factory import capabilities
 from provision.host.layout import secret_path
@@ -48,11 +49,12 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
         "port": inventory.redis.port,
         "user": USER,
         "password_file": secret_path(folder, USER),
-        "enter": _enter(inventory, target),
+        "enter": "",
         "tls": None,
     }
     with JobHosts(inventory) as cluster:
         _check(cluster, target, place)
+        place["enter"] = _enter(inventory, target)
         place["tls"] = _tls_files(cluster, target, f"{folder}/etc/wc.json")
         job = None
         if listener.is_person:
@@ -62,7 +64,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
                 job = finding.find(cluster)
     shell = ""
     if not capabilities(inventory).is_local:
-        shell = f"{place['enter']}{'' if target.user in ('', 'root') else ' sudo -s'}"
+        shell = place["enter"] + ("" if ssh_config.target(target).user == "root" else " sudo -s")
     return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
 
 
@@ -88,8 +90,7 @@ def _enter(inventory: Inventory, host: Host) -> str:
         return f"nsenter --net=/run/netns/{inventory.namespace(host)}"
     if capabilities(inventory).is_local:
         return "env"
-    address = host.ssh_address or host.address
-    return f"ssh -t -p {host.port} {host.user}@{address}"
+    return ssh_config.login_command(host, inventory.cluster.known_hosts, "-t")
 
 
 def explain(place: Place, job: str, shell: str) -> str:

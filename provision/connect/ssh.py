@@ -26,7 +26,15 @@ from provision.connect.contract import (
     RawResult,
     kill,
 )
-from provision.connect.ssh_config import Target, config, options, revoked_keys, target
+from provision.connect.ssh_config import (
+    Target,
+    config,
+    file_option,
+    login_command,
+    options,
+    revoked_keys,
+    target,
+)
 from provision.inventory.model import Host
 from provision.reporting.formats import sentence
 
@@ -165,10 +173,8 @@ class SshConnector(Connector):
         )
 
     def _host_key(self, message: str, fingerprint: str) -> str:
-        path, words = self._known_hosts, [*options(self.host), f"-l{self._target().user}"]
-        accept = shlex.join(
-            ["ssh", *words, f"-oUserKnownHostsFile={path}", self.host.ssh_address, "true"]
-        )
+        path = self._known_hosts
+        accept = f"{login_command(self.host, path)} true"
         if " host key is known for " in message:
             return (
                 f"The host key {fingerprint} is not in {path}. Verify the fingerprint by running"
@@ -248,7 +254,8 @@ class SshConnector(Connector):
         where, user = self._where(), self._target().user
         if (connection := self._connection) and connection.is_lost():
             return ConnectionFailed(f"{where}: The connection was lost. Try again.")
-        advice = f"Run `ssh {user}@HOST true` to check that {user}'s login shell can run commands."
+        login = login_command(self.host, self._known_hosts)
+        advice = f"Run `{login} true` to check that {user}'s login shell can run commands."
         if user != "root":
             advice = (
                 f"Allow {user} to use sudo without a password (NOPASSWD: ALL), or set"
@@ -277,7 +284,7 @@ class _Connection:
         folder = Path(self._folder.name)
         (folder / "config").write_bytes(os.fsencode(config()))
         (folder / "revoked").write_text(revoked_keys(known_hosts), "utf-8")
-        files = f'"{known_hosts}" "{folder}/revoked"'
+        files = f"{file_option(known_hosts)} {file_option(folder / 'revoked')}"
         socket = f"-oControlPath={folder}/socket"
         settings = OPTIONS | {"UserKnownHostsFile": files, "ControlMaster": "yes"}
         words = [*options(host), *(f"-o{key}={value}" for key, value in settings.items()), socket]

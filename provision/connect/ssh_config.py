@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import pwd
+import shlex
 import subprocess
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 
@@ -16,7 +19,7 @@ GLOBAL_KNOWN_HOSTS = (Path("/etc/ssh/ssh_known_hosts"), Path("/etc/ssh/ssh_known
 def config() -> str:
     """Return an ssh_config that includes the standard files and makes root the default user."""
     home = Path.home()
-    return f"Include {home}/.ssh/config\nInclude /etc/ssh/ssh_config\nMatch all\nUser root\n"
+    return f'Include "{home}/.ssh/config"\nInclude /etc/ssh/ssh_config\nMatch all\nUser root\n'
 
 
 def options(host: Host) -> list[str]:
@@ -25,10 +28,31 @@ def options(host: Host) -> list[str]:
         "Port": host.port,
         "User": host.user,
         "ProxyCommand": host.proxy_command,
-        "IdentityFile": host.identity_file,
+        "IdentityFile": host.identity_file and file_option(host.identity_file),
         "IdentitiesOnly": "yes" if host.identity_file else "",
     }
     return [f"-o{key}={value}" for key, value in settings.items() if value]
+
+
+def file_option(path: str | Path) -> str:
+    """Format a path for an option that ssh splits at spaces and searches for % tokens."""
+    text = str(Path(path).absolute()).replace("%", "%%")
+    return f'"{text}"' if " " in text or "'" in text else text
+
+
+def login_command(host: Host, known_hosts: Path, *flags: str) -> str:
+    """Return an `ssh` command that a user can type in any directory to log in as faultline does.
+
+    Raises ValueError if OpenSSH rejects the host's settings.
+    """
+    words = ["ssh", *flags]
+    # ssh finds its configuration through the user database, whereas `config` follows $HOME.
+    own = Path.home() / ".ssh/config"
+    if own.is_file() and Path.home() != Path(pwd.getpwuid(os.getuid()).pw_dir):
+        words += ["-F", str(own)]
+    words += options(replace(host, user=target(host).user))
+    words += [f"-oUserKnownHostsFile={file_option(known_hosts)}", "-oRemoteCommand=none"]
+    return shlex.join([*words, host.ssh_address])
 
 
 def revoked_keys(known_hosts: Path) -> str:

@@ -12,7 +12,7 @@ import pytest
 
 from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
-from provision.connect.ssh_config import Target, target
+from provision.connect.ssh_config import Target, login_command, target
 from provision.inventory.model import Host
 from tests.machine import needs_program
 from tests.netns import TestCluster, poll
@@ -76,6 +76,23 @@ def test_a_host_that_only_ssh_config_describes(over_ssh: TestCluster, home: Path
     alias.edit(edit)
     with alias.connector("h1") as connector:
         assert connector.run("id -un").stdout == "root\n"
+
+
+@pytest.mark.cluster
+def test_the_login_command_works_in_any_directory(
+    over_ssh: TestCluster, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The host is an alias from ssh_config, and its files have relative, awkward names."""
+    host, known_hosts = over_ssh.inventory.host("h1"), Path("known 100% hosts")
+    (home / ".ssh/config").write_text(f"Host box\nHostName {host.address}\nRemoteCommand tmux\n")
+    monkeypatch.chdir(home)
+    shutil.copy(host.identity_file, "my key")
+    shutil.copy(over_ssh.inventory.cluster.known_hosts, known_hosts)
+    host = replace(host, ssh_address="box", identity_file="my key")
+    with SshConnector(host, known_hosts) as connector:
+        assert connector.run("id -un").stdout == "root\n"
+    command = f"cd / && {login_command(host, known_hosts, '-oBatchMode=yes')} id -un"
+    assert subprocess.check_output(["sh", "-c", command], text=True) == "root\n"
 
 
 @pytest.mark.cluster

@@ -116,6 +116,12 @@ def test_provision_as_such_a_user(provisioned: TestCluster) -> None:
     assert "Ready to accept connections" in shown
 
 
+def test_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestCluster) -> None:
+    (line,) = re.findall(r"^    (ssh .*)$", provisioned.fab("connect").stdout, re.MULTILINE)
+    output = subprocess.check_output(["sh", "-c", line], input="id -u\n", text=True)
+    assert "0" in output.splitlines()
+
+
 def test_a_job(provisioned: TestCluster) -> None:
     """Given hosts that are to count what each has, whatever the inventory says: on one machine, the
     same files."""
