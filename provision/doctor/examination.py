@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
 
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
@@ -36,6 +37,7 @@ from provision.doctor.trials import (
 from provision.host import server_commands
 from provision.host.gathering.fact_commands import machine_facts, needed_programs
 from provision.host.gathering.facts import Facts, version
+from provision.host.layout import tls_files
 from provision.host.site import REDIS_AT_LEAST, dotted
 from provision.inventory.model import Host, Inventory
 from provision.reporting.output import sudo_command
@@ -45,6 +47,7 @@ PYTHON_AT_LEAST = (3, 11, 0)
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
 FREE_BYTES = 2 << 30  # warn if there is less free space than this
 HOST_SECONDS = 60
+EXPIRY_NOTICE = timedelta(days=90)  # warn if a certificate expires sooner than this
 TRY_AGAIN = "Fix the problem and run `fab doctor` again."
 
 
@@ -84,6 +87,9 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     yield from _try((*raft_trials(inventory), *disk_trials(inventory)), _run_here)
     yield from _disk(_run_here(_space(data))[1], data)
     yield from _cgroups()
+    for host in inventory.hosts if inventory.redis.tls else ():
+        for finding in _certificates(inventory.folder(host), _run_here):
+            yield replace(finding, subject=f"{host.name} {finding.subject}")
     yield from (Finding(WARNING, "logout", *risk) for risk in logout.on_this_machine(inventory))
     if has_namespace and os.geteuid() == 0:
         trials, remove = namespaces(secrets.token_hex(3))
@@ -108,6 +114,7 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
     findings += _try((*raft_trials(inventory), *disk_trials(inventory)), run)
     findings += _disk(run(_space(host.data))[1], host.data)
     findings += _try((CGROUPS, *PARTITIONS), run)
+    findings += _certificates(inventory.folder(host), run)
     if python >= PYTHON_AT_LEAST:
         risks = logout.on_ssh_host(inventory, connector)
         findings += [Finding(WARNING, "logout", *risk) for risk in risks]
@@ -250,6 +257,28 @@ def _disk(available: str, folder: str) -> Iterator[Finding]:
     text = f"{free / (1 << 30):.1f} GiB free in {folder}"
     fix = "Free up some space for Redis checkpoints and logs."
     yield _finding(free >= FREE_BYTES, "disk", text, text, fix, WARNING)
+
+
+def _certificates(folder: str, run: Callable[[str], tuple[int, str]]) -> Iterator[Finding]:
+    """Check a host's certificates, if it has any. Its clients use the same one as its servers."""
+    paths = tls_files(folder)
+    if run(f"[ -e {paths['ca']} ] || [ -e {paths['certificate']} ]")[0] != 0:
+        return
+    from provision.host.secrets import certificates  # noqa: PLC0415 - slow to import
+
+    now = datetime.fromtimestamp(int(run("date +%s")[1]), UTC)  # the host goes by its own clock
+    pems = {name: run(f"cat {paths[name]}")[1].encode() for name in ("ca", "certificate")}
+    fix = "Run `fab provision` to renew it."
+    for name, subject in (("ca", "CA certificate"), ("certificate", "host certificate")):
+        if not (certificate := certificates.read(pems[name], pems["ca"])):
+            text = f"{paths[name]} is missing, damaged or not signed by the cluster's CA"
+            yield Finding(PROBLEM, subject, text, fix)
+        elif certificate.expires < now:
+            yield Finding(PROBLEM, subject, f"expired on {certificate.expires:%Y-%m-%d}", fix)
+        else:
+            text = f"expires on {certificate.expires:%Y-%m-%d}"
+            lasts = certificate.expires > now + EXPIRY_NOTICE
+            yield _finding(lasts, subject, text, text, fix, WARNING)
 
 
 def _cgroups() -> Iterator[Finding]:

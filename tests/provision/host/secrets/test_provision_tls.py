@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -63,6 +63,12 @@ def test_certificates_are_created_renewed_and_removed(tmp_path: Path) -> None:
             path = cluster.folder(name) / "etc/tls/ca.crt"
             path.write_bytes(certificates.for_authority(key, past).pem)
         assert not connects(cluster)
+        soon, own = datetime.now(UTC) + timedelta(30), (h1 / "secrets/client.key").read_bytes()
+        expiring = certificates.for_host("h1", "198.18.0.1", own, key, soon)
+        (h1 / "tls/host.crt").write_bytes(expiring.pem)
+        levels = {f["subject"]: f["level"] for f in cluster.json("doctor", code=1)["findings"]}
+        assert levels["h1 CA certificate"] == levels["h2 CA certificate"] == "problem"
+        assert (levels["h1 host certificate"], levels["h2 host certificate"]) == ("warning", "ok")
         before = etc(cluster)
         assert "ca.crt" in cluster.fab("provision", "--check").stdout
         assert etc(cluster) == before
