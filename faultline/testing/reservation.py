@@ -9,19 +9,18 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from zlib import crc32
 
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.dispatch.temporary_cluster import destroy
+from faultline.dispatch.temporary_cluster import destroy, is_absent
 from faultline.testing import cleanup, conflicts
 from faultline.testing.locks import Lock, lock_path, try_lock, wait_for_lock
-from provision import own_namespaces
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
-from provision.inventory.model import Inventory, load
+from provision.inventory.model import InventoryError, load
 from provision.inventory.renaming import renamed
 from provision.named_inventory import open_inventory
 
@@ -29,8 +28,8 @@ from provision.named_inventory import open_inventory
 class Reservation:
     """Exclusive use of a cluster until `stack` is closed.
 
-    The cluster is then destroyed, unless it already existed. Messages about waiting are passed to
-    `say`. Raises CommandError if the inventory is invalid or the cluster stays busy.
+    The cluster is then destroyed, unless it may already have existed. Messages for the user are
+    passed to `say`. Raises CommandError if the inventory is invalid or the cluster stays busy.
     """
 
     def __init__(self, stack: ExitStack, path: Path | None, say: Callable[[str], None]) -> None:
@@ -67,7 +66,7 @@ class Reservation:
                 self._ports = self._wait(f"{self._name}.ports", reason)
             lock = self._free_name()
         os.ftruncate(lock.descriptor, 0)  # a killed process may have left its inventory there
-        if not _exists(self.inventory):
+        if is_absent(self.inventory):
             locks = [lock, self._ports] if self._ports else [lock]
             self._stack.enter_context(cleanup.destroyed_afterwards(self.inventory, locks))
 
@@ -78,8 +77,20 @@ class Reservation:
         # Other users and other controllers can only see locks on the hosts.
         connections = self._stack.enter_context(Hosts(self.inventory))
         self._stack.enter_context(exclusive_hosts(connections, hosts, PYTEST))
-        if not _exists(self.inventory):
-            self._stack.callback(destroy, self._path, self._name)
+        if is_absent(self.inventory):
+            self._stack.callback(self._destroy_remote)
+
+    def _destroy_remote(self) -> None:
+        """Destroy the cluster, unless the inventory has been edited and may describe another."""
+        with suppress(InventoryError):
+            current = load(self._path)
+            if (current.cluster.name, current.hosts) == (self._name, self.inventory.hosts):
+                destroy(self._path, self._name)
+                return
+        self._say(
+            f"Cluster {self._name} was not destroyed, because {self._path} changed during the"
+            " tests. Restore the file and run `faultline destroy`."
+        )
 
     def _free_name(self) -> Lock:
         """Lock and use the inventory's cluster name if it is free, or else a random one."""
@@ -100,12 +111,3 @@ class Reservation:
             f" {obstacle}."
         )
         return self._stack.enter_context(closing(wait_for_lock(lock_path(file), reason, self._say)))
-
-
-def _exists(inventory: Inventory) -> bool:
-    """Return True if any host is running or still has data on disk."""
-    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
-    if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
-        folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
-    hosts = CoreCluster(inventory.path).run("status", codes=(0, 1, 2)).get("hosts", {})
-    return folder.exists() or any(host["processes"] for host in hosts.values())

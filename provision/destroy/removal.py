@@ -52,11 +52,12 @@ if [ -e $unit ] && grep -qF {folder}/ $unit; then
     echo '{changed}{unit}'
 fi
 """
-# Remove the marker file last, so that a partly deleted directory is still recognized as ours.
+# Remove the marker file last, so that a partly deleted directory is still recognized as ours. A
+# file system that someone has mounted further down is not ours to empty.
 FOLDERS = """
 set -e
 {ours}
-empty() {{ find $1 -mindepth 1 -maxdepth 1 ! -name {mark} -exec rm -rf {{}} +; }}
+empty() {{ find $1 -mindepth 1 -maxdepth 1 ! -name {mark} -exec rm -rf --one-file-system {{}} +; }}
 remove() {{
     [ -e $1 ] || return 0
     if ! ours $1; then echo "$1 {not_ours}" >&2; exit 1; fi

@@ -118,8 +118,10 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
     if python >= PYTHON_AT_LEAST:
         risks = logout.on_ssh_host(inventory, connector)
         findings += [Finding(WARNING, "logout", *risk) for risk in risks]
-    others = f"find {host.data} -mindepth 2 -maxdepth 2 -type d ! -name env"
-    _, folders = run(f"{others} ! -path '{inventory.cluster_folder(host)}/*' 2>/dev/null")
+    marks = f"find {host.data} -mindepth 3 -maxdepth 3 -name {placement.MARK}"
+    _, folders = run(
+        f"{marks} ! -path '{inventory.cluster_folder(host)}/*' -printf '%h\\n' 2>/dev/null"
+    )
     fix = "Destroy that cluster if it is no longer in use."
     for folder in folders.split():
         text = f"data directory {folder} belongs to another cluster"

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from cgroups.processes import all_pids
 from provision.connect.factory import capabilities
+from provision.connect.placement import MARK
 from provision.host import namespaces
 from provision.host.layout import user_comment
 from provision.inventory.model import Inventory
@@ -104,9 +105,9 @@ def _items(inventory: Inventory) -> Iterator[_Item]:
 
 
 def _host_folders(base: Path) -> list[Path]:
-    """Return every <base>/<cluster>/<host> directory."""
+    """Return every <base>/<cluster>/<host> directory that provisioning has marked as its own."""
     hosts = [host for cluster in _folders(base) for host in _folders(cluster)]
-    return [host for host in hosts if host.name != "env"]
+    return [host for host in hosts if os.path.exists(host / MARK)]
 
 
 def _folders(path: Path) -> list[Path]:

@@ -56,9 +56,11 @@ def test_what_cannot_be_removed(cluster: TestCluster) -> None:
     busy.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "faultline-test", busy], check=True)
     try:
+        (busy / "precious").touch()
         error = cluster.json("destroy", "--yes", code=1)["hosts"]["h1"]["error"]
         assert "Could not remove directories and users" in error
         assert f"{busy}" in error
+        assert (busy / "precious").exists()
     finally:
         subprocess.run(["umount", busy], check=True)
     assert (folder / ".faultline").exists()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -77,11 +78,13 @@ def test_doctor_over_ssh_examines_the_hosts(over_ssh: TestCluster) -> None:
     answer why. Expect a cluster of somebody else to be named."""
     other = over_ssh.folder("h1").parents[1] / f"{over_ssh.name}-other/h9"
     other.mkdir(parents=True)
+    (other / ".faultline").touch()
+    other.with_name("foreign").mkdir()
     try:
         findings = over_ssh.json("doctor")["findings"]
     finally:
-        other.rmdir()
-        other.parent.rmdir()
+        shutil.rmtree(other.parent)
+    assert str(other.with_name("foreign")) not in str(findings)
     subjects = {f["subject"] for f in findings}
     for host in ("h1", "h2"):
         needed = ("ssh", "python", "redis-server", "disk", "iptables", "cgroups", "htb")

@@ -7,18 +7,28 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
 
 from faultline.testing.conflicts import obstacle
 from faultline.testing.locks import lock_path
+from faultline.testing.reservation import Reservation
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
 from tests.machine import require_root
-from tests.netns import CHECKOUT, TestCluster, poll, ssh_cluster, unique_name, write_inventory
+from tests.netns import (
+    CHECKOUT,
+    TestCluster,
+    netns_cluster,
+    poll,
+    ssh_cluster,
+    unique_name,
+    write_inventory,
+)
 
 pytestmark = pytest.mark.cluster
 SECONDS = 400
@@ -162,6 +172,57 @@ def test_ssh_hosts_are_refused_while_another_controller_tests_them(tmp_path: Pat
     ):
         assert process.wait(SECONDS) == 1
         assert f"h1: Another pytest process is using cluster {cluster.name}" in output(cluster)
+
+
+def leave_data(cluster: TestCluster, host: str) -> Path:
+    """Make a host look provisioned but stopped, and return its marker file."""
+    cluster.folder(host).mkdir(parents=True)
+    for folder in (cluster.folder(host).parent, cluster.folder(host)):
+        (folder / ".faultline").touch()
+    return cluster.folder(host) / ".faultline"
+
+
+def test_ssh_hosts_are_destroyed_only_if_they_were_known_to_be_empty(tmp_path: Path) -> None:
+    with (
+        TemporaryDirectory(dir="/var/tmp") as elsewhere,
+        ssh_cluster(tmp_path, hosts=2) as cluster,
+        ExitStack() as session,
+    ):
+        # These hosts share the controller's disk, so give h2 a directory that only it would check.
+        cluster.edit(lambda document: document["hosts"][1].update(data=elsewhere))
+        original, messages = cluster.path.read_text(), list[str]()
+
+        Reservation(session, cluster.path, messages.append)
+        data = leave_data(cluster, "h2")
+        session.close()
+        assert not data.exists()
+
+        keys = (known_hosts := tmp_path / "known_hosts").read_text()
+        for known in (keys, keys.splitlines()[0]):  # without its key, h2 is unreachable
+            leave_data(cluster, "h2")
+            known_hosts.write_text(known)
+            Reservation(session, cluster.path, messages.append)
+            known_hosts.write_text(keys)
+            session.close()
+            assert data.exists()
+            cluster.fab("destroy", "--yes")
+
+        Reservation(session, cluster.path, messages.append)
+        cluster.edit(lambda document: document["cluster"].update(name=unique_name()))
+        data = leave_data(cluster, "h2")
+        session.close()
+        assert data.exists()
+        assert "was not destroyed" in messages[0]
+        cluster.path.write_text(original)
+
+
+def test_a_temporary_cluster_does_not_take_over_an_existing_one(tmp_path: Path) -> None:
+    with netns_cluster(tmp_path, hosts=1) as cluster:
+        data = leave_data(cluster, "h1")
+        command = [sys.executable, "-m", "faultline.chaos.cuts", "--only=1", "--name", cluster.name]
+        done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+        assert (done.returncode, "already exists" in done.stderr) == (2, True)
+        assert data.exists()
 
 
 def test_logs_are_kept_when_setup_fails(tmp_path: Path) -> None:
