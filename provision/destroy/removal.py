@@ -15,6 +15,8 @@ from provision.host.layout import unit_name, unit_path, user_comment
 from provision.inventory.model import Host, Inventory
 
 CHANGED = "removed: "
+#: How long to keep trying to remove a user that is still in use, in seconds.
+USER_SECONDS = 30
 NOT_OURS = "was not created by faultline (it has no {mark} file), so it was left untouched."
 REQUIRE_OURS = """
 {ours}
@@ -78,7 +80,14 @@ fi
 remove {cluster_folder}
 for user in {users}; do
     if getent passwd $user | cut -d: -f5 | grep -qxF {comment}; then
-        setsid userdel $user  # finishes even if this script is killed
+        # userdel refuses while any process has the user's ID, even one that is about to exit.
+        # With setsid, it finishes even if this script is killed.
+        polls=0
+        until errors=$(setsid userdel $user 2>&1); do
+            polls=$((polls + 1))
+            if [ $polls -gt {user_seconds} ]; then echo "$errors" >&2; exit 1; fi
+            sleep 1
+        done
         echo "{changed}user $user"
     fi
 done
@@ -109,6 +118,7 @@ def values(inventory: Inventory, host: Host) -> dict[str, str]:
         "cluster_folder": inventory.cluster_folder(host),
         "base": host.data,
         "users": " ".join(users),
+        "user_seconds": str(USER_SECONDS),
         "comment": quote(user_comment(cluster)),
         "unit": unit_name(cluster),
         "unit_path": unit_path(cluster),

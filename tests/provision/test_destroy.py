@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import pwd
 import shutil
+import signal
 import subprocess
 from contextlib import suppress
 from pathlib import Path
@@ -10,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from provision.host import namespaces
-from tests.netns import TestCluster, netns_cluster
+from tests.netns import TestCluster, netns_cluster, poll
 
 #: They come last: the cluster is gone after them.
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
@@ -66,6 +69,26 @@ def test_what_cannot_be_removed(cluster: TestCluster) -> None:
     assert (folder / ".faultline").exists()
     cluster.fab("destroy", "--yes")
     assert not folder.parent.exists()
+
+
+def test_destroy_outlasts_processes_that_supervisord_did_not_start(tmp_path: Path) -> None:
+    """A command that bypassed the fork server is killed, and any other process is waited for."""
+    with netns_cluster(tmp_path, hosts=1, workers={"per_host": 1}) as cluster:
+        cluster.fab("provision")
+        folder, user = cluster.folder("h1"), cluster.inventory.worker_user
+        poll(lambda: cluster.all_run("h1"))
+        os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)
+        endless = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
+        endless += ["--config", folder / "etc/wc.json"]
+        lingering = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 2"]
+        with (
+            subprocess.Popen(endless, user=user, cwd="/", stdin=subprocess.PIPE) as command,
+            subprocess.Popen(lingering, user=user, cwd="/") as other,
+        ):
+            cluster.fab("destroy", "--yes")
+            assert (command.wait(), other.wait()) == (-signal.SIGKILL, 0)
+        assert user not in [entry.pw_name for entry in pwd.getpwall()]
+        assert not namespaces.of_cluster(cluster.name)
 
 
 def test_a_folder_that_provision_did_not_make(tmp_path: Path) -> None:

@@ -85,6 +85,8 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     shell:
 
     - It is the supervisord that the host's systemd unit started.
+    - It belongs to one of `uids` and is one of the controller's `python -m wc` commands. These run
+      on their own if the fork server is slow to respond.
     - Its environment points to the host's supervisord.
     - It runs in the host's directory, and its command line mentions that directory.
     - It runs in the host's directory, belongs to one of `uids` and has no terminal.
@@ -97,6 +99,8 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
         return True  # in the foreground, it does not change to the host's directory
     if owner.st_uid not in uids:
         return names_folder and _works_inside(process.pid, folder)
+    if words[:4] == [f"{folder}/env/bin/python", "-P", "-m", "wc"]:
+        return True
     with users.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
         if _works_inside(process.pid, folder):
             return names_folder or not process.has_terminal
