@@ -22,11 +22,12 @@ import msgspec
 from faultline.history import verdict as verdicts
 from faultline.jobs.mapreduce import verifying
 from faultline.jobs.planning import revisions
-from faultline.jobs.state.finding import require
+from faultline.jobs.state.finding import all_origins, require
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.wc_client.host_file import HostFile, host_file
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
@@ -114,8 +115,8 @@ def verify(
     with ExitStack() as files:
         try:
             expected = _recount_job(cluster, spec, progress.update, hosts, files)
-        except HostError as error:
-            return answer | {"reason": str(error)}
+        except (HostError, JobError) as error:
+            return answer | {"reason": _with_working_advice(cluster, spec, str(error))}
         answer |= {"words": expected.words, "tokens": expected.tokens}
         names = format_list(host.name for host in hosts)
         report(f"comparing {plural(expected.words, 'distinct word')} with the counts on {names}")
@@ -130,10 +131,38 @@ def verify(
         answer["differences"] += [[replica, *row] for row in result["differences"]]
     wrong = [name for name, result in answer["replicas"].items() if result["different"]]
     alike = len({result["different"] for result in answer["replicas"].values()}) == 1
-    if wrong and alike and (reason := _changed_input(cluster, spec)):
+    if (
+        wrong
+        and alike
+        and (reason := _lost_input(cluster, spec, hosts) or _changed_input(cluster, spec))
+    ):
         wrong, failures = [], [reason]
     verdict = verdicts.Verdict.of(wrong, failures).verdict
     return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+
+
+def _lost_input(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> str:
+    """Return an explanation if ``hosts`` may never have had some of the input, or else ""."""
+    lost = sorted(set(spec.origins) - {host.name for host in hosts})
+    if spec.shared or not lost or cluster.inventory.cluster.connection in LOCAL:
+        return ""
+    listed = {host.name for host in cluster.inventory.hosts}
+    why = "was excluded" if lost[0] in listed else "is no longer in the inventory"
+    return (
+        f"The files on {lost[0]} cannot be recounted, because {lost[0]} {why} and"
+        f" {hosts[0].name} does not have the same files. To count only the files that remain, start"
+        " a new job."
+    )
+
+
+def _with_working_advice(cluster: JobHosts, spec: JobSpec, reason: str) -> str:
+    """Replace a host's advice to update the job, if the update would be refused."""
+    problem, advice, _ = reason.partition("Run `fab start-job --update")
+    try:
+        all_origins(cluster, spec)
+    except JobError as error:
+        return f"{problem}{error}" if advice else reason
+    return reason
 
 
 def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
@@ -248,7 +277,8 @@ def recount(
 ) -> Counter[str]:
     """Count the words in a job's input on the given hosts.
 
-    Raises HostError if a host is unreachable or its recount fails.
+    Raises HostError if a host is unreachable or its recount fails, or JobError if only other hosts
+    had some of the files.
     """
     # Each origin recounts its own files. The first host covers any origin that is not in `hosts`.
     names = {host.name for host in hosts}
@@ -262,7 +292,13 @@ def recount(
         for origin in [origin for origin, counter in shares.items() if counter == host]:
             with host_file(cluster, host, "recount") as remote:
                 options = ["--out", remote.path, "--origin", origin]
-                _run_recount(cluster, spec, host, options, partial(report, origin))
+                try:
+                    _run_recount(cluster, spec, host, options, partial(report, origin))
+                except HostError as error:
+                    stands_in = origin != host.name and isinstance(error.__cause__, CommandFailed)
+                    if stands_in and (reason := _lost_input(cluster, spec, hosts)):
+                        raise JobError(reason) from error
+                    raise
                 contents.append(remote.get())
         return contents
 
