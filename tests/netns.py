@@ -161,10 +161,13 @@ def netns_cluster(folder: Path, hosts: int = 3, **tables: dict[str, Any]) -> Ite
 
 
 @contextmanager
-def ssh_cluster(folder: Path, hosts: int = 3, **tables: dict[str, Any]) -> Iterator[TestCluster]:
+def ssh_cluster(
+    folder: Path, hosts: int = 3, disk: Path | None = None, **tables: Any
+) -> Iterator[TestCluster]:
     """An SSH cluster: an sshd in each namespace of a network made for it; not provisioned.
 
-    `folder` gets login, host_h1, ... (keys), known_hosts, and the inventory.
+    `folder` gets login, host_h1, ... (keys), known_hosts, and the inventory. If `disk` is given,
+    h1 sees `disk`/h1 in its place, and so on.
     """
     require_root()
     network = unique_name()
@@ -198,7 +201,7 @@ def ssh_cluster(folder: Path, hosts: int = 3, **tables: dict[str, Any]) -> Itera
     try:
         namespaces.create(wires, wires.hosts)
         for host in wires.hosts:
-            start_sshd(wires, host.name, folder)
+            start_sshd(wires, host.name, folder, disk)
         cluster = write_inventory(folder / "ssh.toml", document)
         try:
             yield cluster
@@ -208,14 +211,19 @@ def ssh_cluster(folder: Path, hosts: int = 3, **tables: dict[str, Any]) -> Itera
         namespaces.remove(wires)
 
 
-def start_sshd(wires: Inventory, host: str, folder: Path) -> None:
+def start_sshd(wires: Inventory, host: str, folder: Path, disk: Path | None = None) -> None:
     """An sshd inside a namespace. It needs /run/sshd, and its absolute path to re-execute."""
     Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
     config = folder / f"sshd_{host}.conf"
     config.write_text(SSHD.format(keys=folder, host=host))
     enter = f"--net=/run/netns/{wires.namespace(wires.host(host))}"
     log = folder / f"sshd_{host}.log"
-    subprocess.run(["nsenter", enter, "/usr/sbin/sshd", "-f", config, "-E", log], check=True)
+    prefix = ["nsenter", enter]
+    if disk:
+        (disk / host).mkdir(mode=0o755)
+        mount = f'mount --bind {disk}/{host} {disk} && exec "$@"'
+        prefix += ["unshare", "--mount", "--propagation=slave", "sh", "-c", mount, "sh"]
+    subprocess.run([*prefix, "/usr/sbin/sshd", "-f", config, "-E", log], check=True)
     poll((folder / f"{host}.pid").exists)
 
 

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import gc
 import json
+import os
 import re
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
+from zlib import crc32
 
+from faultline.jobs.planning import other_hosts
 from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.planning.input_patterns import fits_argument
 from faultline.wc_client.hosts import HostError, JobHosts
-from provision.connect.hosts import results_or_raise
+from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.model import Host
 from provision.reporting.formats import plural
 from wc.core.files.links import without_secrets
@@ -36,19 +39,22 @@ def plan(
     *,
     none_ok: bool = False,
     records: int = 0,
+    origins: Sequence[Host] = (),
     report: Callable[[str], None] = lambda _: None,
 ) -> dict[str, list[Row]]:
-    """Return the files that match ``pattern`` on each host.
+    """Return the files that match ``pattern`` on each of the ``origins`` (default: all of them).
 
-    If the hosts share their files, only one host is queried. The result normally has one row per
-    file. If ``records`` is nonzero, each row is instead a batch of that many records.
+    If the hosts share their files, only one host's list is returned. Either way, each URL is listed
+    once. The result normally has one row per file. If ``records`` is nonzero, each row is instead a
+    batch of that many records.
 
     Whatever the hosts notice about the files is added to ``findings``. ``report`` is called with
     progress messages if planning is slow.
 
-    Raises HostError if a required host is unreachable or fails to list the files.
+    Raises HostError if a required host is unreachable or fails to list the files, or JobError if
+    another host has files that would be skipped.
     """
-    origins = cluster.inventory.origins
+    origins = origins or cluster.inventory.origins
     # Prefer an argument, because older hosts do not read stdin. Secrets must use stdin, because
     # command lines are visible to every user on the host.
     is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
@@ -64,8 +70,8 @@ def plan(
     words += ["--none-ok"] if none_ok or not shared else []
     words += ["--records", str(records)] if records else []
 
-    def ask(host: Host) -> Any:
-        return cluster.ask(host, *words, stdin=stdin, timeout=PLAN_SECONDS)
+    def ask(host: Host, *more: str) -> Any:
+        return cluster.ask(host, *words, *more, stdin=stdin, timeout=PLAN_SECONDS)
 
     was_enabled = gc.isenabled()
     gc.disable()  # with a million files, collection takes longer than parsing and frees nothing
@@ -76,12 +82,36 @@ def plan(
                 answered = {str(listing["host"]): listing}
             else:
                 answered = results_or_raise(cluster.on_all(ask, origins))
+            first, *_ = listed = [cluster.inventory.host(name) for name in answered]
+            if others := other_hosts.unlisted(cluster.inventory, listed, pattern):
+                theirs = cluster.on_all(lambda host: ask(host, "--none-ok")["files"], others)
+                known = {row[0] for row in answered[first.name]["files"]}
+                if any(r[0] not in known for rs in split_results(theirs)[0].values() for r in rs):
+                    answered[first.name] = ask(first)  # the file may have only just arrived
+                rows = answered[first.name]["files"]
+                other_hosts.require_copies(
+                    cluster, first, rows, theirs, shared=shared, report=report
+                )
         for answer in answered.values():
             findings.merge(answer.get("findings", {}))
-        return {name: answer["files"] for name, answer in answered.items()}
+        listings = {name: answer["files"] for name, answer in answered.items()}
+        return _urls_once(listings) if "://" in pattern else listings
     finally:
         if was_enabled:
             gc.enable()
+
+
+def _urls_once(listings: dict[str, list[Row]]) -> dict[str, list[Row]]:
+    """Keep each URL in only one host's list, and choose the same host again in an update."""
+    seen_by: dict[str, list[str]] = {}
+    for name in sorted(listings):
+        for url in filter(other_hosts.is_remote, {row[0] for row in listings[name]}):
+            seen_by.setdefault(url, []).append(name)
+    owner = {url: names[crc32(os.fsencode(url)) % len(names)] for url, names in seen_by.items()}
+    return {
+        name: [row for row in rows if owner.get(row[0], name) == name]
+        for name, rows in listings.items()
+    }
 
 
 @contextmanager

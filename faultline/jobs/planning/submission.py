@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
-from faultline.jobs.planning import input_patterns
+from faultline.jobs.planning import input_patterns, other_hosts
 from faultline.jobs.planning.deal_files import Row, assign_files, files_per_split
 from faultline.jobs.planning.plan_files import plan
 from faultline.jobs.planning.specifying import JobRequest, require_same, require_valid_name, specify
@@ -133,11 +133,14 @@ def files_by_origin(
     If the hosts share their files, the files are divided among them. Otherwise, each host counts
     its local files. Whatever the hosts notice about the files is added to ``findings``.
 
-    Raises HostError if the files cannot be listed, or JobError if the hosts use local files and no
-    files match.
+    Raises HostError if the files cannot be listed, or JobError if some would be skipped, or if the
+    hosts use local files and no files match.
     """
     origins = [host.name for host in cluster.inventory.origins]
     if request.stream and request.stream.watch:
+        if not request.shared:
+            watcher = cluster.inventory.host(min(origins))
+            other_hosts.require_one_folder(cluster, watcher, request.stream.watch)
         return {name: [] for name in origins}  # the first origin watches the directory
     if request.rows is not None:
         return assign_files(request.rows, origins)
