@@ -16,6 +16,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from wc.backends.api import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, functions, running_settings
@@ -105,6 +107,10 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
 
     Returns {"kept": False} if Redis is down. Raises Unavailable on timeout.
     """
+    if config.tls and not check(config)["ping"]:
+        # A server that is too old to have a Unix socket predates TLS too, so try without it.
+        plain = msgspec.structs.replace(config, tls=None)
+        config = plain if check(plain)["ping"] else config
     # If Redis comes up after this check, all of its data is already on disk.
     was_up = check(config)["ping"]
     replica = admin_server(config)

@@ -101,6 +101,14 @@ def test_a_client_waits_for_its_server_to_switch(
         assert list(replica.errors.kinds()) == ["no answer"]
 
 
+def test_data_is_saved_from_a_plaintext_server_that_has_no_socket(cluster: Cluster) -> None:
+    node = cluster.nodes[0]
+    (node.folder / "dump.rdb").unlink()
+    with connect(cluster):  # turns on TLS in the configuration
+        assert redis_admin.keep(config.load(node.config_path), "none", 60) == {"kept": True}
+    assert (node.folder / "dump.rdb").exists()
+
+
 def test_waiting_for_redis_leaves_no_probes_behind(cluster: Cluster) -> None:
     # If provisioning has to retry many times
     node, before = cluster.nodes[0], set(threading.enumerate())
