@@ -8,7 +8,7 @@ the steps that already completed.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeVar
 
@@ -26,12 +26,12 @@ from provision.host.gathering.facts import Facts, gather
 from provision.host.layout import managed_paths
 from provision.host.plan import Options, Plan, Stage
 from provision.host.programs import readiness
-from provision.host.programs.startup import await_programs
+from provision.host.programs.startup import await_programs, note_missing_isolation
 from provision.host.secrets import passwords, tls
 from provision.host.secrets.files import Identity
 from provision.host.secrets.survey import Survey
 from provision.host.site import Site, software
-from provision.inventory.model import Host, Inventory, InventoryError
+from provision.inventory.model import DURABILITY, Host, Inventory, InventoryError
 from provision.inventory.programs import shell_problems
 from provision.report import Reporter, StepCounts
 from provision.reporting.formats import format_list
@@ -56,6 +56,8 @@ def provision(
         run = _Provisioning(cluster, options, reporter)
         if note := placement.note(inventory):
             reporter.note(note)
+        for note in unused_settings(inventory):
+            reporter.note(note)
         if capabilities(inventory).is_local:
             run.prepare_machine(hosts[0], tallies[hosts[0].name])
         if capabilities(inventory).has_namespace:
@@ -76,8 +78,24 @@ def provision(
                 tallies,
             )
             await_programs(cluster, facts, tallies, reporter, dry_run=options.check)
+            if not options.check:
+                note_missing_isolation(cluster, tallies, reporter)
             check_ports(cluster, tallies, facts, reporter, dry_run=options.check)
     return tallies
+
+
+def unused_settings(inventory: Inventory) -> Iterator[str]:
+    """Yield a warning for each setting that promises durability which Redis will not provide."""
+    redis = inventory.redis
+    for key, is_set, needed in (
+        ("aof_fsync", redis.aof_fsync != "everysec", "aof"),
+        ("checkpoint_seconds", redis.checkpoint_seconds != "auto", "checkpoint"),
+    ):
+        if is_set and redis.durability != needed:
+            cause, fix = f'durability = "{redis.durability}"', f' or set durability = "{needed}"'
+            if redis.replication in DURABILITY:
+                cause, fix = f'replication = "{redis.replication}"', ""
+            yield f"[redis] {key} has no effect with {cause}. Remove it{fix}."
 
 
 class _Provisioning:

@@ -62,7 +62,9 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
             Path(folder).chmod(0o777)
             assert "non-root users can modify" in cluster.fab("provision", code=2).stderr
             Path(folder).chmod(0o755)
-            assert "missing required capabilities" in cluster.fab("provision").stdout
+            shown = cluster.fab("provision").stdout
+            assert "missing required capabilities" in shown
+            assert "Your programs on h1 will use the machine's hostname and shared memory" in shown
             poll(lambda: cluster.all_run("h1"))
             assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0
             pids = cluster.programs("h1")

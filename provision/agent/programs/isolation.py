@@ -32,6 +32,8 @@ NSSWITCH, NSCD = "/etc/nsswitch.conf", "/var/run/nscd"
 LOCAL_SOURCES = {"files", "systemd", "sss"}
 #: The UID and GID to use if the namespace's root is mapped to the real root.
 NOBODY = 65534
+#: The start of each warning. `fab provision` looks for it.
+WARNING = "faultline: this program "
 
 
 def main(words: list[str]) -> NoReturn:
@@ -161,7 +163,7 @@ def _warn_on_failure(consequence: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        print(f"faultline: this program {consequence}: {error}", file=sys.stderr, flush=True)
+        print(f"{WARNING}{consequence}: {error}", file=sys.stderr, flush=True)
 
 
 def _mount(source: str, target: str, flags: int, kind: str = "none") -> None:

@@ -2,13 +2,40 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 
-from provision.connect.hosts import Hosts
+from provision.agent.programs.isolation import WARNING
+from provision.connect.hosts import Hosts, split_results
 from provision.host.gathering.facts import Facts
-from provision.host.programs import readiness
+from provision.host.programs import isolation, readiness
+from provision.inventory.model import Host
 from provision.report import Reporter, StepCounts
-from provision.reporting.formats import format_not_ready
+from provision.reporting.formats import format_list, format_not_ready
+
+
+def note_missing_isolation(
+    cluster: Hosts, tallies: dict[str, StepCounts], reporter: Reporter
+) -> None:
+    """Warn about each namespace that the kernel denies to the user's programs."""
+    inventory = cluster.inventory
+
+    def warnings(host: Host) -> list[str]:
+        command = shlex.join([*isolation.for_programs(inventory, host), "true"])
+        return cluster.connector(host).run(command).stderr.splitlines()
+
+    hosts = [inventory.host(name) for name, tally in tallies.items() if not tally.failed]
+    results = cluster.each(warnings, filter(inventory.programs_of, hosts))
+    affected: dict[str, list[str]] = {}
+    for name, lines in split_results(results)[0].items():
+        for line in lines:
+            if consequence := line.partition(WARNING)[2]:
+                affected.setdefault(consequence, []).append(name)
+    for consequence, names in affected.items():
+        reporter.note(
+            f"Your programs on {format_list(names)} {consequence}. In a container, use the flags"
+            " listed in docs/hosts.md."
+        )
 
 
 def await_programs(
