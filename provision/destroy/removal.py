@@ -72,6 +72,11 @@ remove() {{
     rmdir $1
     echo "{changed}$1"
 }}
+# Skip zombies, and nested PID namespaces, where a sandbox may use the same ID for its own user.
+processes() {{
+    find /proc -maxdepth 1 -user $1 -printf '%p/status\\n' 2>/dev/null |
+        xargs -r grep -LsE '^State:[[:space:]]+Z|^NSpid:[[:space:]]+[0-9]+[[:space:]]+[0-9]'
+}}
 remove {folder}
 if [ -e {cluster_folder} ]; then
     others=$(find {cluster_folder} -mindepth 1 -maxdepth 1 ! -name env ! -name {mark})
@@ -82,11 +87,11 @@ for user in {users}; do
     if getent passwd $user | cut -d: -f5 | grep -qxF {comment}; then
         # userdel refuses while any process has the user's ID, even one that is about to exit.
         # With setsid, it finishes even if this script is killed.
-        polls=0
-        until errors=$(setsid userdel $user 2>&1); do
+        polls=0 force=
+        until errors=$(setsid userdel $force $user 2>&1); do
             polls=$((polls + 1))
             if [ $polls -gt {user_seconds} ]; then echo "$errors" >&2; exit 1; fi
-            sleep 1
+            if [ -n "$(processes $user)" ]; then sleep 1; else force=--force; fi
         done
         echo "{changed}user $user"
     fi

@@ -72,7 +72,7 @@ def test_what_cannot_be_removed(cluster: TestCluster) -> None:
 
 
 def test_destroy_outlasts_processes_that_supervisord_did_not_start(tmp_path: Path) -> None:
-    """A command that bypassed the fork server is killed, and any other process is waited for."""
+    """Our own command is killed, another process is awaited, and a sandbox is left alone."""
     with netns_cluster(tmp_path, hosts=1, workers={"per_host": 1}) as cluster:
         cluster.fab("provision")
         folder, user = cluster.folder("h1"), cluster.inventory.worker_user
@@ -81,12 +81,14 @@ def test_destroy_outlasts_processes_that_supervisord_did_not_start(tmp_path: Pat
         endless = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
         endless += ["--config", folder / "etc/wc.json"]
         lingering = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 2"]
+        sandbox = ["unshare", "--pid", "--fork", "setpriv", "--reuid", user, "cat"]
         with (
+            subprocess.Popen(sandbox, cwd="/", stdin=subprocess.PIPE) as stranger,
             subprocess.Popen(endless, user=user, cwd="/", stdin=subprocess.PIPE) as command,
             subprocess.Popen(lingering, user=user, cwd="/") as other,
         ):
             cluster.fab("destroy", "--yes")
-            assert (command.wait(), other.wait()) == (-signal.SIGKILL, 0)
+            assert (command.wait(), other.wait(), stranger.poll()) == (-signal.SIGKILL, 0, None)
         assert user not in [entry.pw_name for entry in pwd.getpwall()]
         assert not namespaces.of_cluster(cluster.name)
 
