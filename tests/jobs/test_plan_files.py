@@ -12,8 +12,12 @@ import pytest
 
 from faultline.jobs.planning import plan_files
 from faultline.wc_client.hosts import HostError
+from provision.inventory.model import load
+from tests.netns import CHECKOUT
 from wc.jobs.findings import Findings
 from wc.jobs.reading import Reading
+
+INVENTORY = load(CHECKOUT / "inventory.toml")
 
 
 def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -25,10 +29,10 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
     said: list[str] = []
 
     class Cluster:
-        inventory = SimpleNamespace(origins=("h1", "h2"))
+        inventory = INVENTORY
 
         def first(self, ask: Any, hosts: Any) -> Any:
-            return ask(hosts[0])
+            return ask(hosts[0].name)
 
         def on_all(self, ask: Any, hosts: Any) -> dict[str, Any]:
             return {"h1": ask("h1"), "h2": HostError("h2", "invalid choice: planning")}
@@ -55,7 +59,7 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_disabled_garbage_collector_stays_disabled() -> None:
     cluster = SimpleNamespace(first=lambda *_: {"host": "h1", "files": []})
-    cluster.inventory = SimpleNamespace(origins=("h1",))
+    cluster.inventory = INVENTORY
     gc.disable()
     try:
         plan_files.plan(cluster, "/*", Reading(), True, Findings())
