@@ -147,7 +147,7 @@ def test_sentinel(tmp_path: Path, folder: Path) -> None:
         # Expect replication and the failover to be encrypted too
         assert not seen
         redis = cluster.inventory.redis
-        assert open_ports(cluster) == {redis.port, redis.sentinel_port}
+        poll(lambda: open_ports(cluster) == {redis.port, redis.sentinel_port})
         assert_requires_a_certificate(cluster, redis.sentinel_port)
 
         # If TLS is turned off after the failover, expect every job to have survived
