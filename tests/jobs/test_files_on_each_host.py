@@ -90,6 +90,16 @@ def test_shared_files_are_checked_on_the_hosts_that_respond(
         cluster.path.write_text(original)
 
 
+def test_an_update_refuses_files_on_a_host_that_the_job_does_not_use(
+    cluster: TestCluster, disk: Path, request: pytest.FixtureRequest
+) -> None:
+    cluster.fab("start-job", "--input", write(disk, "early/a", h1="one"), "--name", "early")
+    request.getfixturevalue("crdt")
+    write(disk, "early/b", h2="two")
+    refusal = cluster.fab("start-job", "--update", "--name", "early", code=2).stderr
+    assert "early/b on h2 is not on h1" in refusal
+
+
 def test_a_url_is_counted_once(crdt: TestCluster) -> None:
     sshd = crdt.path.with_name("h1.pid").read_text().strip()
     with inside(Path(f"/proc/{sshd}/ns/net")):

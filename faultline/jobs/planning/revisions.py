@@ -145,7 +145,11 @@ def _compare(
             f"Cannot update stream {spec.name}, because the version of faultline on "
             f"{format_list(earlier)} is too old. Run `fab provision` to upgrade it."
         )
-    on_disk = plan(cluster, spec.input, spec.reading, spec.shared, findings, none_ok=True)
+    # Hosts that were added later, or that did not watch the directory, cannot add their own files.
+    hosts = cluster.origins(spec)[: 1 if _watches(spec) and not spec.shared else None]
+    on_disk = plan(
+        cluster, spec.input, spec.reading, spec.shared, findings, none_ok=True, origins=hosts
+    )
     on_disk = _without_ignored(spec, counted, on_disk)
     # With shared files, a single listing covers all origins.
     shared = spec.shared
@@ -201,11 +205,8 @@ def _without_ignored(
     if not _watches(spec):
         return on_disk
     ignored = {path for answer in counted.values() for path in answer.get("ignored", ())}
-    watcher = spec.origins[0]  # without shared files, other hosts see different directories
     return {
-        origin: [row for row in rows if row[0] not in ignored]
-        for origin, rows in on_disk.items()
-        if spec.shared or origin == watcher
+        origin: [row for row in rows if row[0] not in ignored] for origin, rows in on_disk.items()
     }
 
 
