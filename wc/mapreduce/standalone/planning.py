@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import secrets
 import sys
 from contextlib import ExitStack
 from dataclasses import replace
@@ -66,7 +67,8 @@ def plan(options: argparse.Namespace, cleanup: ExitStack) -> Plan:
         raise UsageError(str(error)) from None
     output = Path(options.output).absolute()
     parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
-    folder = Path(parent).resolve() / f".{output.name}.{os.getpid()}"
+    # The job deletes this folder, so it must be unique. Containers can share a process ID.
+    folder = Path(parent).resolve() / f".{output.name}.{secrets.token_hex(4)}"
     workspace = source.workspace(arguments)
     if workspace.is_copy:
         copy = cleanup.enter_context(TemporaryDirectory(prefix="faultline-app-"))

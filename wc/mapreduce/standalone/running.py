@@ -37,8 +37,8 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
     began, output = time.monotonic(), absolute(options.output)
     with ExitStack() as cleanup, ExitStack() as stored_files:
         job, sample, escapes, warnings = plan(options, cleanup)
-        job.make_folder()  # fails if a job in another container has the same process ID
         cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
+        job.make_folder()
         with ENGINES[options.engine](options.address, job) as engine:
             job = _check_workers(engine, job, options, stored_files)
             if sample:
