@@ -105,6 +105,33 @@ def test_without_machines_status_ssh_and_down_say_so(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.cluster
+@needs_root
+@pytest.mark.parametrize("name", ["v2/notes.txt", "image/photo.png", "known_hosts"])
+def test_files_that_the_script_did_not_create_are_never_deleted(name: str, tmp_path: Path) -> None:
+    (file := tmp_path / name).parent.mkdir(exist_ok=True)
+    file.write_text("precious")
+    done = vms("down", "--image", folder=str(tmp_path))
+    assert file.exists()
+    assert done.returncode == 2
+    assert re.search(f"{tmp_path}/{name.partition('/')[0]} .*FAULTLINE_VMS", done.stderr)
+
+
+@pytest.mark.cluster
+@needs_root
+@pytest.mark.parametrize("proof", [".faultline-vms", "image/made"])
+def test_down_removes_a_folder_that_the_script_created(proof: str, tmp_path: Path) -> None:
+    """Older versions wrote no marker, so their folders are recognized by the finished image."""
+    folder = tmp_path / "machines"
+    for name in (proof, "image/root.ext4", "v1/disk.qcow2", "known_hosts"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+    assert vms("down", folder=str(folder)).returncode == 0
+    assert not (folder / "v1").exists()
+    assert vms("down", "--image", folder=str(folder)).returncode == 0
+    assert not folder.exists()
+
+
 def test_an_edited_inventory_is_never_lost(tmp_path: Path) -> None:
     def run(step: str, machines: str = "/machines") -> None:
         script = f"set -eu; names=(v1); . {VMS}.d/network.sh; . {VMS}.d/inventory.sh; {step}"
