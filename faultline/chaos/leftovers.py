@@ -12,7 +12,7 @@ from faultline.faults.past_faults import WHILE_FULL, exit_lines
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from provision.reporting.exit_codes import FAILED
+from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.formats import format_not_ready, sentence
 from provision.reporting.result import Listener
 
@@ -108,14 +108,28 @@ def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> 
             pass
 
 
+def _jobs_of(cluster: CoreCluster, run: str) -> list[str]:
+    jobs = even_if_failed(cluster.jobs)["jobs"]
+    return [job["name"] for job in jobs if job["name"].startswith(f"{run}-")]
+
+
+def require_no_jobs(cluster: CoreCluster, run: str) -> None:
+    """Raise CommandError if `delete_jobs` would delete a job that existed before the run."""
+    if names := _jobs_of(cluster, run):
+        raise CommandError(
+            f"Cannot name this run {run}, because job {names[0]} already exists. Run the command "
+            "again to get a new name."
+        )
+
+
 def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
     """Delete all jobs that belong to a chaos run, and warn if any cannot be deleted."""
     try:
-        names = [job["name"] for job in even_if_failed(cluster.jobs)["jobs"]]
+        names = _jobs_of(cluster, run)
     except Error as error:
         listener.warn(f"Could not delete the jobs named {run}-*. {error}")
         return
-    for name in (name for name in names if name.startswith(f"{run}-")):
+    for name in names:
         try:
             remove_job(cluster, name)
         except Error as error:

@@ -64,6 +64,8 @@ class ChaosRun:
         ]
         if problems:
             raise CommandError(" ".join(map(sentence, dict.fromkeys(problems))))
+        if scenario.workload != NONE:
+            leftovers.require_no_jobs(self._cluster, self._name)
         changed_before = leftovers.changed_hosts(self._cluster, self._listener)
         work = Work(self._inventory, self._history, self._name, scenario, files)
         self._history.begin()  # start the clock now, since setup can outlast a short scenario

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -16,6 +16,7 @@ from faultline.chaos import leftovers, scenario
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
 from faultline.chaos.commands import SCENARIOS
 from faultline.chaos.rehearsal import rehearse
+from faultline.chaos.run import ChaosRun
 from faultline.chaos.scenario import Scenario, Step
 from faultline.faults.answers import targets_hit
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
@@ -25,7 +26,7 @@ from faultline.observe.runs import timeline
 from faultline.runs.folder import RunError, RunFolders
 from faultline.runs.run import RUN
 from provision.inventory.model import load
-from provision.reporting.exit_codes import UsageError
+from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.printer import Printer
 from provision.reporting.result import Listener
 from tests.netns import write_inventory
@@ -149,6 +150,18 @@ def test_all_jobs_of_a_run_are_deleted() -> None:
     leftovers.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
     deleted = [call.kwargs["job"] for call in cluster.cancel_job.call_args_list]
     assert deleted == ["chaos-1-1", "chaos-1-1-map"]
+
+
+def test_a_run_does_not_start_if_it_would_delete_existing_jobs() -> None:
+    cluster = Mock(
+        status=lambda: {"hosts": {}, "replicas": {}}, jobs=lambda: {"jobs": [{"name": "chaos-1-1"}]}
+    )
+    inventory = load(Path("inventory.toml"))
+    with patch("faultline.chaos.run.CoreCluster", return_value=cluster):
+        run = ChaosRun(inventory, "chaos-1", Listener(), print)
+    with pytest.raises(CommandError, match="chaos-1-1 already exists"):
+        run.play(Mock(workload="job"), Mock())
+    cluster.cancel_job.assert_not_called()
 
 
 def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
