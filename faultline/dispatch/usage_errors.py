@@ -38,7 +38,10 @@ def explain(error: ParseError, argv: list[str], tasks: Iterable[str]) -> str:
     if match := WITHOUT_VALUE.search(text):
         text = f"--{match[1]} needs a value."
     elif match := UNKNOWN.search(text):
-        text = _unknown(match[1], argv, task, _options(context), list(tasks))
+        # Invoke takes an unknown option for a positional argument, and then rejects a later word.
+        taken = [str(argument.value) for argument in (context.positional_args if context else ())]
+        word = next((value for value in taken if value.startswith("-")), match[1])
+        text = _unknown(word, argv, task, _options(context), list(tasks))
     hint = f"Run `fab --help {task}` for usage." if task else "Run `fab -l` to list the commands."
     return f"{sentence(text.rstrip('!'))} {hint}"
 

@@ -26,6 +26,7 @@ WRONG = {
     "start-job --input /etc/hosts /etc/fstab": "/etc/fstab.* quotes .*fab --help start-job",
     "--help unheard-of": "command: unheard-of[^?]*fab -l",
     "--nosuch": "option: --nosuch[^?]*fab -l",
+    "exec --hots h1 ls": r"option: --hots.* --host\?.*fab --help exec",
     # Fabric's own options must not be taken, and ignored.
     "kill --hosts h2": r"option: --hosts.* --host\?.*fab --help kill",
     "destroy --hosts h2": r"option: --hosts.* --limit\?.*fab --help destroy",
