@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import os
 import pickle
 import subprocess
 import sys
@@ -380,6 +381,14 @@ def test_an_output_is_never_written_over(tmp_path: Path) -> None:
     answer = run("sort", __file__, Path("/proc/no/out"), "--folder", str(tmp_path), code=2)
     assert "--output /proc/no/out" in answer["error"]["message"]
     assert "/proc/no: No such file" in answer["error"]["message"]
+
+
+def test_a_job_with_the_same_process_id_keeps_its_folder(tmp_path: Path) -> None:
+    """Jobs in different containers can share a process ID and an output directory."""
+    theirs = tmp_path / f".out.{os.getpid()}" / "notes"
+    theirs.mkdir(parents=True)
+    assert project.run(tmp_path, project.MAP + project.REDUCE) == "a\t1\n"
+    assert theirs.exists()
 
 
 def test_the_courses_files(tmp_path: Path) -> None:
