@@ -47,6 +47,9 @@ class Verdict(TypedDict, total=False):
     ``reason`` explains what could not be compared. ``replicas`` gives the number of words compared
     on each replica. ``differences`` is a list of [replica, form, word, expected, found].
 
+    ``created`` (a Unix timestamp) and ``revision`` identify the version of the job that was
+    verified. ``revision`` is 0 if the job was never revised, and None if it has not finished.
+
     For a map-reduce job, ``output`` is the output path, ``parts`` is the number of output files,
     and ``differences`` lists the files that differ.
     """
@@ -55,6 +58,8 @@ class Verdict(TypedDict, total=False):
     job: Required[str]
     reason: Required[str]
     differences: Required[list[Any]]
+    created: float
+    revision: int | None
     words: int
     tokens: int
     replicas: dict[str, dict[str, Any]]
@@ -107,10 +112,12 @@ def verify(
         report("waiting for the replicas to converge and publish their counts")
         time.sleep(POLL_SECONDS)
         replies = ask(cluster, spec.name, hosts)
+    version = {"job": spec.name, "created": spec.created, "revision": _revision(replies)}
+    answer |= cast(Verdict, version)
     if reason := _unfinished(spec.name, replies):
         return answer | {"reason": reason}
     if spec.tasks:
-        return cast(Verdict, {"job": spec.name, **verifying.verify(cluster, spec, report)})
+        return cast(Verdict, {**version, **verifying.verify(cluster, spec, report)})
     progress = _RecountProgress(replies, spec.origins, report)
     with ExitStack() as files:
         try:
@@ -139,6 +146,13 @@ def verify(
         wrong, failures = [], [reason]
     verdict = verdicts.Verdict.of(wrong, failures).verdict
     return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+
+
+def _revision(replies: dict[str, HostState]) -> int | None:
+    """Return the job's current revision, or None if no host has finished it."""
+    jobs = (reply.get("job") for reply in replies.values())
+    outcomes = [outcome for job in jobs if job and (outcome := job.get("outcome"))]
+    return max((outcome.get("revision", 0) for outcome in outcomes), default=None)
 
 
 def _lost_input(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> str:

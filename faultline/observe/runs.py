@@ -14,6 +14,7 @@ from faultline.runs.lookup import find_run
 from faultline.runs.run import Run
 from provision.build.extras import install_command
 from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_age, format_duration, format_size
 from provision.reporting.result import Listener, Result
 
@@ -132,16 +133,25 @@ def _no_timeline(chaos: Run, folder: RunFolders) -> str:
 
 
 def _run_of(inventory: Inventory, job: str) -> Run:
-    """Return a job's latest recorded run. If it is missing or incomplete, record it now."""
-    folder = RunFolders(inventory.runs.folder)
-    run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
-    if run and run.facts["ended"]:
-        return run
+    """Return a job's latest run, recording it now if necessary.
+
+    If the job has been deleted or the cluster is down, the latest finished run is returned.
+    """
     from faultline.jobs.progress.recording import record_now  # noqa: PLC0415
     from faultline.jobs.state import finding  # noqa: PLC0415
     from faultline.wc_client.hosts import JobHosts  # noqa: PLC0415 - most timelines need no host
 
-    with JobHosts(inventory) as cluster:
-        spec = finding.require(cluster, job)
+    folder = RunFolders(inventory.runs.folder)
+    run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
+    finished = run if run and run.facts["ended"] else None
+    with JobHosts(inventory, may_only_run=bool(finished)) as cluster:
+        try:
+            spec = finding.require(cluster, job)
+        except CommandError:
+            if finished:
+                return finished
+            raise
+        if finished and finished.is_of(spec.created):
+            return finished
         path = record_now(cluster, spec)
     return folder.find(path.name)

@@ -58,6 +58,19 @@ class Run:
         without = verdict.get("without")
         return texts + ([f"{', '.join(without)} not verified"] if without else [])
 
+    def is_of(self, created: float) -> bool:
+        """Return True if this is a run of the job that was created at the given time.
+
+        The name is not enough, because a job can be replaced by another with the same name.
+        """
+        return bool(self.facts.get("options", {}).get("created") == created)
+
+    def has_revision(self, revision: int) -> bool:
+        """Return True if the given revision was the job's latest when the run was recorded."""
+        figures = self.facts.get("figures", {})
+        # Older versions only recorded whether the job had been revised.
+        return bool(figures.get("revision", revision if figures.get("revised") else 0) == revision)
+
     @property
     def size(self) -> int:
         """The total size of the run's files, in bytes."""

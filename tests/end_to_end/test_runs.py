@@ -117,3 +117,31 @@ def test_each_revision_is_a_run_with_its_own_figures(cluster: TestCluster, folde
     assert inputs("start-job", "--update", "--name", "revised") == 2
     cluster.json("start-job", "--name", "revised")
     assert (first / "run.json").read_text() == facts
+
+
+def test_a_run_is_not_confused_with_a_later_version_of_its_job(
+    cluster: TestCluster, folder: Path
+) -> None:
+    """A job that is revised or replaced with --no-wait has no run of its own yet."""
+    for name in "abc":
+        (folder / name).write_text(name)
+    count = ("start-job", "--input", f"{folder}/*", "--name", "versions")
+    retract = ("retract", "--job", "versions", "--input")
+
+    def gets_verdict(run: str) -> bool:
+        until(lambda: cluster.json("top", "--job", "versions")["complete"])
+        assert cluster.json("verify", "--job", "versions")["verdict"] == "valid"
+        return Path(run, "verdict.json").exists()
+
+    first = cluster.json(*count)["run"]
+    second = cluster.json(*retract, f"{folder}/a")["run"]
+    cluster.fab(*retract, f"{folder}/b", "--no-wait")
+    assert not gets_verdict(second)
+    assert gets_verdict(cluster.json(*retract, f"{folder}/c")["run"])
+    cluster.fab(*count, "--replace", "--no-wait")
+    assert not gets_verdict(first)
+    earlier = [run["run"] for run in cluster.json("runs")["runs"]]
+    plotted = cluster.json("timeline", "--job", "versions")["run"]
+    assert plotted not in earlier
+    cluster.fab("delete-job", "--job", "versions")
+    assert cluster.json("timeline", "--job", "versions")["run"] == plotted

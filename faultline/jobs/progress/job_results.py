@@ -29,6 +29,7 @@ class Figures(TypedDict, total=False):
     - ``counted``: seconds until every replica had all counts and a driver had added them up.
     - ``seconds``: seconds until the last replica had published the results.
     - ``revised``: True if the job was revised. Both durations then describe the latest revision.
+    - ``revision``: the number of the latest revision. Only present if the job was revised.
     - ``away``: the hosts that were unavailable when the job finished. Both durations exclude them.
     - ``later``: the hosts that republished the results afterward, each with a Unix timestamp.
       Republishing does not extend the durations.
@@ -39,6 +40,7 @@ class Figures(TypedDict, total=False):
     seconds: float
     counted: float
     revised: bool
+    revision: int
     later: dict[str, float]
     published: dict[str, int] | None
     splits: int
@@ -59,12 +61,13 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
     # Outcomes written by older versions have no "counted" key.
     summed = [float({"counted": end["ended"], **end}["counted"]) for end in ends]
     extents = [outcome["published"] for outcome in outcomes if outcome.get("published")]
-    return {
+    revision = max((outcome.get("revision", 0) for outcome in outcomes), default=0)
+    totals: Figures = {
         "seconds": last - min(began, default=last),
         "counted": min(
             (end - start for end, start in zip(summed, began, strict=True)), default=0.0
         ),
-        "revised": any(outcome.get("revision") for outcome in outcomes),
+        "revised": bool(revision),
         "later": {
             host: float(outcome["ended"])
             for host, outcome in progress.outcomes.items()
@@ -77,6 +80,9 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
         "losses": losses(outcomes),
         "away": progress.away,
     }
+    if revision:
+        totals["revision"] = revision
+    return totals
 
 
 def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:

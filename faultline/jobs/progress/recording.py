@@ -142,10 +142,17 @@ def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
 def save_verdict(
     inventory: Inventory, job: str, answer: Mapping[str, Any], listener: Listener
 ) -> None:
-    """Save a verdict with the job's latest run, if any. Errors are reported as warnings."""
-    runs = RunFolders(inventory.runs.folder)
+    """Save a verdict with the run that it describes, if any. Errors are reported as warnings.
+
+    A job that was revised or replaced in the background has no such run, even if an earlier
+    version of it was recorded.
+    """
+    runs, revision = RunFolders(inventory.runs.folder), answer["revision"]
     try:
-        if run := runs.latest_of(inventory.cluster.name, job.__eq__):
+        run = runs.latest_of(inventory.cluster.name, job.__eq__)
+        if not run or not run.is_of(answer["created"]):
+            return
+        if not run.facts["ended"] or (revision is not None and run.has_revision(revision)):
             runs.write(run.name, {VERDICT: json.dumps({"at": time.time(), **answer}, indent=1)})
     except RunError as error:
         listener.warn(f"warning: The verdict was not recorded. {error}")
