@@ -78,6 +78,10 @@ def tree_of(commit: str, tmp_path: Path) -> Path:
     return tree
 
 
+def worker_code(tree: Path) -> set[bytes]:
+    return {file.read_bytes() for file in tree.glob("wc/**/*.py")}
+
+
 def exists(cluster: TestCluster, job: str, key: str) -> bool:
     """Whether a job's key of every origin is on every replica."""
     names = host_names(cluster)
@@ -146,7 +150,8 @@ def test_upgrade_in_the_middle_of_a_job(
             new.fab("provision")
         # Expect it to have put its own code in place, to have nothing more to do, and to know the
         # fault and all jobs
-        assert (new.folder("h1") / "env").resolve() != environment
+        if worker_code(old_tree) != worker_code(CHECKOUT):  # or only the controller has changed
+            assert (new.folder("h1") / "env").resolve() != environment
         answer = new.json("provision")
         assert sum(host["changed"] for host in answer["hosts"].values()) == 0
         assert len(new.json("status")["faults"]) == len(host_names(new))
