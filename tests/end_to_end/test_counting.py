@@ -77,9 +77,12 @@ def test_count_refused(cluster: TestCluster, given: list[str], said: str) -> Non
 
 def test_verify(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> None:
     words = len(bible.counts)
+    created = {job["name"]: job["created"] for job in cluster.json("jobs")["jobs"]}
     assert cluster.json("verify", "--job", "kjv") == {
         "verdict": "valid",
         "job": "kjv",
+        "created": created["kjv"],
+        "revision": 0,
         "words": words,
         "tokens": bible.counts.total(),
         "replicas": {

@@ -177,7 +177,7 @@ def test_verify_waits_for_a_job_that_every_redis_has_lost(monkeypatch: pytest.Mo
         {"reachable": False, "job": None, "error": "off"},
     )
     replies = iter([lacks, lacks, down])
-    monkeypatch.setattr(comparison, "require", lambda *_: SimpleNamespace(name="job"))
+    monkeypatch.setattr(comparison, "require", lambda *_: SimpleNamespace(name="job", created=0))
     monkeypatch.setattr(comparison, "ask", lambda *_: {"h1": next(replies)})
     monkeypatch.setattr(comparison, "POLL_SECONDS", 0.0)
     cluster: Any = SimpleNamespace(inventory=SimpleNamespace(replicas=[]))
