@@ -99,12 +99,17 @@ def test_a_program_starts_where_namespaces_are_refused() -> None:
     assert "machine's hostname and shared memory" in done.stderr
 
 
-def test_a_user_without_an_entry_in_passwd_gets_one() -> None:
+def test_a_user_without_an_entry_in_passwd_gets_one(tmp_path: Path) -> None:
     require_root()
     user = ["setpriv", "--reuid=54321", "--regid=54322", "--clear-groups", "unshare", "-r"]
     if subprocess.run([*user, "true"], check=False).returncode:
         pytest.skip("this machine allows no user namespaces")
-    done = run(user, ["user"], "echo $(id -u; id -g; id -un)")
+    # Use a private /etc. When another test adds a user, it replaces the machine's /etc/passwd, and
+    # the kernel then detaches every mount over that file.
+    tmp_path.chmod(0o755)
+    (tmp_path / "passwd").write_text("root:x:0:0::/root:/bin/sh\n")
+    private = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc && exec "$@"']
+    done = run([*private, str(tmp_path), *user], ["user"], "echo $(id -u; id -g; id -un)")
     assert (done.stdout, done.stderr) == ("54321 54322 user54321\n", "")
 
 
