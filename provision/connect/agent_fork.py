@@ -19,7 +19,7 @@ from typing import Any
 from provision.agent.__main__ import main as run_agent
 from provision.agent.protocol import MESSAGES, Request, encode
 from provision.connect import agent
-from provision.connect.contract import ENVIRONMENT, CommandTimedOut, Connector, ShellResult
+from provision.connect.contract import CommandTimedOut, Connector, ShellResult, host_environment
 from provision.connect.loopback import LoopbackConnector
 from provision.connect.netns import enter
 
@@ -73,8 +73,9 @@ def _child(connector: Connector, folder: str, request: Request[Any], out: socket
         if connector.network:
             enter(connector.network)
         os.chdir("/")
+        environment = host_environment()
         os.environ.clear()
-        os.environ.update(ENVIRONMENT)
+        os.environ.update(environment)
         sys.stdin, sys.stdout = io.StringIO(json.dumps(encode(request))), out.makefile("w")
         sys.stderr = io.StringIO()
         run_agent(folder)

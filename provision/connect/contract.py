@@ -30,6 +30,8 @@ ENVIRONMENT = {
     "PATH": PATH,
     "LANG": "C.UTF-8",
 }
+#: The only variable that hosts inherit from the controller (see wc/core/flow/host_speed.py).
+INHERITED = "FAULTLINE_TIMEOUT_SCALE"
 OUTPUT_CHARACTERS = 800  # how much trailing output to quote in an error
 COMMAND_CHARACTERS = 200  # how much of a command to quote in an error
 
@@ -265,9 +267,14 @@ fi
         self.close()
 
 
+def host_environment() -> dict[str, str]:
+    """Return the environment for commands on a host, and for the programs that they start."""
+    return ENVIRONMENT | ({INHERITED: os.environ[INHERITED]} if INHERITED in os.environ else {})
+
+
 def script(command: str, user: str | None) -> str:
     """Wrap `command` in a script that sets ENVIRONMENT and switches to `user`, if given."""
-    exports = " ".join(f"{key}={value}" for key, value in ENVIRONMENT.items())
+    exports = " ".join(f"{key}={shlex.quote(value)}" for key, value in host_environment().items())
     if user is not None:
         command = f"exec {run_as(user)}sh -c {shlex.quote(command)}"
     return f"cd /; export {exports}\n{command}"

@@ -107,7 +107,7 @@ class ReplicaSet:
             return {} if answer is None else {replicas[0].name: answer[0]}
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
         longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
-        grace = host_speed.scaled(GRACE_SECONDS) + self._grace_trips * longest
+        grace = host_speed.timeout(GRACE_SECONDS) + self._grace_trips * longest
         for late in _wait_with_grace(calls, grace):
             calls.pop(late).mark_slow()
         answers = {replica.name: future.result() for future, replica in calls.items()}

@@ -51,7 +51,7 @@ def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.soc
     line = "\0".join(words).encode(errors="surrogateescape")
     server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     try:
-        server.settimeout(host_speed.scaled(GREETING_SECONDS))
+        server.settimeout(host_speed.timeout(GREETING_SECONDS))
         server.connect(path)
         if server.recv(LONGEST) != identity or len(line) >= LONGEST:
             server.close()

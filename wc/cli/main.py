@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
-from wc.core import config
+from wc.core import config, hold_points
 
 #: Commands that need neither Redis nor its client.
 FILE_COMMANDS = (
@@ -177,7 +177,9 @@ def main(argv: list[str] | None = None) -> int:
     kind = "app" if options.command in APP_COMMANDS else kind
     answers = importlib.import_module(f"wc.cli.{kind}_commands")
     try:
-        answer = answers.ANSWERS[options.command](config.load(options.config), options)
+        host = config.load(options.config)
+        hold_points.enable(host.jobs)
+        answer = answers.ANSWERS[options.command](host, options)
         for line in answer if isinstance(answer, Iterator) else [answer]:
             print(json.dumps(line), flush=True)
     except (config.ConfigError, *answers.EXPECTED_ERRORS) as error:

@@ -7,7 +7,7 @@ import signal
 import sys
 
 from wc.core import config as configuration
-from wc.core import host_program, logs
+from wc.core import hold_points, host_program, logs
 from wc.driver import daemon
 from wc.driver.daemon import Driver
 
@@ -23,6 +23,7 @@ def main(argv: list[str] | None = None) -> int:
     except configuration.ConfigError as error:
         print(error, file=sys.stderr)
         return 2
+    hold_points.enable(driver.config.jobs)
     signal.signal(signal.SIGTERM, lambda *_: driver.end())
     signal.signal(signal.SIGINT, lambda *_: driver.end())
     log.info("%s: ready", driver.config.host)

@@ -20,7 +20,7 @@ from typing import Any
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import repairs
+from wc.core import hold_points, repairs
 from wc.core.config import Config
 from wc.core.files import atomic_file
 from wc.core.flow import host_speed, pacing
@@ -117,6 +117,7 @@ class JobRun:
 
     def _run(self, stopping: Callable[[], bool]) -> None:
         while not stopping() and self.folder.path.exists():
+            hold_points.at("before-turn")
             begun, self._work_seconds = time.monotonic(), 0.0
             try:
                 if self._turn():
@@ -182,6 +183,7 @@ class JobRun:
             self._agreed = state if self._converged(status, away) else None
         if state != self._agreed or not self._publish(status):
             return False
+        hold_points.at("before-outcome")
         dead = self._store.dead()
         if self._status().comparable != status.comparable:
             return False  # failed splits that are being retried could look like successes
@@ -391,6 +393,7 @@ class JobRun:
         if total is None:
             return False
         self._report.write(phase="publishing")
+        hold_points.at("before-publish")
         begun = time.monotonic()
         self.publishing = True
         try:

@@ -58,7 +58,7 @@ class SumLeadership:
         self._own = own
         self._job = job
         self._ranked = sorted(origins, key=lambda origin: _rank(job, origin))
-        self._leader_stall = StallTimer(host_speed.scaled(SUM_TIMEOUT))
+        self._leader_stall = StallTimer(host_speed.timeout(SUM_TIMEOUT))
 
     def is_leader(self) -> bool:
         """Return True if this host ranks highest among the job's reachable hosts."""

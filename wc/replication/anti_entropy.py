@@ -26,7 +26,7 @@ from typing import Any
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config as configuration
-from wc.core import host_program, logs, repairs
+from wc.core import hold_points, host_program, logs, repairs
 from wc.core.config import Config, ConfigError
 from wc.core.flow.token_bucket import TokenBucket
 from wc.core.messages import plural
@@ -240,6 +240,7 @@ def main(argv: list[str] | None = None) -> int:
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
+    hold_points.enable(loop.config.jobs)
     signal.signal(signal.SIGTERM, lambda *_: loop.stop())
     signal.signal(signal.SIGINT, lambda *_: loop.stop())
     log.info("%s: ready", loop.config.host)

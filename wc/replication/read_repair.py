@@ -22,7 +22,7 @@ from wc.backends.api import Rejected, Unavailable
 from wc.backends.redis.reading import Reading
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.core import bitmap, hold_points
 from wc.core.flow.delta_batches import BATCH_BYTES, batches
 from wc.core.flow.token_bucket import TokenBucket
 from wc.core.messages import plural
@@ -172,6 +172,7 @@ class Repair:
             return
         if check:
             return
+        hold_points.at("before-copy")
         if self._take_bases(origin, have, report):
             have = self._dot_sets(origin)
         self._copy_deltas(origin, have, report)
@@ -282,6 +283,7 @@ class Repair:
 
         targets = [self._replicas.by_name[name] for name in lacks]
         self._moved(sum(map(len, deltas.values())), report)
+        hold_points.at("before-apply")
         report.add_copied(self._replicas.ask_all(write, targets))
 
     # Retracted dots.

@@ -76,7 +76,7 @@ class SideBySide:
         agree. A busy job may never leave such a gap. In that case, the splits that were counted
         after ``earlier`` and have not reached every replica yet are left out of the comparison.
         """
-        deadline = time.monotonic() + host_speed.scaled(QUIET_SECONDS)
+        deadline = time.monotonic() + host_speed.timeout(QUIET_SECONDS)
         while True:
             found = self.read()
             if _are_equal(found) or any(reading.status.settled for reading in found.values()):

@@ -7,7 +7,7 @@ import signal
 import sys
 
 from wc.core import config as configuration
-from wc.core import host_program, logs, worker_files
+from wc.core import hold_points, host_program, logs, worker_files
 from wc.counts import kernel
 from wc.worker import daemon
 from wc.worker.daemon import Worker
@@ -33,6 +33,7 @@ def main(argv: list[str] | None = None) -> int:
     logs.start()
     try:
         config = configuration.load(options.config)
+        hold_points.enable(config.jobs)
         worker_files.take_temporary_folder(config.jobs, f"worker-{options.index}")
         worker = Worker(config, options.index)
     except configuration.ConfigError as error:

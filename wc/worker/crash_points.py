@@ -6,6 +6,8 @@ during much briefer steps. Crash points let you target those steps directly.
 The worker reads its crash settings from a file at startup and on SIGUSR1. A disabled crash point
 costs one comparison. The worker kills itself with SIGKILL, so no signal handlers or `finally`
 blocks run, just as in a power cut.
+
+Tests can also pause a worker at any crash point (wc/core/hold_points.py).
 """
 
 from __future__ import annotations
@@ -18,6 +20,8 @@ import signal
 import threading
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+
+from wc.core import hold_points
 
 log = logging.getLogger(__name__)
 
@@ -73,10 +77,11 @@ class CrashPoints:
             log.error("%s: %s", self._file, error)
 
     def armed(self, name: str) -> bool:
-        return self._at == name
+        return self._at == name or hold_points.is_set(name)
 
     def at(self, name: str) -> None:
         """Kill this process with the configured probability if crash point ``name`` is enabled."""
+        hold_points.at(name)
         if self._at == name and self._random.random() < self._probability:
             # Let only one thread through. RepeatFilter would drop a second thread's warning, so
             # that thread could kill the process before the first warning is written.

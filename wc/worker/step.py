@@ -25,7 +25,7 @@ from wc.backends.api import Claim, Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
-from wc.core import repairs
+from wc.core import hold_points, repairs
 from wc.core.config import Config
 from wc.core.flow import host_speed
 from wc.core.flow.background_call import BackgroundCall
@@ -275,6 +275,7 @@ class Stepper:
             pass
         finally:
             self._leases.release(spec.name, leased)
+        hold_points.at("after-commit")
 
     def _note_waste(self, spec: JobSpec, claim: Claim, seconds: float) -> None:
         with suppress(Unavailable):

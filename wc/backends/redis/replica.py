@@ -80,8 +80,8 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
         "protocol": 2,
         # Looking up and sending redis-py's version would dominate connection time.
         "driver_info": None,
-        "socket_connect_timeout": CONNECT_SECONDS,
-        "socket_timeout": host_speed.scaled(seconds),
+        "socket_connect_timeout": CONNECT_SECONDS * host_speed.timeout_scale(),
+        "socket_timeout": host_speed.timeout(seconds),
         "socket_keepalive": True,
         "retry": Retry(NoBackoff(), 0),
     }

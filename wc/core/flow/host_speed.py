@@ -4,12 +4,17 @@ The intervals in this package suit ordinary hardware, where polling takes a few 
 On a host that is 20 times slower, the same polling leaves no CPU time for the workers. Calls then
 time out, and reconnecting adds to the load.
 
-Speed is measured in CPU time, so a CPU limit or a busy host does not change the intervals.
+Speed is measured in CPU time, so a CPU limit or a busy host does not change the intervals. For
+machines that are always busy, such as one that runs the tests, FAULTLINE_TIMEOUT_SCALE multiplies
+the timeouts.
 """
 
 from __future__ import annotations
 
+import math
+import os
 import time
+from contextlib import suppress
 from functools import cache
 from itertools import repeat
 
@@ -36,5 +41,19 @@ def slowdown() -> float:
 
 
 def scaled(seconds: float) -> float:
-    """Adjust a poll interval or timeout for the speed of this host."""
+    """Adjust a poll interval for the speed of this host."""
     return seconds * slowdown()
+
+
+def timeout(seconds: float) -> float:
+    """Adjust a timeout for the speed of this host and for FAULTLINE_TIMEOUT_SCALE."""
+    return scaled(seconds) * timeout_scale()
+
+
+def timeout_scale() -> float:
+    """Return FAULTLINE_TIMEOUT_SCALE, or 1 if it is not set. Raises ValueError if it is invalid."""
+    text = os.environ.get("FAULTLINE_TIMEOUT_SCALE") or "1"
+    with suppress(ValueError):
+        if 0 < float(text) < math.inf:
+            return float(text)
+    raise ValueError(f"FAULTLINE_TIMEOUT_SCALE must be a positive number, got {text!r}.")

@@ -15,7 +15,7 @@ from typing import Any
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.core import bitmap, hold_points
 from wc.core.messages import plural
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
@@ -91,6 +91,7 @@ class Outbox:
             queued += len(splits)
             self._queue.enqueue(self.origin, splits)
             self._home.registry.wake(self._job)
+            hold_points.at("after-enqueue")
         return True
 
     def backlog(self) -> int:

@@ -17,7 +17,7 @@ from itertools import islice
 from wc.backends.api import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.core import bitmap, hold_points
 from wc.counts.delta import DeltaError, pack
 from wc.crdt.dot_sets import foldable
 from wc.replication.bases.damaged_counts import remove_damaged
@@ -96,9 +96,11 @@ def _compact(
         try:
             base = NextBase(store, origin, archive)
             base.advance(through, excluded)
+            hold_points.at("before-rebase")
             store.rebase(origin, base.pack(), through, excluded, base.digest)
         except (BaseChanged, Rejected):
             store.recheck(origin)  # the replica may have lost counts
             return 0
+        hold_points.at("before-trim")
     store.trim(origin, [seq for seq in stored if seq <= through])
     return through - dots.through

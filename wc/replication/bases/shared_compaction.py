@@ -16,7 +16,7 @@ from wc.backends.api import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.core import bitmap, hold_points
 from wc.core.flow.delta_batches import batches
 from wc.counts import compressed
 from wc.counts.delta import DeltaError
@@ -100,6 +100,7 @@ class SharedCompaction:
             if folded < (least or 0):
                 return None
             self._install(base, stale)
+            hold_points.at("before-trim")
         for replica in self._replicas.all:
             store = replica.job(self._job)
             store.trim(self._origin, [s for s in store.delta_seqs(self._origin) if s <= through])
@@ -154,6 +155,7 @@ class SharedCompaction:
         if set(known.values()) != {base.digest}:
             raise BaseChanged  # leave disputed dots uncompacted so they can be recounted
         packed = base.pack()
+        hold_points.at("before-rebase")
         try:
             for name in names:  # one at a time, because each install can block Redis for a second
                 stores[name].rebase(self._origin, packed, base.through, base.excluded, base.digest)
