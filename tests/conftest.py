@@ -10,21 +10,13 @@ import signal
 from collections import Counter
 
 import pytest
-from hypothesis import HealthCheck, settings
 
 from provision import own_namespaces
+from tests import random_examples
 
-# The same examples each time, and few: FAULTLINE_LARGE=1 looks for new ones. How long one takes
-# depends on who else uses the machine.
-LARGE = os.environ.get("FAULTLINE_LARGE") == "1"
-settings.register_profile(
-    "faultline",
-    max_examples=200 if LARGE else 25,
-    derandomize=not LARGE,
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow],
-)
-settings.load_profile("faultline")
+random_examples.configure()
+# The machine is busy, so give replicas longer to respond. Every process and host inherits this.
+os.environ.setdefault("FAULTLINE_TIMEOUT_SCALE", "2")
 
 #: What takes longest comes first, so that it does not begin when all else has ended.
 FIRST = (

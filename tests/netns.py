@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -29,6 +29,7 @@ from provision.host import namespaces
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory, load
 from tests import forked
+from tests.holding import Hold, hold
 from tests.machine import require_root
 
 CHECKOUT = Path(__file__).resolve().parent.parent
@@ -119,6 +120,10 @@ class TestCluster:
         document = toml.loads(self.path.read_text())
         change(document)
         self.path.write_text(toml.dumps(document))
+
+    def hold(self, host: str, point: str) -> AbstractContextManager[Hold]:
+        """Pause every process on ``host`` that reaches a hold point, until the block ends."""
+        return hold(self.folder(host), point)
 
     def programs(self, host: str) -> dict[str, int]:
         """Process ids by program name, as supervisord on the host has them."""

@@ -9,23 +9,19 @@ from typing import Any
 import pytest
 
 from tests.machine import skip
+from tests.wc.stepping.cluster import SteppedCluster, stepped_cluster
 from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
-from wc.backends import replica_set
-from wc.backends.redis import replica
 from wc.cli import fork_client
 
-#: More than a busy machine makes a replica late by.
-WRITE_TIMEOUT = 60.0
+#: How much longer than usual the processes in these tests wait for a replica.
+TIMEOUT_SCALE = "15"
 
 
-@pytest.fixture(scope="session", autouse=True)
-def _patience() -> Iterator[None]:
-    """Replicas that this process itself asks are all waited for: what a test finds does not depend
-    on how soon one of them got to answer. Drivers and workers are processes, and as they are."""
+@pytest.fixture(scope="module", autouse=True)
+def _long_timeouts() -> Iterator[None]:
+    """Keep a busy machine from looking like a failed replica. Stepped clusters are unaffected."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(replica_set, "GRACE_SECONDS", WRITE_TIMEOUT)
-        for name in ("ANSWER_SECONDS", "CONNECT_SECONDS"):
-            patch.setattr(replica, name, WRITE_TIMEOUT)
+        patch.setenv("FAULTLINE_TIMEOUT_SCALE", TIMEOUT_SCALE)
         yield
 
 
@@ -62,6 +58,19 @@ def make_cluster(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
 def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
     """Three hosts h1, h2, h3 with a Redis each; no driver or worker is running."""
     return make_cluster()
+
+
+@pytest.fixture
+def make_stepped() -> Iterator[Callable[..., SteppedCluster]]:
+    """Start a stepped cluster with the given options. A test can have only one."""
+    with ExitStack() as stack:
+        yield lambda **options: stack.enter_context(stepped_cluster(**options))
+
+
+@pytest.fixture
+def stepped(make_stepped: Callable[..., SteppedCluster]) -> SteppedCluster:
+    """A stepped cluster of three hosts, on which no driver or worker has been started."""
+    return make_stepped()
 
 
 @pytest.fixture(scope="module")

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node
+from tests.wc.support.texts import write_files
 from wc.cli import follow
 from wc.core import config
 from wc.jobs import tombstones

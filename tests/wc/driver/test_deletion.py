@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.wc.driver.queueing.test_adoption import applied
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, Node, eventually, kill
+from tests.wc.support.texts import write_files
 from wc.backends.redis import keys
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest

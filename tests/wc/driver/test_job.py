@@ -10,19 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 
 pytestmark = pytest.mark.cluster
-
-TEXT = "In the beginning God created the heaven and the earth. And the earth was without form "
-
-
-def write_files(folder: Path, files: int, repeat: int) -> Counter[str]:
-    folder.mkdir()
-    for i in range(files):
-        (folder / f"{i:05}.txt").write_text(TEXT * repeat + f"file{i}")
-    words = {word: number * repeat * files for word, number in Counter(TEXT.split()).items()}
-    return Counter(words | {f"file{i}": 1 for i in range(files)})
 
 
 @pytest.fixture(scope="module")

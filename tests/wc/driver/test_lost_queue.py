@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.texts import write_files
 from wc.backends.redis import keys
 from wc.backends.redis.keys import GROUP, JobKeys
 from wc.jobs.manifests.schedule import Schedule

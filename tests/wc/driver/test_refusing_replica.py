@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, Node, eventually
+from tests.wc.support.texts import write_files
 from wc.backends.api import Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
 from wc.jobs.folder import JobFolder

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually, kill
+from tests.wc.support.texts import write_files
 from wc.backends.api import Extent
 from wc.backends.redis.result_store import ResultStore
 

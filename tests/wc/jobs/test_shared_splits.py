@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.driver.test_revisions import ORIGINS, committed, count, files, revise, row, settled
 from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.texts import write_files
 from tests.wc.worker.test_crashes import arm
 from wc.backends.redis.result_store import ResultStore
 

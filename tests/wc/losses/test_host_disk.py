@@ -13,9 +13,9 @@ import pytest
 
 from faultline.counts import comparison
 from faultline.jobs.state.job_state import job_state
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually, kill
 from tests.wc.support.disk import no_room, record_syncs
+from tests.wc.support.texts import write_files
 from wc.backends.modes import own_replica
 from wc.cli import follow, host_status
 from wc.core import config, worker_files

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster
 from tests.wc.support.lockstep import Lockstep
+from tests.wc.support.texts import write_files
 from tests.wc.support.twin import NAMES, dots
 from wc.backends.api import Claim, Commit
 from wc.backends.redis.job_registry import JobRegistry

@@ -7,9 +7,9 @@ has a Redis on a free port, secrets and a wc.json, exactly as a provisioned one.
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
 import os
-import random
 import re
 import secrets
 import shutil
@@ -19,7 +19,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -30,11 +30,14 @@ import redis
 from cgroups import processes
 from provision.host import redis_users
 from tests import forked
+from tests.holding import Hold, hold
 from wc.backends.redis import functions
 from wc.backends.redis.keys import GROUP, JobKeys
+from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.cli import fork_client, redis_admin
 from wc.core import config
+from wc.crdt.status import JobStatus
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 
@@ -47,14 +50,15 @@ SECONDS = 120.0
 
 def eventually(check: Callable[[], Any], what: str, seconds: float = SECONDS) -> Any:
     """Poll until ``check`` gives something true; fail with ``what`` after ``seconds``."""
-    deadline = time.monotonic() + seconds
+    deadline, pause = time.monotonic() + seconds, 0.002
     while True:
         asked = time.monotonic()
         if result := check():
             return result
         if (now := time.monotonic()) > deadline:
             raise AssertionError(f"not within {seconds:g} s: {what}")
-        time.sleep(max(0.02, now - asked))
+        time.sleep(max(pause, now - asked))
+        pause = min(2 * pause, 0.05)
 
 
 Process = subprocess.Popen[bytes] | forked.Daemon
@@ -68,7 +72,8 @@ class Port:
     """
 
     def __init__(self) -> None:
-        for number in random.SystemRandom().sample(PORTS, len(PORTS)):
+        first = secrets.randbelow(len(PORTS))
+        for number in itertools.chain(PORTS[first:], PORTS[:first]):
             self._name = socket.socket(socket.AF_UNIX)
             try:
                 self._name.bind(f"\0faultline-tests/port/{number}")
@@ -105,6 +110,8 @@ class Node:
         self.reserved = port
         self.port = port.number
         self.program = "redis-server"
+        #: Extra environment variables for Redis.
+        self.environment: dict[str, str] = {}
         self.server: subprocess.Popen[bytes] | None = None
         self.processes: list[Process] = []
 
@@ -119,6 +126,7 @@ class Node:
         with said.open("ab") as log:
             self.server = server = subprocess.Popen(
                 [self.program, str(self.folder / "redis.conf"), *options],
+                env=os.environ | self.environment,
                 stdout=log,
                 stderr=subprocess.STDOUT,
             )
@@ -155,6 +163,7 @@ class Cluster:
         #: Of the workers that are started from now on.
         self.environment: dict[str, str] = {}
         self.nodes = []
+        self._clients: dict[tuple[str, str], redis.Redis] = {}
         for i in range(1, nodes + 1):
             (folder / f"h{i}").mkdir()
             self.nodes.append(Node(f"h{i}", folder / f"h{i}", Port()))
@@ -235,6 +244,8 @@ class Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
+        for client in self._clients.values():
+            client.close()
         for node in self.nodes:
             for process in node.processes:
                 process.kill()
@@ -250,9 +261,17 @@ class Cluster:
         return next(node for node in self.nodes if node.name == name)
 
     def client(self, name: str, user: str = "admin") -> redis.Redis:
-        return redis.Redis(
-            port=self.node(name).port, username=user, password=self.passwords[user], protocol=2
-        )
+        """Return a client for a host's Redis. It is shared by all callers."""
+        if (name, user) not in self._clients:
+            self._clients[name, user] = redis.Redis(
+                host="127.0.0.1",
+                port=self.node(name).port,
+                username=user,
+                password=self.passwords[user],
+                protocol=2,
+                driver_info=None,
+            )
+        return self._clients[name, user]
 
     def replicas(self, name: str = "h1", user: str = "driver") -> ReplicaSet:
         return ReplicaSet(config.load(self.node(name).config_path), user)
@@ -334,7 +353,7 @@ class Cluster:
                 "batch": 1,
                 "origins": tuple(node.name for node in self.origins),
                 "shared": True,
-                "created": time.time(),
+                "created": self.now(),
             }
             | options
         )
@@ -350,6 +369,17 @@ class Cluster:
             self.ask(node, "activate", "--job", name)
         return spec
 
+    def now(self) -> float:
+        return time.time()
+
+    def wait_until(self, check: Callable[[], Any], what: str) -> Any:
+        """Let the processes run until ``check`` returns a true value, and return that value."""
+        return eventually(check, what)
+
+    def hold(self, host: str, point: str) -> AbstractContextManager[Hold]:
+        """Pause every process on ``host`` that reaches a hold point, until the block ends."""
+        return hold(self.node(host).folder, point)
+
     def spec(self, job: str) -> JobSpec:
         found = JobFolder(self.nodes[0].folder / "jobs" / job).spec()
         assert found is not None
@@ -359,18 +389,24 @@ class Cluster:
         path = node.folder / "jobs" / job / "outcome.json"
         return json.loads(path.read_text()) if path.exists() else None
 
-    def wait(self, job: str, seconds: float = SECONDS) -> list[dict[str, Any]]:
+    def wait(self, job: str) -> list[dict[str, Any]]:
         """The outcomes on every node, once all are there."""
         try:
             return [
-                eventually(
-                    lambda n=node: self.outcome(n, job), f"{job} ends on {node.name}", seconds
-                )
+                self.wait_until(lambda n=node: self.outcome(n, job), f"{job} ends on {node.name}")
                 for node in self.origins
             ]
         except AssertionError as error:
             logs = "\n".join(f"--- {node.name}\n{node.log()[-3000:]}" for node in self.nodes)
             raise AssertionError(f"{error}\n{logs}") from None
+
+    def statuses(self, job: str) -> list[JobStatus]:
+        """Return every replica's status of a job."""
+        origins = [node.name for node in self.origins]
+        return [ResultStore(self.client(node.name), job).status(origins) for node in self.nodes]
+
+    def is_compacted(self, job: str) -> bool:
+        return all(o.through == o.total for s in self.statuses(job) for o in s.origins.values())
 
     def counts(self, job: str) -> list[dict[str, int]]:
         """The published counts of every replica."""

@@ -107,6 +107,7 @@ def client(
         username=user,
         password=cluster.passwords[user],
         protocol=2,
+        driver_info=None,
     )
     made = SteppedRedis(guard, pool)
     made.steps, made.words = steps, cluster.words

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.replication.bases.test_compaction import JOB, ORIGINS, Bench, content, total
 from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
+from tests.wc.support.texts import write_files
 from wc.backends.api import Unavailable
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node, eventually
+from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 
 pytestmark = pytest.mark.cluster

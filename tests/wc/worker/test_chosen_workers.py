@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.texts import write_files
 from wc.core import config
 from wc.worker.daemon import Worker
 

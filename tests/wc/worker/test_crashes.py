@@ -13,7 +13,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import (
     SECONDS,
     Cluster,
@@ -22,6 +21,7 @@ from tests.wc.support.cluster import (
     eventually,
     stop_with_a_split,
 )
+from tests.wc.support.texts import write_files
 from wc.worker.crash_points import INCREMENTS, NAMES
 
 pytestmark = pytest.mark.cluster

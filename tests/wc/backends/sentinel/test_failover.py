@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Node, Process, eventually
 from tests.wc.support.sentinel_cluster import SentinelCluster, signal_server
+from tests.wc.support.texts import write_files
 from wc.backends.api import Commit, Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
 from wc.backends.replica_set import ReplicaSet

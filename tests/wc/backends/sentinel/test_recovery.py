@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Node, eventually
 from tests.wc.support.sentinel_cluster import SentinelCluster, signal_server
+from tests.wc.support.texts import write_files
 
 pytestmark = pytest.mark.cluster
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.driver.test_revisions import folded, revise, row
 from tests.wc.support.cluster import Cluster, Node, eventually, kill
+from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.wc.driver.queueing.test_adoption import ORIGINS
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.core import config

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually, stop_with_a_split
+from tests.wc.support.texts import write_files
 from wc.backends.api import Commit
 from wc.backends.redis import result_store
 from wc.backends.redis.job_registry import JobRegistry

@@ -1,0 +1,57 @@
+"""Pause real processes at hold points (wc/core/hold_points.py)."""
+
+from __future__ import annotations
+
+import fcntl
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from wc.core import hold_points
+from wc.worker import crash_points
+
+POINTS = (*crash_points.NAMES, *hold_points.NAMES)
+#: A generous deadline, because the machine may be busy.
+SECONDS = 120.0
+
+
+@dataclass
+class Hold:
+    """A hold point that is being held on one host."""
+
+    file: Path
+
+    @property
+    def pids(self) -> list[int]:
+        """The processes that have reached the point, in order of arrival."""
+        return list(dict.fromkeys(map(int, self.file.read_text().split())))
+
+    def wait(self, processes: int = 1) -> list[int]:
+        """Wait until this many processes have reached the point, and return their PIDs."""
+        deadline = time.monotonic() + SECONDS
+        while len(pids := self.pids) < processes:
+            assert time.monotonic() < deadline, f"{len(pids)} of {processes} reached {self.file}"
+            time.sleep(0.02)
+        return pids
+
+
+@contextmanager
+def hold(folder: Path, point: str) -> Iterator[Hold]:
+    """Hold a point on the host whose directory is ``folder``, until the block ends.
+
+    Only the thread that reaches the point waits, so a worker keeps renewing its leases. To freeze
+    the whole process, send it SIGSTOP once it has arrived.
+    """
+    assert point in POINTS, f"Unknown hold point {point!r}. Choose from {', '.join(POINTS)}."
+    path = hold_points.path(folder / "jobs", point)
+    path.parent.mkdir(exist_ok=True)
+    with path.open("xb") as file:
+        try:
+            path.chmod(0o666)  # the hosts' programs run as another user
+            fcntl.flock(file, fcntl.LOCK_EX)
+            yield Hold(path)
+        finally:
+            path.unlink(missing_ok=True)
+            fcntl.flock(file, fcntl.LOCK_UN)

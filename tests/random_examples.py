@@ -1,0 +1,23 @@
+"""Hypothesis settings: the same few examples on every run, or new ones with FAULTLINE_LARGE=1."""
+
+from __future__ import annotations
+
+import os
+
+from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
+
+
+def configure() -> None:
+    large = os.environ.get("FAULTLINE_LARGE") == "1"
+    settings.register_profile(
+        "faultline",
+        max_examples=200 if large else 25,
+        derandomize=not large,
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
+    settings.load_profile("faultline")
+    # Hypothesis mixes in constants from every project module that has been imported. A seed would
+    # then give different examples depending on which other tests had run.
+    providers._get_local_constants = lambda: providers._local_constants

@@ -1,0 +1,31 @@
+"""Hold points in real processes. tests/wc/stepping/test_stepping.py visits each of the points."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.wc.support.texts import write_files
+from wc.core import hold_points
+
+
+@pytest.mark.cluster
+def test_a_held_driver_waits_until_it_is_released(make_cluster, tmp_path):
+    cluster = make_cluster(nodes=1)
+    expected = write_files(tmp_path / "in", files=2, repeat=3)
+    with cluster.hold("h1", "before-publish") as held:
+        cluster.start()
+        cluster.submit("job", f"{tmp_path}/in/*.txt")
+        assert held.wait() == [cluster.nodes[0].processes[0].pid]
+        assert cluster.counts("job") == [{}]
+    cluster.wait("job")
+    assert cluster.counts("job") == [expected]
+
+
+def test_a_file_left_by_a_killed_test_holds_nothing(tmp_path, monkeypatch):
+    file = hold_points.path(tmp_path / "jobs", "before-publish")
+    file.parent.mkdir()
+    file.touch()
+    monkeypatch.setattr(hold_points, "_prefix", "")  # restores it afterwards
+    hold_points.enable(tmp_path / "jobs")
+    hold_points.at("before-publish")
+    assert file.read_text() == ""
