@@ -1,7 +1,4 @@
-"""Settings of all tests: which of them one process runs, signals, and random examples.
-
-Signals are as in a person's shell, whoever has started us. What fails is printed at once.
-"""
+"""Settings for all tests: grouping and order, timeouts, random examples and reporting."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ random_examples.configure()
 # The machine is busy, so give replicas longer to respond. Every process and host inherits this.
 os.environ.setdefault("FAULTLINE_TIMEOUT_SCALE", "2")
 
-#: What takes longest comes first, so that it does not begin when all else has ended.
+#: The longest tests run first, so that no process is still busy when the others have finished.
 FIRST = (
     "tests/docs/test_guide",
     "tests/end_to_end",
@@ -29,12 +26,10 @@ FIRST = (
 
 
 def pytest_configure() -> None:
-    """A job in the background, or under nohup, inherits that Ctrl-C is ignored, and so would what
-    tests start and interrupt. A handler of ours is not inherited: they get the default.
-
-    A command that a test calls must not go on in a child, without root either: that would be a
-    second pytest."""
+    # Without root, a command would continue in a child process, which would be a second pytest.
     own_namespaces.enter_unless_root = lambda *_: None
+    # Background jobs ignore SIGINT, and so would the processes that tests need to interrupt.
+    # Installing a handler gives those processes the default behavior again.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -42,7 +37,7 @@ def pytest_configure() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
-        if not item.get_closest_marker("xdist_group"):  # else one process runs a file
+        if not item.get_closest_marker("xdist_group"):  # by default, a file runs in one process
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
         marks = {mark.name for mark in item.iter_markers()}
         if marks & {"cluster", "needs"} and "main" not in marks:
@@ -50,8 +45,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: not item.nodeid.startswith(FIRST))
 
 
-class Reasons:
-    """Prints a failed test's reason at once: a run that is ended from outside has no summary."""
+class FailureReporter:
+    """Prints each failure immediately, because a run that is killed never prints its summary."""
 
     def __init__(self, terminal: pytest.TerminalReporter) -> None:
         self._terminal = terminal
@@ -74,6 +69,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
-    # Where tests run in several processes, only the one that gathers their reports has a terminal.
+    # With pytest-xdist, only the main process has a terminal.
     if terminal := session.config.pluginmanager.get_plugin("terminalreporter"):
-        session.config.pluginmanager.register(Reasons(terminal))
+        session.config.pluginmanager.register(FailureReporter(terminal))

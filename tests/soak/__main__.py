@@ -1,4 +1,4 @@
-"""scripts/soak: random scenarios for `fab chaos`, round after round, and checks between them."""
+"""scripts/soak: run random `fab chaos` scenarios in rounds, and check the cluster after each."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ TABLES = {
     "workers": {"per_host": 2, "lease_seconds": 3},
     "job": {"adopt_after": 5},
 }
-#: Steps that chaos does not draw.
+#: Extra steps that `fab chaos` never generates.
 MORE = (
     "kill-worker --all", "slow-worker --to 50% --random --seed {} --for 20", "heal",
     "partition --random --seed {} --for 20", "partition --links h1:h1,h2:h3 --for 20",
 )  # fmt: skip
-#: Seconds of a scenario; and after which a command hangs, as other work may share the machine.
+#: The length of a scenario and the timeout for each command, in seconds.
 SECONDS, LIMIT = 20, 900
 
 
 def play(own: TestCluster, rng: Random) -> None:
-    """Play a round. The job `kept` lives through all rounds. Raises any finding."""
+    """Run one round, and raise an exception if it fails. The job `kept` spans all rounds."""
     cluster, folder = Cluster(own.path), own.path.with_name("input")
     pattern = f"{folder}/**/*.txt"
 
@@ -58,12 +58,12 @@ def play(own: TestCluster, rng: Random) -> None:
     for step in read((own.inventory.runs.folder / run["run"] / "history.jsonl").read_text()):
         assert (step.process, step.result) != ("nemesis", UNKNOWN), f"{step.of}: {step.value}"
 
-    # Chaos heals what it breaks, and keeps every host. Here a fault has to end by itself.
+    # Cover two cases that `fab chaos` does not: replacing a host, and letting a fault expire.
     rng.choice(sorted(folder.rglob("*.txt"))).unlink()
     start = ("start-job", "--name", "kept", "--input", pattern)
     try:
         fab(*start, "--update", "--no-wait")
-    except Error as error:  # it is new, or every host that kept its counts was replaced
+    except Error as error:  # the job is new, or all hosts with its counts were replaced
         if not any(advice in str(error) for advice in ("no job", "--replace")):
             raise
         fab(*start, "--replace", "--no-wait")
@@ -75,7 +75,7 @@ def play(own: TestCluster, rng: Random) -> None:
     poll(lambda: not cluster.run("status", codes=(0, 1), timeout=LIMIT)["faults"])
     fab(*start)
     fab("verify", "--job", "kept")
-    # As a person types it. A job that was replaced is stored as NAME.2.
+    # A job that was replaced is stored as NAME.2.
     listed = [job["name"].partition(".")[0] for job in own.json("jobs")["jobs"]]
     assert listed == ["kept"], f"jobs lists {listed}"
 

@@ -1,4 +1,4 @@
-"""What a cluster has left on this machine after it was destroyed."""
+"""Find anything that a destroyed cluster has left on this machine."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ ROOTS = ("/sys/fs/cgroup", "/var/lib", "/var/log", "/run", "/etc", "/tmp", "/dev
 
 
 def leftovers(cluster: str) -> list[str]:
-    """The namespaces, links, rules, users, processes, cgroups and files with the cluster's name."""
+    """List the namespaces, links, rules, users, processes and files named after a cluster."""
     network = _lines("ip", "netns", "list") + _lines("ip", "-o", "link") + _lines("iptables-save")
     users = _lines("cat", "/etc/passwd", "/etc/group")
     files = _lines("find", *ROOTS, "-maxdepth", "5", "-name", f"*{cluster}*")

@@ -11,6 +11,10 @@ Each round generates a random scenario and runs it with `fab chaos`. Between
 rounds, a job is updated and a host may be replaced. Finally, the cluster is
 destroyed and the machine is checked for leftovers.
 
+With --simulate, the workers, drivers and repair daemons run in one process on a
+simulated clock instead. This needs no root access, and tries thousands of
+schedules per hour. A failure is shrunk and printed as a test.
+
 exit codes:
   0  no problems found
   1  a wrong count, a job timeout, a failed command or a leftover resource
@@ -28,7 +32,11 @@ def options() -> argparse.Namespace:
     parser.add_argument("--seconds", type=int, default=600, help="How long to run (default: 600).")
     parser.add_argument("--seed", type=int, help="Random seed, for reproducible runs.")
     parser.add_argument("--keep", action="store_true", help="Keep the cluster after a failure.")
-    return parser.parse_args()
+    parser.add_argument("--simulate", action="store_true", help="Run the seeded simulation.")
+    given = parser.parse_args()
+    if given.simulate and given.keep:
+        parser.error("--keep cannot be used with --simulate. Rerun the printed test instead.")
+    return given
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What a soak takes for a finding."""
+"""The checks that scripts/soak makes, and its time limit."""
 
 from __future__ import annotations
 
@@ -6,15 +6,17 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.machine import needs_program, needs_root
 from tests.netns import unique_name
 from tests.soak.leftovers import leftovers
+from tests.soak.simulate import simulate
 
 
 @needs_root
 @needs_program("ip")
-def test_what_is_left_behind_is_found(tmp_path: Path) -> None:
-    # Given a file, and a process, that bear the cluster's name, and nothing else that does
+def test_leftover_files_and_processes_are_reported(tmp_path: Path) -> None:
     name = unique_name()
     assert leftovers(name) == []
     left = tmp_path / f"x-{name}.log"
@@ -24,7 +26,13 @@ def test_what_is_left_behind_is_found(tmp_path: Path) -> None:
         found = leftovers(name)
     finally:
         sleeper.communicate(b"\n")
-    # Expect both to be named
     assert found[0] == str(left)
     assert found[1].startswith(f"process {sleeper.pid}: ")
     assert len(found) == 2
+
+
+@pytest.mark.cluster
+def test_the_simulation_stops_after_the_seed_in_which_time_runs_out(capsys):
+    simulate(first_seed=5, seconds=0, runs=2)
+    (line,) = capsys.readouterr().out.splitlines()
+    assert line.startswith("seed 5 passed (2 schedules in ")

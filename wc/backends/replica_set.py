@@ -108,8 +108,9 @@ class ReplicaSet:
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
         longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
         grace = host_speed.timeout(GRACE_SECONDS) + self._grace_trips * longest
-        for late in _wait_with_grace(calls, grace):
-            calls.pop(late).mark_slow()
+        late = _wait_with_grace(calls, grace)
+        for call in [call for call in calls if call in late]:
+            calls.pop(call).mark_slow()
         answers = {replica.name: future.result() for future, replica in calls.items()}
         return {name: answer[0] for name, answer in answers.items() if answer is not None}
 

@@ -287,7 +287,7 @@ class JobRun:
         due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):
             return
-        for origin in due - {self.host, *self._adoption.outboxes}:
+        for origin in sorted(due - {self.host, *self._adoption.outboxes}):
             if (copy := self._store.manifest_copy(origin)) is not None:
                 with suppress(ManifestError):  # the copy is damaged; the origin has the original
                     self._outbox(origin, manifest_file.unpack(copy[1])).retract()
@@ -443,7 +443,7 @@ class JobRun:
         """
         with self._leadership.summing():
             self._view.refresh(self._store)
-        for origin in self._view.incomplete:
+        for origin in sorted(self._view.incomplete):
             self._store.recheck(origin)
         return not self._view.incomplete
 

@@ -146,8 +146,7 @@ class Process:
         """Advance the clock until one of the threads is due, if none can run now."""
         if self.tasks and not any(map(Task.is_runnable, self.tasks)):
             due = min(task.wake_at for task in self.tasks)
-            assert due < math.inf, f"{self.name} is waiting for another process"
-            self.clock.advance(due - self.clock.monotonic())
+            self.clock.advance(min(due - self.clock.monotonic(), PATIENCE))
 
     def run_to(self, point: str) -> None:
         """Run only this process until it reaches a hold point, and leave it paused there.

@@ -1,9 +1,8 @@
-"""Three real replicas in lockstep with their models.
+"""Three real replicas, kept in lockstep with their models.
 
-Every operation here is done to both, and its answer compared. What only a replica had that is
-rolled back is lost, rightly. After an operation that was cut short, or raced with another, the
-models cannot know how far it came: they learn that from their replicas, which may not say less
-than before, nor more than all of them knew together.
+Each operation is applied to both, and the results are compared. If an operation is interrupted or
+races with another, the model cannot tell how far it got. The model is then updated from the replica
+(see `absorb`), which must not have lost anything or gained anything that nobody had.
 """
 
 from __future__ import annotations
@@ -78,7 +77,7 @@ class Lockstep:
     def models(self) -> list[Memory]:
         return [twin.model for twin in self.twins.values()]
 
-    # What workers and drivers do to one replica or several.
+    # Single writes, which a worker or driver sends to some of the replicas.
 
     def apply(self, names: Iterable[str], found: list[Dot]) -> None:
         for twin in self.of(names):
@@ -88,16 +87,16 @@ class Lockstep:
             assert twin.store.apply(origin, pairs) == fresh
             twin.model = twin.model.join(join(apply(d, counts(d)) for d in found))
 
-    def retract(self, names: Iterable[str], found: list[Dot], told: Iterable[Dot]) -> None:
-        """Take dots back, telling the counts of those in ``told``."""
-        told, origin = set(told), found[0].origin
-        pairs = [(dot.seq, packed(dot) if dot in told else b"") for dot in found]
+    def retract(self, names: Iterable[str], found: list[Dot], with_counts: Iterable[Dot]) -> None:
+        """Retract splits. Only those in ``with_counts`` are sent together with their counts."""
+        with_counts, origin = set(with_counts), found[0].origin
+        pairs = [(dot.seq, packed(dot) if dot in with_counts else b"") for dot in found]
         for twin in self.of(names):
             model, answers = twin.model, []
             for dot in found:
                 if dot in twin.model.counts.negative:
                     answers.append(0)
-                elif model.covers(dot) and dot not in told:
+                elif model.covers(dot) and dot not in with_counts:
                     answers.append(-1)
                 else:
                     answers.append(1)
@@ -105,7 +104,7 @@ class Lockstep:
             assert twin.store.retract(origin, pairs) == answers
 
     def found(self, host: str, wanted: list[Dot]) -> list[Dot]:
-        """Those of the dots whose counts a host can find, and they are the right ones."""
+        """Return the splits whose counts a host can find, after checking those counts."""
         replicas = self.driver(host)
         origin, archive = wanted[0].origin, self.archives[host]
         seqs = [dot.seq for dot in wanted]
@@ -117,12 +116,14 @@ class Lockstep:
     def give_up(
         self, names: Iterable[str], dot: Dot, act: Callable[[WorkQueue, Claim], object]
     ) -> None:
-        """A worker claims a split, another's counts arrive on these replicas, and then ``act``
-        gives the split up. One that is settled before is not queued: the claim is a copy's."""
+        """Claim a split, apply it on these replicas, and then let ``act`` fail it permanently.
+
+        A split that is already settled cannot be queued, so it is claimed as a speculative copy.
+        """
         twin = self.twins[dot.origin]
         queue = WorkQueue(twin.redis, self.job, dot.origin)
         split = FileSplit("/x", 0, 1, 1, 0, "none")
-        queue.enqueue(dot.origin, [])  # for its consumer group
+        queue.enqueue(dot.origin, [])  # creates the consumer group
         queue.requeue(dot.origin, [(dot.seq, split)])
         claims = queue.claim("a", 1, [dot.origin])
         self.apply(names, [dot])
@@ -134,7 +135,7 @@ class Lockstep:
         self.check({*names, dot.origin})
 
     def _die(self, twin: Twin, deaths: Iterable[Death]) -> None:
-        """The model learns of deaths that take the place of what it knew of the same dots."""
+        """Record failures in the model, replacing earlier failures of the same splits."""
         new = unsettled(deaths, twin.model.counts)
         dots_of = {death.dot for death in new}
         old = frozenset(death for death in twin.model.dead if death.dot not in dots_of)
@@ -144,7 +145,7 @@ class Lockstep:
         return max(model.attempts[origin] for model in self.models())
 
     def mark_dead(self, names: Iterable[str], found: list[Dot], *, late: bool) -> None:
-        """Tell of deaths of the latest attempt; or ``late``, of those of the first one."""
+        """Report failures from the latest attempt or, if ``late``, from the first attempt."""
         origin = found[0].origin
         attempt = 0 if late else self._attempt(origin)
         error = {"attempt": attempt} if attempt else {}
@@ -170,7 +171,7 @@ class Lockstep:
             twin.model = replace(twin.model, sealed={**twin.model.sealed, origin: latest})
 
     def rebase(self, names: Iterable[str], origin: str, held: DotSets, base: bytes) -> None:
-        """A base of some moment, with the counts of all that may be retracted inside it."""
+        """Install a base that was fetched earlier, with the counts of its retracted splits."""
         taken = set(dots(origin, bitmap.members(held.excluded)))
         covered = dots(origin, range(1, held.through + 1))
         for twin in self.of(names):
@@ -183,15 +184,15 @@ class Lockstep:
             coordinates = held.through, held.excluded, held.base_digest
             assert twin.store.rebase(origin, base, *coordinates, known) == newer
             if newer:
-                told = PNCounter({dot: counts(dot) for dot in covered}, frozenset(taken))
+                inside = PNCounter({dot: counts(dot) for dot in covered}, frozenset(taken))
                 twin.model = replace(
-                    model.join(told),
+                    model.join(inside),
                     through={**model.through, origin: held.through},
                     taken=model.taken - mine | taken,
                 )
 
     def lose_counts(self, name: str, origin: str, kind: str, seqs: Iterable[int]) -> None:
-        """A replica loses a key, or these deltas, and is told to recheck what it has."""
+        """Delete a key or some deltas from a replica, and check that it notices."""
         twin = self.twins[name]
         store, model, keys = twin.store, twin.model, twin.store.keys
         separate = dots(origin, store.delta_seqs(origin))
@@ -210,7 +211,7 @@ class Lockstep:
             twin.redis.hdel(getattr(keys, kind), origin)
         else:
             twin.redis.unlink(keys.applied(origin))
-        if kind != "deltas" or not inside:  # else deltas that the base covers may hide the loss
+        if kind != "deltas" or not inside:  # deltas inside the base could hide the loss
             assert bool(store.status([origin]).lost) == bool(gone or marks)
         assert store.recheck(origin) == len(gone | marks)
         left = {dot: c for dot, c in model.counts.positive.items() if dot not in gone}
@@ -222,7 +223,7 @@ class Lockstep:
             taken=frozenset(taken),
         )
 
-    # What a host's driver does with all of them.
+    # Repair and compaction, which involve all replicas.
 
     def repair(
         self,
@@ -230,7 +231,7 @@ class Lockstep:
         sources: Iterable[str] = NAMES,
         targets: Iterable[str] = NAMES,
     ) -> Report:
-        """Repair, whole; the models learn what it did, and it did no less than it had to."""
+        """Run a complete repair, and check that it copied everything it should have."""
         sources, targets = sorted(sources), sorted(targets)
         before = {name: twin.model for name, twin in self.twins.items()}
         report = self.try_repair(host, sources, targets)
@@ -261,7 +262,7 @@ class Lockstep:
     def try_repair(
         self, host: str, sources: Iterable[str] = NAMES, targets: Iterable[str] = NAMES
     ) -> Report:
-        """Repair, as far as it comes; the models are left as they are."""
+        """Run a repair that may be interrupted, without updating the models."""
         return Repair(
             self.driver(host),
             self.job,
@@ -272,23 +273,25 @@ class Lockstep:
         ).run()
 
     def absorb(self, offered: PNCounter, among: Iterable[str] = NAMES) -> None:
-        """The models learn from their replicas, within what may be."""
+        """Update the models from the replicas. Those in ``among`` may have gained ``offered``."""
         among = set(among)
         dead = frozenset().union(*(m.dead for m in self.models()))
         for twin in self.twins.values():
-            look, was = twin.look(), twin.model
-            now = look.memory
+            reading, was = twin.read(), twin.model
+            now = reading.memory
             most = was.counts.merge(offered) if twin.name in among else was.counts
-            assert was.counts <= now.counts <= most, f"{twin.name}: {_bounds(was, now, most)}"
+            assert was.counts <= now.counts <= most, (
+                f"{twin.name}: {describe_change(was, now, most)}"
+            )
             assert all(now.through[o] >= was.through[o] for o in ORIGINS), twin.name
             assert now.dead <= dead, twin.name
             assert all(now.sealed[o] >= was.sealed[o] for o in ORIGINS), twin.name
             assert all(now.attempts[o] >= was.attempts[o] for o in ORIGINS), twin.name
             twin.model = now
-            twin.check(look)
+            twin.check(reading)
 
     def compact(self, host: str) -> int:
-        """Compact a host's own replica, whole; how many dots it folded."""
+        """Compact a host's replica, and return the number of splits compacted."""
         twin = self.twins[host]
         before, folded = twin.model, 0
         for origin in ORIGINS:
@@ -319,15 +322,14 @@ class Lockstep:
         own = replicas.by_name[host]
         return compact(replicas, own, self.job, ORIGINS, self.archives[host])
 
-    # What must hold.
+    # Invariants.
 
     def check(self, names: Iterable[str] = NAMES) -> None:
         for twin in self.of(names):
             twin.check()
 
     def converge(self) -> None:
-        """Repaired from every host, all replicas hold what any of them held, and nothing is left
-        to copy. Digests agree then, and no sooner."""
+        """Check that repair gives every replica the union of their splits, and equal digests."""
         self._compare_digests()
         everything = join(m.counts for m in self.models())
         for host in NAMES * 2:  # each host has its own archive
@@ -344,8 +346,12 @@ class Lockstep:
             same = self.twins[a].model.known == self.twins[b].model.known
             assert (said[a] == said[b]) == same, f"{a}, {b}: {said}"
 
+    def finish(self) -> None:
+        self.converge()
+        self.compact_all()
+
     def compact_all(self) -> None:
-        """Replicas that are equal keep, once compacted, no delta that the base covers."""
+        """Check that compacting replicas that are in sync removes every delta inside a base."""
         for host in NAMES:
             self.compact(host)
         for host in NAMES:
@@ -358,8 +364,7 @@ class Lockstep:
 
 
 class SharingLockstep(Lockstep):
-    """The same, but the drivers share the compaction. They keep their sums from step to step, and
-    the models learn what they did."""
+    """A lockstep whose drivers share the compaction, and keep their partial sums between steps."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
@@ -376,14 +381,14 @@ class SharingLockstep(Lockstep):
         return None
 
     def compact(self, host: str) -> int:
-        for name in (NAMES[(NAMES.index(host) + 1) % len(NAMES)], host):  # its keeper first
+        for name in (NAMES[(NAMES.index(host) + 1) % len(NAMES)], host):  # the keeper goes first
             self.try_compact(name)
         self.absorb(join([]))
         return 0
 
     def compact_all(self) -> None:
         self._least = itertools.cycle([None])
-        for host in NAMES:  # one that finds an outdated sum only drops it
+        for host in NAMES:  # the first attempt may only discard an outdated sum
             self.compact(host)
         super().compact_all()
 
@@ -392,9 +397,9 @@ def _size(state: PNCounter) -> int:
     return len(state.positive) + len(state.negative)
 
 
-def _bounds(was: Memory, now: Memory, most: PNCounter) -> str:
+def describe_change(was: Memory, now: Memory, most: PNCounter) -> str:
     lost = sorted(was.counts.positive.keys() - now.counts.positive.keys())
     unmarked = sorted(was.counts.negative - now.counts.negative)
     odd = sorted(now.counts.positive.keys() - most.positive.keys())
     marked = sorted(now.counts.negative - most.negative)
-    return f"lost {lost}, marks lost {unmarked}, from nowhere {odd}, marks from nowhere {marked}"
+    return f"lost splits {lost} and retractions {unmarked}; invented {odd} and retractions {marked}"

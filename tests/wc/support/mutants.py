@@ -1,48 +1,57 @@
-"""Planted bugs: small changes of the function library or of Python that random histories must
-catch. If one survives, the histories have grown too tame, or the check too weak."""
+"""Deliberate bugs in the Lua and Python code, which the random tests must catch.
+
+If one survives, the tests no longer reach that situation, or their checks are too weak.
+"""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
+import inspect
+import pkgutil
+import textwrap
 from dataclasses import dataclass
-from importlib import import_module
-from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from wc.backends.api import Unavailable
 from wc.backends.redis import functions
 
 
 @dataclass(frozen=True)
 class LuaBug:
-    """``old``, which stands once in the library, becomes ``new``."""
+    """Replaces ``old``, which must occur exactly once in the function library, with ``new``."""
 
     name: str
     old: str
     new: str
 
     def source(self) -> str:
-        """The changed library. Raises ValueError if what is to be changed has changed itself."""
-        text = functions.STREAMS.source
-        found = len(re.findall(re.escape(self.old), text))
-        if found != 1:
-            raise ValueError(f"{self.name}: {self.old!r} is there {found} times, 1 expected")
-        return text.replace(self.old, self.new)
+        return _replace_once(functions.STREAMS.source, self.old, self.new)
 
 
 @dataclass(frozen=True)
 class PythonBug:
-    """``attribute`` of ``where``, a module or "module:Class", becomes ``wrong`` of what it was."""
+    """Replaces ``old`` with ``new`` in the source of a function, given as "module:Class.name"."""
 
     name: str
-    where: str
-    attribute: str
-    wrong: Callable[[Any], Any]
+    function: str
+    old: str
+    new: str
+    raises: type[Exception] = AssertionError
 
-    def target(self) -> Any:
-        module, _, owner = self.where.partition(":")
-        found = import_module(module)
-        return getattr(found, owner) if owner else found
+    def plant(self, patch: pytest.MonkeyPatch) -> None:
+        function = pkgutil.resolve_name(self.function)
+        source = textwrap.dedent(_replace_once(inspect.getsource(function), self.old, self.new))
+        namespace: dict[str, Any] = {}
+        exec(source, function.__globals__, namespace)
+        patch.setattr(function, "__code__", namespace[function.__name__].__code__)
+
+
+def _replace_once(text: str, old: str, new: str) -> str:
+    # This is not an assertion, because the tests would mistake that for catching the bug.
+    if text.count(old) != 1:
+        raise ValueError(f"The code has changed: expected {old!r} once, found {text.count(old)}.")
+    return text.replace(old, new)
 
 
 LUA = (
@@ -52,154 +61,214 @@ LUA = (
         "    result[i] = true\n",
     ),
     LuaBug(
-        "repair drops a dot",
+        "repair skips the first split",
         "    seqs[#seqs + 1] = args[i]\n    deltas[#deltas + 1] = args[i + 1]\n",
         "    if i > 2 then\n      seqs[#seqs + 1] = args[i]\n"
         "      deltas[#deltas + 1] = args[i + 1]\n    end\n",
     ),
     LuaBug(
-        "what is retracted inside the base is forgotten",
+        "retracting a compacted split does not store its counts",
         "    redis.call('HSET', r.negatives, seq, delta)\n  end\n  note_digest(",
         "  end\n  note_digest(",
     ),
     LuaBug(
-        "the digest does not cover the content",
+        "the digest ignores the counts",
         "(origin .. '/' .. seq .. '/' .. string.sub(delta, SUM_FIRST, SUM_LAST))",
         "(origin .. '/' .. seq .. '/')",
     ),
     LuaBug(
-        "the digest does not cover what is retracted",
+        "the digest ignores retractions",
         "  note_digest(r, origin, mark_digest(origin, seq))\n"
         "  redis.call('SETBIT', r.retracted, seq, 1)\n",
         "  redis.call('SETBIT', r.retracted, seq, 1)\n",
     ),
     LuaBug(
-        "a dot that is retracted does not look for itself in the base",
+        "a retraction ignores the base",
         "  if tonumber(seq) <= through then\n    if delta == '' then",
         "  if false then\n    if delta == '' then",
     ),
     LuaBug(
-        "a dot that comes after its retraction stays counted as void",
+        "a split applied after its retraction still counts as unapplied",
         "      redis.call('HINCRBY', r.voids, origin, -1)\n    end\n    if deaths",
         "    end\n    if deaths",
     ),
     LuaBug(
-        "a dot inside a new base stays counted as void",
+        "a retracted split in a new base still counts as unapplied",
         "      if redis.call('GETBIT', r.applied, seq) == 0 then\n"
         "        redis.call('HINCRBY', r.voids, origin, -1)\n      end\n",
         "",
     ),
     LuaBug(
-        "a new base forgets what is retracted here and is inside it",
+        "a new base undoes local retractions",
         "    redis.call('HSET', r.negatives, seq, delta)\n  end\n  redis.call('RENAME'",
         "  end\n  redis.call('RENAME'",
     ),
     LuaBug(
-        "a new base does not tell what it left out",
+        "a new base does not mark its excluded splits as retracted",
         "    if redis.call('SETBIT', r.retracted, seq, 1) == 0 then",
         "    if false then",
     ),
     LuaBug(
-        "a new base does not set the bits of what it covers",
+        "a new base does not mark its splits as applied",
         "    set_up_to(r.applied, through)\n",
         "",
     ),
     LuaBug(
-        "whole bytes of a bitmap are one too few",
+        "filling a bitmap misses one byte",
         "string.rep('\\255', bytes - 1)",
         "string.rep('\\255', bytes - 2)",
     ),
     LuaBug(
-        "a new base counts in the digest what was there before",
+        "a new base adds existing splits to the digest again",
         "note_digest(r, origin, xor_hex(present, digest))",
         "note_digest(r, origin, digest)",
     ),
     LuaBug(
-        "a base that goes less far is accepted",
+        "a shorter base replaces a longer one",
         "  if through < old_through or (through == old_through and excluded == old_excluded) then",
         "  if through == old_through and excluded == old_excluded then",
     ),
     LuaBug(
-        "what the base covers and what it does not is forgotten alike",
+        "trimming deletes deltas that are not in the base",
         "    if tonumber(args[i]) <= through then\n      trimmed",
         "    if true then\n      trimmed",
     ),
     LuaBug(
-        "an applied split can be given up elsewhere",
+        "another replica can mark an applied split as failed",
         "and not is_settled(keys[2], keys[3], args[i]) then\n      new",
         "and not is_settled(nil, keys[3], args[i]) then\n      new",
     ),
     LuaBug(
-        "who died in an earlier attempt is dead again",
+        "a failure from an earlier attempt is accepted",
         "    if died >= attempt and died >= known",
         "    if died >= known",
     ),
     LuaBug(
-        "an applied split can be given up by its queue",
+        "a worker can mark an applied split as failed",
         "  if is_settled(keys[6], keys[5], args[2]) then",
         "  if is_settled(nil, keys[5], args[2]) then",
     ),
     LuaBug(
-        "an applied split can be given up when it is taken over",
+        "a takeover can mark an applied split as failed",
         "          if not is_settled(applied, retracted, seq) then",
         "          if not is_settled(nil, retracted, seq) then",
     ),
     LuaBug(
-        "a late success leaves the split given up",
+        "a late commit leaves the split marked as failed",
         "    if deaths then\n      redis.call('HDEL', r.dead, origin .. '/' .. seq)\n    end\n",
         "",
     ),
     LuaBug(
-        "an older revision seals",
+        "an older revision replaces a newer one",
         "elseif not known or tonumber(known) < tonumber(args[2]) then",
         "else",
     ),
     LuaBug(
-        "a split that is retracted is put in the queue again",
+        "a retracted split is requeued",
         "and not is_settled(keys[2], keys[3], args[i]) then\n      add(",
         "and redis.call('GETBIT', keys[2], args[i]) == 0 then\n      add(",
     ),
     LuaBug(
-        "a dot whose counts are lost stays applied",
+        "a split stays applied after its counts are lost",
         "not stored[seq] then\n      redis.call('SETBIT', r.applied, seq, 0)\n",
         "not stored[seq] then\n",
     ),
     LuaBug(
-        "a retracted dot stays so when its negative is lost",
+        "a split stays retracted after its negative counts are lost",
         "seq) == 0 then\n      redis.call('SETBIT', r.retracted, seq, 0)\n",
         "seq) == 0 then\n",
     ),
 )
 
+#: Bugs in code that random histories call directly.
 PYTHON = (
     PythonBug(
-        "repair copies what is applied, and not what is retracted",
-        "wc.replication.read_repair:Repair",
-        "_copy_marks",
-        lambda _: lambda *_: None,
+        "repair does not copy retractions",
+        "wc.replication.read_repair:Repair._repair_origin",
+        "self._copy_marks(origin, have, report)",
+        "pass",
     ),
     PythonBug(
-        "repair copies to the first replica that lacks a dot",
-        "wc.replication.read_repair:Repair",
-        "_lacks",
-        lambda right: lambda *args: dict(list(right(*args).items())[:1]),
+        "repair only copies to one replica",
+        "wc.replication.read_repair:Repair._lacks",
+        "if name in self._targets",
+        "if name == min(self._targets)",
     ),
     PythonBug(
-        "compaction folds what one replica has",
-        "wc.crdt.dot_sets",
-        "bitmap",
-        lambda right: SimpleNamespace(**vars(right) | {right.intersection.__name__: right.union}),
+        "compaction includes splits that only one replica has",
+        "wc.crdt.dot_sets:foldable",
+        "prefix(bitmap.intersection(",
+        "prefix(bitmap.union(",
     ),
     PythonBug(
-        "a view goes on over a base that it has not seen",
-        "wc.replication.merged_view:View",
-        "_covers",
-        lambda _: lambda *_: True,
+        "a running sum ignores a new base",
+        "wc.replication.merged_view:Fold._covers",
+        "        added, subtracted =",
+        "        return True\n        added, subtracted =",
     ),
     PythonBug(
-        "a base is taken as it is, whatever the taker has retracted",
-        "wc.replication.read_repair:Repair",
-        "_contents",
-        lambda _: lambda *_: {},
+        "a base is copied without the counts of local retractions",
+        "wc.replication.read_repair:Repair._contents",
+        "return search_deltas(sources, self._job, origin, seqs, self._archive)",
+        "return {}",
+    ),
+)
+
+#: Bugs in the worker and the driver, which only the simulation runs.
+PROCESSES = (
+    PythonBug(
+        "a worker commits a batch's counts in the wrong order",
+        "wc.worker.committer:Committer.commit",
+        "zip(claims, deltas, strict=True)",
+        "zip(claims, deltas[::-1], strict=True)",
+    ),
+    PythonBug(
+        "expired leases are never taken over",
+        "wc.worker.step:Stepper._requests",
+        "int(self._config.lease_seconds * 1000)",
+        "10**9",
+    ),
+    PythonBug(
+        "a worker crashes if a replica is unreachable",
+        "wc.worker.step:Stepper._claim",
+        "except Unavailable as error",
+        "except Rejected as error",
+        raises=Unavailable,
+    ),
+    PythonBug(
+        "a driver never requeues lost splits",
+        "wc.driver.job_loop:JobRun._settle",
+        "outbox.requeue()",
+        "pass",
+    ),
+    PythonBug(
+        "a driver publishes before all splits are counted",
+        "wc.driver.job_loop:JobRun._converged",
+        "return settled and digests",
+        "return digests",
+    ),
+    PythonBug(
+        "a driver does not notice that Redis has lost a finished job",
+        "wc.driver.daemon:Driver._is_published",
+        "return status.published",
+        "return True or status.published",
+    ),
+    PythonBug(
+        "a running sum does not subtract retracted splits",
+        "wc.replication.merged_view:Fold._fold",
+        "self.tally.subtract(delta)",
+        "pass",
+    ),
+    PythonBug(
+        "a driver keeps the counts that it published for an earlier revision",
+        "wc.driver.job_loop:JobRun._publish",
+        "if status.published == status.digest",
+        "if status.published",
+    ),
+    PythonBug(
+        "compaction claims one more split than the base contains",
+        "wc.replication.bases.shared_compaction:SharedCompaction._install",
+        "base.through, base.excluded",
+        "base.through + 1, base.excluded",
     ),
 )

@@ -1,7 +1,7 @@
-"""Real replicas whose round trips can be counted, so that something may happen between two.
+"""Redis clients that can interrupt one operation between two round trips.
 
-A race is then an ordinary, repeatable step: at the n-th round trip of one thing, another thing
-happens in full, or the process that did the first one dies.
+This turns a race into a repeatable test: just before a chosen round trip, another operation runs to
+completion, or the caller dies. To step whole processes, use tests/wc/stepping/ instead.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from wc.backends.redis.client import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config
 
-#: A command's words as they are sent.
+#: Rewrites a command's arguments before they are sent.
 Words = Callable[[Sequence[Any]], Sequence[Any]]
 
 
 class Died(Unavailable):
-    """What a process that has died sees of every replica: nothing."""
+    """Raised for every round trip after the process has died."""
 
     def __init__(self) -> None:
         super().__init__("every replica", "this process has died")
 
 
 class Steps:
-    """``event`` happens once, when ``at`` round trips with a ``command`` have been let through."""
+    """Counts round trips, and runs an event before one of them."""
 
     def __init__(self) -> None:
         self._left = 0
@@ -42,7 +42,7 @@ class Steps:
     def interrupted(
         self, at: int, event: Callable[[], None], command: str | None = None
     ) -> Iterator[Steps]:
-        """``command`` names a Redis function; None means any round trip."""
+        """Run ``event`` after ``at`` round trips. If ``command`` is given, count only its calls."""
         self._left, self._event, self._command, self.happened = at, event, command, False
         try:
             yield self
@@ -63,7 +63,7 @@ class Steps:
             self._left -= 1
 
     def die(self) -> None:
-        """As an event: this round trip and all further ones fail."""
+        """An event that makes this round trip and all later ones fail."""
         self._left, self._event, self._command = 0, self.die, None
         raise Died
 
@@ -79,7 +79,7 @@ class SteppedPipeline(GuardedPipeline):
 
 
 class SteppedRedis(GuardedRedis):
-    """A client that says so before each round trip."""
+    """A client that reports each round trip before making it."""
 
     pipelines = SteppedPipeline
     steps: Steps
@@ -115,7 +115,7 @@ def client(
 
 
 class SteppedReplicas(ReplicaSet):
-    """A driver's replicas, asked one after the other: the order of round trips is fixed."""
+    """A replica set that calls one replica at a time, so that round trips have a fixed order."""
 
     def __init__(self, cluster: Cluster, host: str) -> None:
         super().__init__(config.load(cluster.node(host).config_path), "driver")

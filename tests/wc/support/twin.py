@@ -1,12 +1,12 @@
-"""One real replica, and beside it the reference model of what it must hold.
+"""A real replica, paired with a reference model of what it should contain.
 
-The model is rolled back when the replica is. What a replica says - bitmaps, digests, counts of each
-kind, values - is compared with what the model says.
+The model is rolled back whenever the replica is. `Twin.check` compares the replica's bitmaps,
+digests, totals and word counts with the model.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache, reduce
 from hashlib import sha1
@@ -28,7 +28,7 @@ ORIGINS = ("h1", "h2")
 
 @cache
 def counts(dot: Dot) -> Mapping[str, int]:
-    """What a dot counts: overlapping words, words of its own, and now and then nothing."""
+    """Return a split's words: two that other splits share, and a unique one. Some have none."""
     if dot.seq % 6 == 0:
         return {}
     return {"the": dot.seq, f"w{dot.seq % 3}": 1, f"{dot.origin}-{dot.seq}": 300}
@@ -48,32 +48,36 @@ def seqs_of(found: Iterable[Dot], origin: str) -> list[int]:
 
 
 class Death(NamedTuple):
-    """A split that was given up, and at which attempt."""
+    """A split that failed permanently, and the attempt in which it failed."""
 
     dot: Dot
     attempt: int
 
 
+def _zeros() -> dict[str, int]:
+    return dict.fromkeys(ORIGINS, 0)
+
+
 @dataclass(frozen=True)
 class Memory:
-    """All that one replica must know of a job.
+    """Everything that one replica knows about a job.
 
-    By origin, ``through`` is how far its base goes; ``taken`` are retracted dots that are not in
-    it; ``sealed`` is the latest revision that was sealed; ``attempts`` says how often its dead
-    splits were put back.
+    - ``through``: the last split in each origin's base.
+    - ``taken``: the retracted splits that were left out of the bases.
+    - ``sealed``: each origin's latest sealed revision.
+    - ``attempts``: how many times each origin's failed splits have been retried.
     """
 
     counts: PNCounter = field(default_factory=PNCounter)
-    through: Mapping[str, int] = field(default_factory=lambda: dict.fromkeys(ORIGINS, 0))
+    through: Mapping[str, int] = field(default_factory=_zeros)
     taken: frozenset[Dot] = frozenset()
     dead: frozenset[Death] = frozenset()
-    sealed: Mapping[str, int] = field(default_factory=lambda: dict.fromkeys(ORIGINS, 0))
-
-    attempts: Mapping[str, int] = field(default_factory=lambda: dict.fromkeys(ORIGINS, 0))
+    sealed: Mapping[str, int] = field(default_factory=_zeros)
+    attempts: Mapping[str, int] = field(default_factory=_zeros)
 
     @property
     def known(self) -> tuple[Any, ...]:
-        """What the digest covers: two replicas with the same agree."""
+        """The applied and retracted splits. Digests are equal exactly when these are."""
         return frozenset(self.counts.positive), self.counts.negative
 
     def join(self, more: PNCounter) -> Memory:
@@ -81,6 +85,7 @@ class Memory:
         return replace(self, counts=now, dead=unsettled(self.dead, now))
 
     def voids(self, origin: str) -> int:
+        """Count the splits that were retracted without ever being applied."""
         return len(seqs_of(self.counts.negative - self.counts.positive.keys(), origin))
 
     def covers(self, dot: Dot) -> bool:
@@ -88,22 +93,22 @@ class Memory:
 
 
 def unsettled(deaths: Iterable[Death], known: PNCounter) -> frozenset[Death]:
-    """Those of the deaths whose dots are neither applied nor retracted."""
+    """Return the failures of splits that are neither applied nor retracted."""
     return frozenset(
         d for d in deaths if d.dot not in known.positive and d.dot not in known.negative
     )
 
 
-class Look(NamedTuple):
-    """What a replica says at one time: ``bases`` are digests of what its bases cover."""
+class Reading(NamedTuple):
+    """A replica's state at one moment. ``bases`` has the digest of each origin's base."""
 
     memory: Memory
-    said: JobStatus
+    status: JobStatus
     bases: dict[str, str]
 
 
 def sealed_as(origin: str, revision: int) -> tuple[int, int]:
-    """A revision's total and how many dots it retracts: (splits, dots)."""
+    """Make up the numbers of splits and retractions in a revision."""
     return 10 * revision + len(origin), revision
 
 
@@ -112,7 +117,7 @@ def join(states: Iterable[PNCounter]) -> PNCounter:
 
 
 def digest(origin: str, known: PNCounter) -> str:
-    """An origin's digest by the protocol's definition, in hex; '' before its first dot."""
+    """Compute an origin's digest from the protocol's definition. It is "" without any splits."""
     texts = [
         f"{origin}/{s}/".encode() + packed(Dot(origin, s))[4:20]
         for s in seqs_of(known.positive, origin)
@@ -125,19 +130,20 @@ def digest(origin: str, known: PNCounter) -> str:
 class Twin:
     """One replica and its model."""
 
-    def __init__(self, cluster: Cluster, name: str, job: str) -> None:
-        self.name = name
+    def __init__(
+        self, cluster: Cluster, name: str, job: str, origins: Sequence[str] = ORIGINS
+    ) -> None:
+        self.name, self.job, self.origins = name, job, origins
         self.steps = Steps()
         self.redis: SteppedRedis = client(cluster, name, self.steps)
         self.store = ResultStore(self.redis, job)
-        self.job = job
         self.model = Memory()
         self.saved: tuple[Memory, dict[bytes, bytes]] = (Memory(), {})
-        self.follow()
+        self.reset_view()
 
-    def follow(self) -> None:
-        """Begin a reader's view that goes along; see ``watch``."""
-        self.view, self.seen = View(ORIGINS), PNCounter()
+    def reset_view(self) -> None:
+        """Start a new running sum for `watch`."""
+        self.view, self.seen = View(self.origins), PNCounter()
 
     def keys(self) -> list[bytes]:
         return sorted(self.redis.keys("{" + self.job + "}:*"))
@@ -150,7 +156,7 @@ class Twin:
         self.saved = (self.model, dict(zip(keys, pipe.execute(), strict=True)))
 
     def crash(self) -> None:
-        """Killed, and back with its last checkpoint, or with nothing."""
+        """Roll back to the last checkpoint, or lose everything if there is none."""
         self.model, dump = self.saved
         pipe = self.redis.pipeline(transaction=True)
         if keys := self.keys():
@@ -159,20 +165,19 @@ class Twin:
             pipe.restore(key, 0, value)
         pipe.execute()
 
-    def lose(self) -> None:
-        """Killed before its first checkpoint."""
+    def wipe(self) -> None:
         self.saved = (Memory(), {})
         self.crash()
 
     def value(self) -> dict[str, int]:
-        view = View(ORIGINS)
+        view = View(self.origins)
         view.refresh(self.store)
         return dict(view.tally.items())
 
-    def look(self) -> Look:
-        """What the replica's own bitmaps and hashes say."""
+    def read(self) -> Reading:
+        """Read the replica's bitmaps and status."""
         state, through, taken, bases = PNCounter(), {}, set(), {}
-        for origin in ORIGINS:
+        for origin in self.origins:
             held = self.store.dot_sets(origin)
             p = dots(origin, bitmap.members(held.applied))
             n = dots(origin, bitmap.members(held.retracted))
@@ -183,24 +188,27 @@ class Twin:
             Death(Dot(*_parsed(text)), error.get("attempt", 0))
             for text, error in self.store.dead().items()
         )
-        said = self.store.status(ORIGINS)
-        sealed = {origin: said.origins[origin].revision for origin in ORIGINS}
-        known = Memory(state, through, frozenset(taken), dead, sealed, said.attempts)
-        return Look(known, said, bases)
+        status = self.store.status(self.origins)
+        sealed = {origin: status.origins[origin].revision for origin in self.origins}
+        memory = Memory(state, through, frozenset(taken), dead, sealed, status.attempts)
+        return Reading(memory, status, bases)
 
-    def check(self, look: Look | None = None) -> None:
-        """The replica says what its model says; ``look`` is what it said just now."""
-        model, look = self.model, look or self.look()
-        assert look.memory == model, self.name
-        for origin in ORIGINS:
-            said = look.said.origins[origin]
+    def sealed_as(self, origin: str, revision: int) -> tuple[int, int]:
+        return sealed_as(origin, revision)
+
+    def check(self, reading: Reading | None = None) -> None:
+        """Assert that the replica matches the model. Pass a current ``reading`` to save time."""
+        model, reading = self.model, reading or self.read()
+        assert reading.memory == model, self.name
+        for origin in self.origins:
+            status = reading.status.origins[origin]
             inside = [d for d in model.counts.positive if d.origin == origin and model.covers(d)]
             assert (
-                said.applied,
-                said.retracted,
-                said.retracted_unapplied,
-                said.dead,
-                said.through,
+                status.applied,
+                status.retracted,
+                status.retracted_unapplied,
+                status.dead,
+                status.through,
             ) == (
                 len(seqs_of(model.counts.positive, origin)),
                 len(seqs_of(model.counts.negative, origin)),
@@ -209,14 +217,14 @@ class Twin:
                 model.through[origin],
             ), f"{self.name}: {origin}"
             if revision := model.sealed[origin]:
-                assert (said.total, said.retracted_total) == sealed_as(origin, revision)
-            assert said.digest == digest(origin, model.counts), f"{self.name}: {origin}"
+                assert (status.total, status.retracted_total) == self.sealed_as(origin, revision)
+            assert status.digest == digest(origin, model.counts), f"{self.name}: {origin}"
             base = PNCounter({dot: counts(dot) for dot in inside})
-            assert look.bases[origin] == (digest(origin, base) or NO_DIGEST), self.name
+            assert reading.bases[origin] == (digest(origin, base) or NO_DIGEST), self.name
         assert self.value() == model.counts.value(), self.name
 
     def watch(self) -> None:
-        """A view that follows a replica shows its value, unless it has seen what is lost."""
+        """Update a running sum, which must match unless it includes splits that were since lost."""
         self.view.refresh(self.store)
         if self.seen <= self.model.counts:
             assert dict(self.view.tally.items()) == self.model.counts.value(), self.name

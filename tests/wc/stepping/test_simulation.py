@@ -1,0 +1,68 @@
+"""The simulation, with a few fixed seeds. To run it for longer, use `scripts/soak --simulate`.
+
+A failure is printed as a test. Paste it at the end of this file.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.large import each
+from tests.wc.support import mutants
+from tests.wc.support.cluster import REPOSITORY
+from tests.wc.support.machine import Schedules, run
+
+pytestmark = pytest.mark.cluster
+
+#: Prints every round trip of a few schedules.
+TRACE = """
+from tests import random_examples
+from tests.wc.stepping.cluster import stepped_cluster
+from tests.wc.support.machine import Schedules, run
+
+random_examples.configure()
+with stepped_cluster() as cluster:
+    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=4, seed=7)
+"""
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_counts_are_exact_under_random_schedules(stepped, seed):
+    run(lambda: Schedules(stepped), runs=10, seed=seed)
+
+
+def test_the_same_seed_gives_the_same_round_trips():
+    first, second = (
+        subprocess.check_output(
+            [sys.executable, "-c", TRACE], cwd=REPOSITORY, env=os.environ | {"PYTHONHASHSEED": seed}
+        )
+        for seed in "12"
+    )
+    assert first.count(b"wc_commit") > 20
+    assert first.split() == second.split()
+
+
+@pytest.mark.parametrize("bug", each(2, mutants.PROCESSES), ids=lambda bug: bug.name)
+def test_the_simulation_catches_a_deliberate_bug(stepped, monkeypatch, bug):
+    bug.plant(monkeypatch)
+    with pytest.raises(bug.raises):
+        run(lambda: Schedules(stepped), runs=500, seed=1, shrink=False)
+
+
+def test_a_failure_is_shrunk_and_printed_as_a_test(stepped, monkeypatch):
+    mutants.PROCESSES[0].plant(monkeypatch)
+    with pytest.raises(AssertionError) as caught:
+        run(lambda: Schedules(stepped), runs=500, seed=1)
+    source = caught.value.__notes__[0].partition("\n\n")[2]
+    assert len(source.splitlines()) <= 5, source
+
+    printed = {"Schedules": Schedules}
+    exec(source, printed)
+    with pytest.raises(AssertionError):
+        printed["test_regression"](stepped)
+    monkeypatch.undo()
+    printed["test_regression"](stepped)
