@@ -212,7 +212,8 @@ class Lockstep:
         else:
             twin.redis.unlink(keys.applied(origin))
         if kind != "deltas" or not inside:  # deltas inside the base could hide the loss
-            assert bool(store.status([origin]).lost) == bool(gone or marks)
+            has_lost_base = through < model.through[origin]
+            assert bool(store.status([origin]).lost) == bool(gone or marks or has_lost_base)
         assert store.recheck(origin) == len(gone | marks)
         left = {dot: c for dot, c in model.counts.positive.items() if dot not in gone}
         taken = {dot for dot in model.taken if through or dot.origin != origin}

@@ -111,6 +111,9 @@ def client(
     )
     made = SteppedRedis(guard, pool)
     made.steps, made.words = steps, cluster.words
+    # Health probes bypass the guard, but their arguments need rewriting too.
+    send = made.unguarded.execute_command
+    made.unguarded.execute_command = lambda *args, **options: send(*cluster.words(args), **options)
     return made
 
 
