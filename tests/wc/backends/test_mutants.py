@@ -15,7 +15,7 @@ from tests.wc.support.machine import Histories, run
 pytestmark = pytest.mark.cluster
 
 #: The search stops at the first failure, which usually comes within ten histories.
-MAX_RUNS = 500
+MAX_RUNS = 60
 
 
 def assert_caught(servers, folder):

@@ -28,7 +28,7 @@ from wc.replication.read_repair import Repair
 JOB = "job"
 PROGRAMS = ("worker", "driver", "repair")
 #: The number of files that each host starts with.
-FILES = 2
+FILES = 3
 #: How far the clock advances each time that all processes have run, in seconds.
 TICK = 0.5
 OPTIONS = {

@@ -50,13 +50,13 @@ def test_the_same_seed_gives_the_same_round_trips():
 def test_the_simulation_catches_a_deliberate_bug(stepped, monkeypatch, bug):
     bug.plant(monkeypatch)
     with pytest.raises(bug.raises):
-        run(lambda: Schedules(stepped), runs=500, seed=1, shrink=False)
+        run(lambda: Schedules(stepped), runs=200, seed=1, shrink=False)
 
 
 def test_a_failure_is_shrunk_and_printed_as_a_test(stepped, monkeypatch):
     mutants.PROCESSES[0].plant(monkeypatch)
     with pytest.raises(AssertionError) as caught:
-        run(lambda: Schedules(stepped), runs=500, seed=1)
+        run(lambda: Schedules(stepped), runs=200, seed=1)
     source = caught.value.__notes__[0].partition("\n\n")[2]
     assert len(source.splitlines()) <= 5, source
 

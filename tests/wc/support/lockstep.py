@@ -42,6 +42,9 @@ from wc.replication.bases.next_base import BaseChanged
 from wc.replication.bases.shared_compaction import SharedCompaction
 from wc.replication.read_repair import Repair, Report
 
+#: A placeholder for queue entries. No worker reads it.
+SPLIT = FileSplit("/x", 0, 1, 1, 0, "none")
+
 _jobs = itertools.count(1)
 
 
@@ -122,12 +125,11 @@ class Lockstep:
         """
         twin = self.twins[dot.origin]
         queue = WorkQueue(twin.redis, self.job, dot.origin)
-        split = FileSplit("/x", 0, 1, 1, 0, "none")
         queue.enqueue(dot.origin, [])  # creates the consumer group
-        queue.requeue(dot.origin, [(dot.seq, split)])
+        queue.requeue(dot.origin, [(dot.seq, SPLIT)])
         claims = queue.claim("a", 1, [dot.origin])
         self.apply(names, [dot])
-        act(queue, (claims or [Claim(dot.origin, dot.origin, "1-1", dot.seq, split, 0)])[0])
+        act(queue, (claims or [Claim(dot.origin, dot.origin, "1-1", dot.seq, SPLIT, 0)])[0])
         assert queue.backlog(dot.origin) == 0
         state = twin.model.counts
         if claims and dot not in state.positive and dot not in state.negative:

@@ -33,13 +33,12 @@ from hypothesis.stateful import (
 from tests.holding import POINTS
 from tests.wc.stepping.cluster import SteppedCluster
 from tests.wc.stepping.simulation import PROGRAMS, TICK, Simulation
-from tests.wc.support.lockstep import Lockstep
+from tests.wc.support.lockstep import SPLIT, Lockstep
 from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, join, packed
 from wc.backends.api import Claim, Commit, Unavailable
 from wc.backends.redis import result_store
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.pn_counter import Dot, apply
-from wc.jobs.manifests.splits import FileSplit
 
 #: Split numbers are mostly small, so that they collide, but can reach a bitmap's fourth byte.
 FIRST = st.one_of(st.integers(1, 4), st.integers(1, 20))
@@ -138,24 +137,40 @@ class Schedules(Machine):
         self.cluster = cluster
 
     @initialize(
-        head_start=st.sampled_from((0, 1, 2, 6)),
+        head_start=st.sampled_from((1, 0, 2, 3, None)),
         batch=st.integers(1, 2),
         write_quorum=st.integers(1, 2),
-        speculate=st.booleans(),
+        speculate=st.sampled_from((False, False, True)),
         manual_repair=st.booleans(),
         compact_bytes=st.sampled_from((1 << 40, 1)),
     )
-    def start(self, head_start: int, **options: Any) -> None:
+    def start(self, head_start: int | None, **options: Any) -> None:
+        """``head_start`` is a number of rounds, or None to begin with a finished job."""
         self.all = Simulation(self.cluster, **options)
-        self.run_all(head_start)
+        for _ in range(head_start or 0):
+            self.run_all(8)
+        if head_start is None:
+            self.settle()
 
     # Scheduling.
 
-    @rule(rounds=st.integers(1, 3))
-    def run_all(self, rounds: int) -> None:
-        for _ in range(rounds):
-            self.cluster.run(TICK, TICK)
+    @rule(round_trips=st.integers(1, 16))
+    def run_all(self, round_trips: int) -> None:
+        """Give every process a short turn, which leaves most of them in the middle of something."""
+        for process in self.cluster.processes:
+            if not process.paused:
+                process.run(round_trips if "worker" in process.name else 6 * round_trips)
+        self.cluster.clock.advance(TICK)
+        self.all.check()
+
+    @rule()
+    def settle(self) -> None:
+        """Run until the job finishes, or long enough for calls to time out."""
+        for _ in range(6):
+            self.cluster.run(1, tick=1)
             self.all.check()
+            if self.all.is_finished():
+                break
 
     @rule(host=one, program=programs, round_trips=st.integers(1, 40), thread=st.integers(0, 2))
     def step(self, host: str, program: str, round_trips: int, thread: int) -> None:
@@ -170,7 +185,7 @@ class Schedules(Machine):
     def interrupt(self, host: str, point: str, then: str) -> None:
         """Pause or kill a host's process at a hold point, if one reaches it soon."""
         with self.cluster.hold(host, point) as held:
-            self.run_all(1)
+            self.run_all(16)
             for program in PROGRAMS:
                 if self.all.processes[host, program] in held.processes:
                     getattr(self, then)(host, program)
@@ -200,9 +215,11 @@ class Schedules(Machine):
     def lose_reply(self, host: str, program: str, command: str | None) -> None:
         self.cluster.network.lose_reply(self.all.processes[host, program], command)
 
-    @rule(host=one)
-    def partition(self, host: str) -> None:
+    @rule(host=one, for_long=st.booleans())
+    def partition(self, host: str, for_long: bool) -> None:
         self.cluster.network.partition(host)
+        if for_long:
+            self.settle()
 
     @rule(source=one, server=one)
     def cut(self, source: str, server: str) -> None:
@@ -221,7 +238,7 @@ class Schedules(Machine):
 
     # The user.
 
-    @rule(origin=one, retracted=st.lists(st.integers(1, 4), max_size=2), adds=st.booleans())
+    @rule(origin=one, retracted=st.lists(st.integers(1, 5), max_size=2), adds=st.booleans())
     def revise(self, origin: str, retracted: list[int], adds: bool) -> None:
         self.all.revise(dots(origin, retracted), [origin] if adds else [])
 
@@ -283,9 +300,8 @@ class Histories(Machine):
         twin = self.all.twins[dot.origin]
         known = twin.model.counts
         queue = WorkQueue(twin.redis, self.all.job, dot.origin)
-        split = FileSplit("/x", 0, 1, 1, 0, "none")
         queue.enqueue(dot.origin, [])  # creates the consumer group
-        added = queue.requeue(dot.origin, [(dot.seq, split)])
+        added = queue.requeue(dot.origin, [(dot.seq, SPLIT)])
         assert added == (dot not in known.positive and dot not in known.negative)
         claims = queue.claim(worker, 1, [dot.origin])
         assert [claim.seq for claim in claims] == [dot.seq] * added
@@ -316,6 +332,9 @@ class Histories(Machine):
     def retract(self, names: Any, found: list[Dot]) -> None:
         """Retract splits without sending their counts, which only compacted splits need."""
         self.all.retract(names, found, [])
+        for twin in self.all.of(names):
+            splits = [(dot.seq, SPLIT) for dot in found]
+            assert WorkQueue(twin.redis, twin.job, twin.name).requeue(found[0].origin, splits) == 0
         self.all.check(names)
 
     @rule(names=some, host=one, found=few)
@@ -331,6 +350,7 @@ class Histories(Machine):
     @rule(names=some, origin=origins)
     def retry_dead(self, names: Any, origin: str) -> None:
         self.all.retry_dead(names, origin)
+        self.all.mark_dead(names, dots(origin, [30]), late=True)  # must be ignored
         self.all.check(names)
 
     @rule(names=some, origin=origins, revision=st.integers(1, 5))
