@@ -1,7 +1,5 @@
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -10,8 +8,9 @@ import pytest
 
 from tests.machine import skip
 from tests.wc.stepping.cluster import SteppedCluster, stepped_cluster
-from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
-from wc.cli import fork_client
+from tests.wc.support.cluster import Cluster, ForkServer
+
+pytest.register_assert_rewrite("tests.wc.support.sample_job")
 
 #: How much longer than usual the processes in these tests wait for a replica.
 TIMEOUT_SCALE = "15"
@@ -26,24 +25,15 @@ def _long_timeouts() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _commands(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Commands on hosts are answered as on provisioned ones: by the child of a fork server."""
-    folder = tmp_path_factory.mktemp("commands")
-    (folder / "jobs").mkdir()
-    config = str(folder / "etc/wc.json")  # nothing but its place matters
-    Cluster.commands = Path(fork_client.socket_path(config))
-    words = [sys.executable, "-m", "wc.cli.fork_server", "--config", config]
-    with subprocess.Popen(words, cwd=REPOSITORY, stdout=subprocess.DEVNULL) as server:
-        try:
-            eventually(Cluster.commands.exists, "the fork server listens")
-            yield
-        finally:
-            server.kill()
+def _fork_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Share one fork server for `python -m wc` commands among all clusters."""
+    with closing(ForkServer(tmp_path_factory.mktemp("commands"))) as Cluster.fork_server:
+        yield
 
 
 @pytest.fixture
 def make_cluster(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
-    """Start clusters of real Redis servers with the given options; all end with the test."""
+    """Start clusters of real Redis servers with the given options, and stop them after the test."""
     with ExitStack() as stack:
 
         def make(**options: Any) -> Cluster:
@@ -56,7 +46,7 @@ def make_cluster(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
 
 @pytest.fixture
 def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
-    """Three hosts h1, h2, h3 with a Redis each; no driver or worker is running."""
+    """Three hosts (h1, h2 and h3), each with a Redis server but no driver or worker."""
     return make_cluster()
 
 
@@ -75,7 +65,7 @@ def stepped(make_stepped: Callable[..., SteppedCluster]) -> SteppedCluster:
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three hosts for all tests of a module, which keep apart by the names of their jobs."""
+    """Three hosts that are shared by a module's tests. Each test must use its own job names."""
     with Cluster(tmp_path_factory.mktemp("servers")) as cluster:
         yield cluster
 

@@ -1,7 +1,8 @@
-"""Three real Redis servers on loopback, with real drivers and workers as processes.
+"""A cluster of Redis servers on loopback, whose drivers and workers are real processes.
 
-What the protocol needs and no more: no namespaces, no supervisor, no root. Each "host"
-has a Redis on a free port, secrets and a wc.json, exactly as a provisioned one.
+It needs no namespaces, supervisord or root. Like a provisioned host, each node has its own Redis
+server, password files and wc.json. Most tests should use the subclass in tests/wc/stepping/, which
+is faster and deterministic.
 """
 
 from __future__ import annotations
@@ -17,22 +18,23 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
 
+import psutil
 import redis
 
-from cgroups import processes
 from provision.host import redis_users
 from tests import forked
 from tests.holding import Hold, hold
 from wc.backends.redis import functions
-from wc.backends.redis.keys import GROUP, JobKeys
+from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.cli import fork_client, redis_admin
@@ -43,20 +45,19 @@ from wc.jobs.spec import JobSpec
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 PORTS = range(15000, 30000)
-#: A deadline, not an expectation: other work may share the machine, and one that is kept costs
-#: nothing.
+#: The default timeout. It is generous because the machine may be busy.
 SECONDS = 120.0
 
 
 def eventually(check: Callable[[], Any], what: str, seconds: float = SECONDS) -> Any:
-    """Poll until ``check`` gives something true; fail with ``what`` after ``seconds``."""
+    """Poll until ``check`` returns a true value, and return it. ``what`` describes the wait."""
     deadline, pause = time.monotonic() + seconds, 0.002
     while True:
         asked = time.monotonic()
         if result := check():
             return result
         if (now := time.monotonic()) > deadline:
-            raise AssertionError(f"not within {seconds:g} s: {what}")
+            raise AssertionError(f"Timed out after {seconds:g} s waiting until {what}")
         time.sleep(max(pause, now - asked))
         pause = min(2 * pause, 0.05)
 
@@ -65,10 +66,10 @@ Process = subprocess.Popen[bytes] | forked.Daemon
 
 
 class Port:
-    """A port on loopback that nobody else takes until it is released.
+    """Reserves a loopback port, so that no other test uses it until it is released.
 
-    Below those that the kernel gives to clients: a connection that happens to begin would have one
-    of them before the server. Other tests are told by a name that goes with the process.
+    The port is below the ephemeral range, so an outgoing connection cannot take it by chance. The
+    reservation is an abstract Unix socket, which disappears if this process dies.
     """
 
     def __init__(self) -> None:
@@ -80,29 +81,71 @@ class Port:
                 with socket.create_server(("127.0.0.1", number)):
                     self.number = number
                     return
-            except OSError:  # another test has it, or somebody else listens
+            except OSError:  # the port is reserved or in use
                 self._name.close()
-        raise AssertionError(f"no port of {PORTS} is free")
+        raise AssertionError(f"No port in {PORTS} is free")
 
     def release(self) -> None:
         self._name.close()
 
 
-@cache  # it does not change while tests run
+class ForkServer:
+    """A fork server for `python -m wc` commands, like the one on a provisioned host."""
+
+    def __init__(self, folder: Path) -> None:
+        (folder / "jobs").mkdir(exist_ok=True)
+        self._config = str(folder / "etc/wc.json")  # only used to locate the socket
+        self._environment = dict(os.environ)
+        self._lock = threading.Lock()
+        self.socket = Path(fork_client.socket_path(self._config))
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        """Start the server unless it is already running, and wait until it is listening."""
+        with self._lock:
+            if self.process is None or self.process.poll() is not None:
+                self.process = subprocess.Popen(
+                    [sys.executable, "-m", "wc.cli.fork_server", "--config", self._config],
+                    cwd=REPOSITORY,
+                    env=self._environment,
+                    stdout=subprocess.PIPE,
+                )
+                with self.process.stdout as output:
+                    assert output.readline().endswith(b": ready\n")
+
+    def close(self) -> None:
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+
+def children(pid: int) -> list[int]:
+    """Return the PIDs of the processes that were forked by a process's main thread."""
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+def _has_exited(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
+@cache
 def rules(user: str, replication: str = "crdt", server: str = "redis-server") -> str:
-    """What a provisioned Redis lets the user do."""
+    """Return the ACL rules that provisioning gives to a Redis user."""
     if user == "admin":
         return "~* +@all"
-    said = subprocess.run([server, "--version"], capture_output=True, text=True, check=True)
-    version = re.search(r"v=(\d+)\.(\d+)\.(\d+)", said.stdout)
-    assert version, said.stdout
+    output = subprocess.check_output([server, "--version"], text=True)
+    version = re.search(r"v=(\d+)\.(\d+)\.(\d+)", output)
+    assert version, output
     number = tuple(int(part) for part in version.groups())
     allowed = redis_users.commands(user, number, replication)
     return " ".join(["~{*}:*", "~wc:*", *allowed])
 
 
 class Node:
-    """One host: its folder, its Redis, its processes."""
+    """One host, with its directory, Redis server and processes."""
 
     def __init__(self, name: str, folder: Path, port: Port) -> None:
         self.name = name
@@ -120,10 +163,10 @@ class Node:
         return self.folder / "wc.json"
 
     def start_redis(self, *options: str) -> None:
-        """``options`` go before what is in its file: --appendonly yes."""
+        """Start Redis. ``options`` are command-line options, which override redis.conf."""
         assert shutil.which(self.program), f"{self.program} is missing: install redis-server"
-        said = self.folder / "redis.said"
-        with said.open("ab") as log:
+        output = self.folder / "redis.said"
+        with output.open("ab") as log:
             self.server = server = subprocess.Popen(
                 [self.program, str(self.folder / "redis.conf"), *options],
                 env=os.environ | self.environment,
@@ -132,18 +175,39 @@ class Node:
             )
 
         def listens() -> bool:
-            assert server.poll() is None, f"Redis has ended:\n{said.read_text()[-2000:]}"
+            assert server.poll() is None, f"Redis has exited:\n{output.read_text()[-2000:]}"
             with socket.socket() as probe:
                 return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
-        eventually(listens, f"Redis of {self.name} listens")
+        eventually(listens, f"Redis on {self.name} is listening")
 
     def kill_redis(self) -> None:
-        """SIGKILL: no chance to save."""
+        """Kill Redis without letting it save."""
         assert self.server is not None
+        savers = []
+        with suppress(FileNotFoundError, ProcessLookupError):  # it may be exiting
+            savers = children(self.server.pid) if self.server.poll() is None else []
         self.server.kill()
         self.server.wait()
         self.server = None
+        # A child that is writing a checkpoint would outlive the server, and might hold its port.
+        for pid in savers:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+            eventually(lambda pid=pid: _has_exited(pid), "the child of Redis has exited")
+
+    def kill_processes(self) -> None:
+        """Kill the host's driver, workers and repair daemon."""
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        self.processes.clear()
+
+    def power_off(self) -> None:
+        """Kill Redis and every other process on the host."""
+        self.kill_processes()
+        if self.server is not None:
+            self.kill_redis()
 
     def log(self) -> str:
         return "".join(path.read_text() for path in sorted(self.folder.glob("*.log")))
@@ -152,15 +216,15 @@ class Node:
 class Cluster:
     """Nodes h1..hn with a shared set of passwords."""
 
-    #: The library that they have.
+    #: The function library that is loaded into Redis.
     library = functions.STREAMS
-    #: The socket of the fork server that has the commands of all clusters, if it runs.
-    commands: Path | None = None
+    #: Runs the commands of every cluster in the test session. It is started on first use.
+    fork_server: ForkServer | None = None
 
     def __init__(self, folder: Path, nodes: int = 3, **options: Any) -> None:
         self.folder = folder
         self.passwords = {user: secrets.token_hex(12) for user in ("admin", "driver", "worker")}
-        #: Of the workers that are started from now on.
+        #: Extra environment variables for workers.
         self.environment: dict[str, str] = {}
         self.nodes = []
         self._clients: dict[tuple[str, str], redis.Redis] = {}
@@ -208,7 +272,7 @@ class Cluster:
         )
 
     def words(self, command: Sequence[Any]) -> Sequence[Any]:
-        """A command as that library takes it."""
+        """Adapt a Redis command to this cluster's function library."""
         return command
 
     def rules(self, user: str) -> str:
@@ -221,7 +285,7 @@ class Cluster:
         )
 
     def members(self) -> dict[str, Any]:
-        """Which servers make which replicas, and who enqueues."""
+        """Return the settings in wc.json that list the replicas and the hosts with a driver."""
         return {"replicas": self.addresses(), "origins": [node.name for node in self.origins]}
 
     @property
@@ -233,10 +297,10 @@ class Cluster:
         return [{"host": n.name, "address": "127.0.0.1", "port": n.port} for n in self.nodes]
 
     def __enter__(self) -> Cluster:
-        if self.commands:
+        if self.fork_server:
             place = Path(fork_client.socket_path(str(self.nodes[0].config_path)))
             place.parent.mkdir()
-            place.symlink_to(self.commands)
+            place.symlink_to(self.fork_server.socket)
         for node in self.nodes:
             node.start_redis()
         for node in self.nodes:
@@ -247,15 +311,30 @@ class Cluster:
         for client in self._clients.values():
             client.close()
         for node in self.nodes:
-            for process in node.processes:
-                process.kill()
-                process.wait()
-            if node.server is not None:
-                node.kill_redis()
+            node.power_off()
             node.reserved.release()
 
     def load(self, node: Node) -> None:
+        """Load the function library into a host's Redis."""
         redis_admin.load(config.load(node.config_path), SECONDS)
+
+    def restart_redis(self, name: str, *options: str) -> None:
+        """Kill a host's Redis if it is running, and start it again from the data it last saved."""
+        node, client = self.node(name), self.client(name)
+        if node.server is not None:
+            node.kill_redis()
+        node.start_redis(*options)
+        eventually(lambda: not client.info("persistence")["loading"], "Redis has loaded its data")
+
+    def replace_host(self, name: str) -> None:
+        """Replace a host with a newly provisioned one, which has no data and runs only Redis."""
+        node = self.node(name)
+        node.power_off()
+        (node.folder / "dump.rdb").unlink(missing_ok=True)
+        shutil.rmtree(node.folder / "jobs")
+        (node.folder / "jobs").mkdir()
+        self.restart_redis(name)
+        self.load(node)
 
     def node(self, name: str) -> Node:
         return next(node for node in self.nodes if node.name == name)
@@ -277,11 +356,11 @@ class Cluster:
         return ReplicaSet(config.load(self.node(name).config_path), user)
 
     def spawn(self, node: Node, module: str, *options: str) -> Process:
-        """Start a driver or worker as a process of its own."""
+        """Start `python -m wc.MODULE`, such as a driver or worker, in a new process."""
         log = node.folder / f"{module}-{len(node.processes)}.log"
         arguments = ["--config", str(node.config_path), *options]
         process: Process
-        # It is for workers, which read it while modules are imported.
+        # Workers read these variables at import time, so they need a new interpreter.
         if self.environment and module == "worker":
             with log.open("wb") as output:
                 process = subprocess.Popen(
@@ -296,10 +375,6 @@ class Cluster:
         node.processes.append(process)
         return process
 
-    def count_slowly(self) -> None:
-        """Let workers count in plain Python, for splits that take a while on any machine."""
-        self.environment["FAULTLINE_KERNEL"] = "python"
-
     def start(self, workers: int = 1) -> None:
         for node in self.nodes:
             if node in self.origins:
@@ -308,35 +383,39 @@ class Cluster:
                 self.spawn(node, "worker", "--index", str(index))
 
     def ask(self, node: Node, command: str, *options: str, stdin: str = "") -> dict[str, Any]:
-        """Run ``python -m wc COMMAND`` on a node; its last line."""
+        """Run `python -m wc COMMAND` on a host, and return its last line of JSON."""
         done = self._run([command, "--config", str(node.config_path), *options], stdin)
         assert done.returncode == 0, done.stderr
         answer: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
         return answer
 
     def _run(self, words: list[str], stdin: str) -> subprocess.CompletedProcess[str]:
-        """Have the fork server run a command, as its client does, which need not be started."""
+        """Send a command directly to the fork server, which avoids starting Python."""
+        self.fork_server.start()
         with ExitStack() as stack:
             files = [stack.enter_context(TemporaryFile("w+")) for _ in range(3)]
             files[0].write(stdin)
             files[0].seek(0)
             server = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
-            server.connect(str(self.commands))
+            server.connect(str(self.fork_server.socket))
             assert server.recv(fork_client.LONGEST) == fork_client.own_identity()
             line = "\0".join(words).encode()
             socket.send_fds(server, [line], [file.fileno() for file in files])
-            (code,) = server.recv(1) or b"\1"  # it was killed
-            said = []
+            (code,) = server.recv(1) or b"\1"  # a command that was killed sends no exit code
+            output = []
             for file in files[1:]:
                 file.seek(0)
-                said.append(file.read())
-            return subprocess.CompletedProcess(words, code, *said)
+                output.append(file.read())
+            return subprocess.CompletedProcess(words, code, *output)
 
     def submit(
         self, name: str, pattern: str, split_bytes: int = 1 << 20, **options: Any
     ) -> JobSpec:
-        """Plan on h1, deal the files round robin, prepare and activate on every origin. Up to
-        ``share`` small files have one split."""
+        """Start a job, assigning the matching files to the hosts in turn.
+
+        The option ``share`` is the number of small files that may share a split. Most other options
+        are fields of JobSpec.
+        """
         share = options.pop("share", 1)
         tokenizer = options.pop("tokenizer", "whitespace")
         words = ["--input", pattern, "--tokenizer", tokenizer]
@@ -390,10 +469,12 @@ class Cluster:
         return json.loads(path.read_text()) if path.exists() else None
 
     def wait(self, job: str) -> list[dict[str, Any]]:
-        """The outcomes on every node, once all are there."""
+        """Wait for a job to finish on every host, and return the outcomes."""
         try:
             return [
-                self.wait_until(lambda n=node: self.outcome(n, job), f"{job} ends on {node.name}")
+                self.wait_until(
+                    lambda n=node: self.outcome(n, job), f"{job} finishes on {node.name}"
+                )
                 for node in self.origins
             ]
         except AssertionError as error:
@@ -409,35 +490,13 @@ class Cluster:
         return all(o.through == o.total for s in self.statuses(job) for o in s.origins.values())
 
     def counts(self, job: str) -> list[dict[str, int]]:
-        """The published counts of every replica."""
+        """Return the published counts on every replica."""
         return self.counts_of(job, [node.name for node in self.nodes])
 
     def counts_of(self, job: str, names: list[str]) -> list[dict[str, int]]:
         key = JobKeys(job).counts
         rows = [self.client(name).zrange(key, 0, -1, withscores=True) for name in names]
         return [{word.decode(): int(n) for word, n in found} for found in rows]
-
-
-def stop_with_a_split(cluster: Cluster, job: str, worker: Process) -> None:
-    """SIGSTOP for a worker of h1 when it has a split of h1's queue in its hands.
-
-    It runs for moments only, and is looked at while it stands still: whatever keeps the test from
-    looking, the job is not over meanwhile.
-    """
-    tasks, client = JobKeys(job).tasks("h1"), cluster.client("h1")
-
-    def caught() -> bool:
-        worker.send_signal(signal.SIGCONT)
-        time.sleep(0.01)  # the moment itself, not a wait for one
-        worker.send_signal(signal.SIGSTOP)
-        eventually(lambda: processes.look(worker.pid).state == "T", "the worker stands still")
-        # Without the queue there is no group to ask about, and the driver has yet to make it.
-        if not client.exists(tasks):
-            return False
-        names = [row["consumer"] for row in client.xpending_range(tasks, GROUP, "-", "+", 10)]
-        return any(name.endswith(f":{worker.pid}".encode()) for name in names)
-
-    eventually(caught, f"worker {worker.pid} has a split of h1")
 
 
 def kill(process: Process) -> None:

@@ -1,4 +1,4 @@
-"""A full disk, and a record of what is flushed, for tests that have no disk of their own."""
+"""Simulate a full disk, and record which files are synced, without mounting a file system."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 @contextmanager
 def no_room(beyond: int = 0) -> Iterator[None]:
-    """No file of this process grows beyond so many bytes: a write is cut short, the next fails."""
+    """Make this process's writes fail once a file has reached ``beyond`` bytes."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (beyond, before[1]))
     try:
@@ -23,7 +23,7 @@ def no_room(beyond: int = 0) -> Iterator[None]:
 
 
 def record_syncs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Return a list that gets the names that are flushed, and ``old -> new`` of renames."""
+    """Return a list that records the name of each synced file, and each rename as `old -> new`."""
     seen: list[str] = []
     fsync, replace = os.fsync, Path.replace
 
