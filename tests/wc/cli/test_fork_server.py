@@ -1,7 +1,7 @@
-"""The fork server: commands run in its children exactly as they would by themselves."""
+"""Commands behave the same in the fork server as they do in a process of their own."""
 
-from __future__ import annotations
-
+import gc
+import io
 import json
 import os
 import signal
@@ -9,146 +9,138 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from contextlib import closing
 
 import pytest
 
-from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
+from tests.wc.support.cluster import REPOSITORY, Cluster, ForkServer, children, eventually
 from wc.cli import fork_client
+from wc.cli.main import main
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import JobSpec
 
-pytestmark = pytest.mark.cluster
+
+@pytest.fixture(scope="module")
+def host(tmp_path_factory):
+    """A host's directory, laid out as provisioning does it. Redis is running."""
+    folder = tmp_path_factory.mktemp("host")
+    with Cluster(tmp_path_factory.mktemp("redis"), nodes=1) as cluster:
+        settings = json.loads(cluster.node("h1").config_path.read_text())
+        (folder / "etc").mkdir()
+        (folder / "etc/wc.json").write_text(json.dumps(settings | {"jobs": f"{folder}/jobs"}))
+        yield folder
+
+
+@pytest.fixture(scope="module")
+def _shared_server(host):
+    with closing(ForkServer(host)) as server:
+        yield server
 
 
 @pytest.fixture
-def host(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Path:
-    """The configuration of a host, laid out as provisioning does it."""
-    config = json.loads(make_cluster(nodes=1).node("h1").config_path.read_text())
-    folder = tmp_path / "host"
-    (folder / "etc").mkdir(parents=True)
-    (folder / "jobs").mkdir()
-    path = folder / "etc" / "wc.json"
-    path.write_text(json.dumps(config | {"jobs": str(folder / "jobs")}))
-    return path
+def server(_shared_server):
+    """The process of the host's fork server, which is not running any commands."""
+    _shared_server.start()
+    eventually(lambda: not children(_shared_server.process.pid), "earlier commands have exited")
+    return _shared_server.process
 
 
-@pytest.fixture
-def server(host: Path) -> Iterator[subprocess.Popen[bytes]]:
-    words = [sys.executable, "-m", "wc.cli.fork_server", "--config", str(host)]
-    with subprocess.Popen(words, cwd=REPOSITORY) as process:
-        try:
-            eventually(Path(fork_client.socket_path(str(host))).exists, "the server listens")
-            yield process
-        finally:
-            process.kill()
+def start_client(host, *arguments):
+    """Start `python -m wc`, which passes its command to the fork server."""
+    command = [sys.executable, "-m", "wc", *arguments, "--config", f"{host}/etc/wc.json"]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    return subprocess.Popen(command, cwd=REPOSITORY, text=True, **pipes)
 
 
-def children(process: subprocess.Popen[bytes]) -> list[int]:
-    text = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()
-    return [int(pid) for pid in text.split()]
-
-
-def command(host: Path, *words: str) -> list[str]:
-    return [sys.executable, "-m", "wc", words[0], "--config", str(host), *words[1:]]
-
-
-def run(host: Path, *words: str, stdin: str = "") -> tuple[int, str, str]:
-    done = subprocess.run(
-        command(host, *words),
-        cwd=REPOSITORY,
-        input=stdin,
-        check=False,
-        capture_output=True,
-        text=True,
-    )
-    return done.returncode, done.stdout, done.stderr
-
-
-def submit(host: Path, job: str) -> None:
-    """A job that no driver will end."""
+def start_watching(host, job):
+    """Start `watch` for a job that has no driver, and wait for its first line of output."""
     spec = JobSpec(job, "*", "whitespace", "strict", 1, 1, ("h1",), True, 1.0)
-    JobFolder(host.parents[1] / "jobs" / job).prepare(spec, Manifest(1, []), activate=True)
+    JobFolder(host / "jobs" / job).prepare(spec, Manifest(1, []), activate=True)
+    client = start_client(host, "watch", "--job", job)
+    assert json.loads(client.stdout.readline())["origin"] == "h1"
+    return client
 
 
-def test_output_errors_input_and_exit_codes_are_the_same(
-    host: Path, request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
-    # Given commands that succeed, are refused, are wrong, need input, and ask Redis
-    (tmp_path / "naïve.txt").write_text("one two")
-    wrong = json.dumps({"spec": {}})
-    commands = [
-        (("plan", "--input", f"{tmp_path}/na*.txt"), ""),
-        (("plan",), ""),
-        (("prepare",), wrong),
-        (("activate", "--job", "naïve"), ""),
-        (("state",), ""),
-    ]
-    alone = [run(host, *words, stdin=stdin) for words, stdin in commands]
-    # If a server runs them
-    request.getfixturevalue("server")
-    forked = [run(host, *words, stdin=stdin) for words, stdin in commands]
-    # Expect no difference
-    assert [code for code, _, _ in alone] == [0, 2, 1, 1, 0]
-    assert [(code, err) for code, _, err in forked] == [(code, err) for code, _, err in alone]
-    states = [json.loads(answers[4][1]) for answers in (alone, forked)]
-    assert [state["reachable"] for state in states] == [True, True]
-    assert forked[0][1] == alone[0][1]
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    ("arguments", "stdin", "exit_code"),
+    [
+        pytest.param(["plan", "--input", "{host}/na*.txt"], "", 0, id="success"),
+        pytest.param(["plan"], "", 2, id="usage error"),
+        pytest.param(["prepare"], '{"spec": {}}', 1, id="reads stdin"),
+        pytest.param(["activate", "--job", "naïve"], "", 1, id="non-ASCII argument"),
+        pytest.param(["names"], "", 0, id="uses Redis"),
+    ],
+)
+def test_the_output_and_exit_code_are_the_same_as_without_the_server(
+    host, server, capsys, monkeypatch, arguments, stdin, exit_code
+):
+    (host / "naïve.txt").write_text("one two")
+    arguments = [argument.format(host=host) for argument in arguments]
+    monkeypatch.setattr(sys, "stdin", io.StringIO(stdin))
+    monkeypatch.setattr(gc, "disable", lambda: None)
+    with pytest.raises(SystemExit) as direct:
+        sys.exit(main([*arguments, "--config", f"{host}/etc/wc.json"]))
+    expected = capsys.readouterr()
+
+    client = start_client(host, *arguments)
+    out, err = client.communicate(stdin)
+
+    assert client.returncode == direct.value.code == exit_code
+    assert out == expected.out
+    assert err.split() == expected.err.split()  # argparse wraps lines to fit the terminal
 
 
-def test_a_command_ends_with_its_client_and_the_client_with_it(
-    host: Path, server: subprocess.Popen[bytes]
-) -> None:
-    submit(host, "watched")
-    words = command(host, "watch", "--job", "watched")
-    pipe = subprocess.PIPE
-    # If the client is killed
-    with subprocess.Popen(words, cwd=REPOSITORY, stdout=pipe) as client:
-        assert client.stdout is not None
-        assert json.loads(client.stdout.readline())["phase"] == "waiting"
-        assert len(children(server)) == 1
+@pytest.mark.cluster
+def test_a_command_stops_when_its_client_is_killed(host, server):
+    with start_watching(host, "client-killed") as client:
+        assert len(children(server.pid)) == 1
         client.kill()
-    eventually(lambda: not children(server), "the child ends")
-    # If the command is
-    with subprocess.Popen(words, cwd=REPOSITORY, stdout=pipe, stderr=pipe) as client:
-        assert client.stdout is not None
-        client.stdout.readline()
-        os.kill(children(server)[0], signal.SIGKILL)
-        _, errors = client.communicate()
-    assert client.returncode == 1
-    (message,) = errors.splitlines()
-    assert b"command was killed" in message
+        eventually(lambda: not children(server.pid), "the command exits")
 
 
-def test_a_command_outlives_the_server(host: Path, server: subprocess.Popen[bytes]) -> None:
-    submit(host, "watched")
-    words = command(host, "watch", "--job", "watched")
-    with subprocess.Popen(words, cwd=REPOSITORY, stdout=subprocess.PIPE) as client:
-        assert client.stdout is not None
-        client.stdout.readline()
-        os.kill(server.pid, signal.SIGTERM)
+@pytest.mark.cluster
+def test_the_client_reports_that_its_command_was_killed(host, server):
+    with start_watching(host, "command-killed") as client:
+        (command,) = children(server.pid)
+        os.kill(command, signal.SIGKILL)
+        _, err = client.communicate()
+    assert (client.returncode, err) == (1, "The command was killed.\n")
+
+
+@pytest.mark.cluster
+def test_a_command_outlives_the_server(host, server):
+    with start_watching(host, "server-stopped") as client:
+        server.terminate()
         server.wait()
-        JobFolder(host.parents[1] / "jobs" / "watched").write_outcome({"revision": 0})
+        JobFolder(host / "jobs/server-stopped").write_outcome({"revision": 0})
         assert json.loads(client.stdout.readlines()[-1])["phase"] == "done"
     assert client.returncode == 0
 
 
-@pytest.mark.parametrize("greeting", [b"", b"0 /usr", None])
-def test_a_server_that_is_dying_another_or_stopped(
-    greeting: bytes | None, host: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(fork_client, "GREETING_SECONDS", 0.2)
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listening:
-        listening.bind(fork_client.socket_path(str(host)))
-        listening.listen()
+@pytest.fixture
+def fake_server(tmp_path):
+    """A socket that listens where the fork server for tmp_path/etc/wc.json would."""
+    (tmp_path / "jobs").mkdir()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        listener.bind(fork_client.socket_path(f"{tmp_path}/etc/wc.json"))
+        listener.listen()
+        yield listener
 
-        def greet() -> None:
-            with listening.accept()[0] as client:
-                client.send(greeting or b"")
 
-        if greeting is not None:
-            threading.Thread(target=greet).start()
-        # Expect the client to run the command itself
-        assert fork_client.run(["plan", "--config", str(host)]) is None
+@pytest.mark.parametrize("greeting", [b"", b"0 /usr"], ids=["exiting", "other environment"])
+def test_the_client_does_not_use_a_server_with_the_wrong_greeting(tmp_path, fake_server, greeting):
+    def greet():
+        with fake_server.accept()[0] as connection:
+            connection.send(greeting)
+
+    thread = threading.Thread(target=greet)
+    thread.start()
+    assert fork_client.run(["plan", "--config", f"{tmp_path}/etc/wc.json"]) is None
+    thread.join()
+
+
+def test_the_client_does_not_wait_for_a_paused_server(tmp_path, fake_server, monkeypatch):
+    monkeypatch.setattr(fork_client, "GREETING_SECONDS", 0.001)
+    assert fork_client.run(["plan", "--config", f"{tmp_path}/etc/wc.json"]) is None

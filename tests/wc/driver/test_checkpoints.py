@@ -1,189 +1,167 @@
-"""Checkpoints of a real Redis: when one is begun, what is recorded of it, and of one that fails."""
-
-from __future__ import annotations
+"""When the driver takes a Redis checkpoint, and what it records about the result."""
 
 import os
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import Any
+from contextlib import closing, contextmanager
 
-import msgspec
 import pytest
 
-from tests.wc.support.cluster import Cluster, Node, eventually
+from tests.wc.support.cluster import eventually
 from wc.backends.modes import own_server
-from wc.core import config as configuration
-from wc.core.config import Config
-from wc.driver.checkpoint_loop import CheckpointLoop
+from wc.core import config
+from wc.driver.checkpoint_loop import MEASURED_BYTES, CheckpointLoop
 from wc.replication import checkpoints
 
-pytestmark = pytest.mark.cluster
+
+def history(cluster):
+    return checkpoints.history(cluster.node("h1").folder / "jobs")
 
 
-@pytest.fixture(scope="module")
-def one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A host with a Redis, in the places where a provisioned one has them."""
-    folder = tmp_path_factory.mktemp("one")
-    with Cluster(folder, nodes=1, data=str(folder / "h1")) as cluster:
-        node = cluster.nodes[0]
-        (node.folder / "redis").symlink_to(node.folder)
-        (node.folder / "log").mkdir()
-        (node.folder / "log" / "redis.log").symlink_to(node.folder / "redis.said")
-        yield cluster
+# Scheduling.
+
+
+def start_loop(cluster, is_publishing=lambda: False):
+    cluster.client("h1").config_set("hz", 100)  # makes Redis notice sooner that a save is done
+    return cluster.call(
+        "h1", lambda settings: CheckpointLoop(settings, threading.Event(), is_publishing).run()
+    )
+
+
+def run_for(cluster, loop, seconds):
+    """Run the checkpoint loop. Saving takes real time, so the clock stops while Redis saves."""
+    client = cluster.client("h1")
+    for _ in range(seconds * 10):
+        loop.run()
+        eventually(
+            lambda: not client.info("persistence")["rdb_bgsave_in_progress"], "Redis has saved"
+        )
+        cluster.clock.advance(0.1)
+
+
+@pytest.mark.cluster
+def test_a_checkpoint_is_taken_only_after_a_change(make_stepped):
+    cluster = make_stepped(nodes=1, checkpoint_seconds=1.0)
+    client, loop = cluster.client("h1"), start_loop(cluster)
+    client.set("{job}:key", "old")
+    run_for(cluster, loop, seconds=5)
+    assert len(history(cluster)) == 1
+
+    client.set("{job}:key", "new")
+    run_for(cluster, loop, seconds=2)
+    assert len(history(cluster)) == 2
+    cluster.restart_redis("h1")
+    assert client.get("{job}:key") == b"new"
+
+
+@pytest.mark.cluster
+def test_a_checkpoint_is_postponed_while_the_driver_is_publishing(make_stepped):
+    cluster = make_stepped(nodes=1, checkpoint_seconds=1.0)
+    is_publishing = True
+    loop = start_loop(cluster, lambda: is_publishing)
+    cluster.client("h1").set("{job}:key", "value")
+    run_for(cluster, loop, seconds=5)
+    assert history(cluster) == []
+
+    is_publishing = False
+    run_for(cluster, loop, seconds=1)
+    assert len(history(cluster)) == 1
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(("by_cost", "taken"), [(True, 0), (False, 1)])
+def test_a_large_checkpoint_is_postponed_only_if_scheduled_by_cost(make_stepped, by_cost, taken):
+    cluster = make_stepped(nodes=1, checkpoint_seconds=1.0, checkpoint_by_cost=by_cost)
+    client, loop = cluster.client("h1"), start_loop(cluster)
+    client.setrange("{job}:large", MEASURED_BYTES, "x")  # worth saving only after about 6 s
+    run_for(cluster, loop, seconds=3)
+    assert len(history(cluster)) == taken
+
+    client.delete("{job}:large")
+    run_for(cluster, loop, seconds=2)
+    assert len(history(cluster)) == taken + 1
+
+
+# Recording the result.
 
 
 @pytest.fixture
-def node(one: Cluster) -> Iterator[Node]:
-    node = one.nodes[0]
-    yield node
-    (node.folder / "jobs" / checkpoints.NAME).unlink(missing_ok=True)
+def host(make_cluster, tmp_path):
+    """A one-host cluster whose dump file and Redis log are where provisioning puts them."""
+    cluster = make_cluster(nodes=1, data=str(tmp_path))
+    folder = cluster.node("h1").folder
+    (tmp_path / "redis").symlink_to(folder)
+    (tmp_path / "log").mkdir()
+    (tmp_path / "log/redis.log").symlink_to(folder / "redis.said")
+    cluster.client("h1").config_set("hz", 100)
+    return cluster
 
 
-def config(node: Node, **changes: Any) -> Config:
-    return msgspec.structs.replace(configuration.load(node.config_path), **changes)
-
-
-def history(node: Node) -> list[dict[str, Any]]:
-    return checkpoints.history(node.folder / "jobs")
-
-
-@contextmanager
-def loop(
-    node: Node, seconds: float, is_publishing: Callable[[], bool] = lambda: False, **changes: Any
-) -> Iterator[None]:
-    stop = threading.Event()
-    thread = CheckpointLoop(
-        config(node, checkpoint_seconds=seconds, **changes), stop, is_publishing
-    )
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
-
-
-def wait_for_looks(client: Any) -> None:
-    """Wait until the driver has looked for changes several times more."""
-
-    def asked() -> int:
-        return client.info("commandstats")["cmdstat_info"]["calls"]
-
-    client.info()  # the statistics have a command only after its first call
-    before = asked()
-    eventually(lambda: asked() > 2 * before + 50, "the driver has looked several times")
+def take_checkpoint(host):
+    settings = config.load(host.node("h1").config_path)
+    with closing(own_server(settings, "driver")) as server:
+        return checkpoints.take(server, settings)
 
 
 @contextmanager
-def no_room(node: Node) -> Iterator[None]:
-    """There is a folder in the place of the file."""
-    dump = node.folder / "dump.rdb"
+def failing_saves(host):
+    """Make checkpoints fail by putting a directory in the place of the dump file."""
+    dump = host.node("h1").folder / "dump.rdb"
     dump.unlink(missing_ok=True)
-    (dump / "full").mkdir(parents=True)
-    try:
-        yield
-    finally:
-        (dump / "full").rmdir()
-        dump.rmdir()
+    dump.mkdir()
+    yield
+    dump.rmdir()
 
 
-def test_a_checkpoint_is_taken_when_something_has_changed(one: Cluster, node: Node) -> None:
-    client = one.client("h1")
-    client.set("{job}:counts", os.urandom(100_000))
-    # Given a driver that looks again and again
-    with loop(node, 0.02):
-        # Expect one checkpoint, with what it cost
-        eventually(lambda: history(node), "a checkpoint")
-        wait_for_looks(client)
-        (checkpoint,) = history(node)
-        assert checkpoint["error"] == ""
-        assert checkpoint["bytes"] == (node.folder / "dump.rdb").stat().st_size > 100_000
-        assert checkpoint["fork_milliseconds"] > 0
-        assert checkpoint["milliseconds"] >= 0
-        # And the next one after the next change
-        client.set("{job}:probe", "1")
-        eventually(lambda: len(history(node)) == 2, "a second checkpoint")
-    # And Redis to come back with it
-    node.kill_redis()
-    node.start_redis()
-    eventually(lambda: one.client("h1").get("{job}:probe") == b"1", "Redis has its checkpoint")
+@pytest.mark.cluster
+def test_the_size_and_duration_of_a_checkpoint_are_recorded(host):
+    host.client("h1").set("{job}:counts", os.urandom(100_000))
+    take_checkpoint(host)
+    (checkpoint,) = history(host)
+    assert checkpoint["error"] == ""
+    assert checkpoint["bytes"] == (host.node("h1").folder / "dump.rdb").stat().st_size > 100_000
+    assert checkpoint["fork_milliseconds"] > 0
+    assert checkpoint["milliseconds"] >= 0
 
 
-def test_a_checkpoint_waits_while_the_driver_publishes(one: Cluster, node: Node) -> None:
-    client, publishing = one.client("h1"), threading.Event()
-    publishing.set()
-    client.set("{job}:probe", "2")
-    with loop(node, 0.02, publishing.is_set):
-        wait_for_looks(client)
-        assert history(node) == []
-        publishing.clear()
-        eventually(lambda: history(node), "a checkpoint")
+@pytest.mark.cluster
+def test_a_failed_checkpoint_is_recorded_with_the_error_from_the_redis_log(host):
+    node = host.node("h1")
+    with failing_saves(host):
+        error = host.ask(node, "checkpoint")["error"]
+    assert "Error moving temp DB file" in error
+    assert host.ask(node, "checkpoint")["error"] == ""
+    assert [entry["error"] for entry in host.ask(node, "state")["checkpoints"]] == [error, ""]
 
 
-def test_a_costly_checkpoint_waits_unless_its_time_is_given(one: Cluster, node: Node) -> None:
-    # Given a Redis whose checkpoint is worth it only after half a minute
-    client = one.client("h1")
-    client.setrange("{job}:large", 200 << 20, "x")
-    with loop(node, 0.02, checkpoint_by_cost=True):
-        wait_for_looks(client)
-        assert history(node) == []
-        # If it holds little; expect the checkpoint soon
-        client.delete("{job}:large")
-        eventually(lambda: history(node), "a checkpoint")
-    # Expect a number to mean that time, whatever the cost
-    client.setrange("{job}:large", 200 << 20, "x")
-    with loop(node, 0.02):
-        eventually(lambda: len(history(node)) == 2, "the large checkpoint", seconds=25)
-    client.delete("{job}:large")
+@pytest.mark.cluster
+@pytest.mark.parametrize("is_back", [True, False], ids=["restarted", "still down"])
+def test_a_checkpoint_fails_if_redis_is_killed_while_saving(make_stepped, is_back):
+    cluster = make_stepped(nodes=1)
+    client = cluster.client("h1")
+    client.set("{job}:key", "value")
+    client.config_set("rdb-key-save-delay", 600_000_000)  # in microseconds
+    cluster.call("h1", lambda _: take_checkpoint(cluster)).run()
+    assert client.info("persistence")["rdb_bgsave_in_progress"]
+
+    cluster.node("h1").kill_redis()
+    if is_back:
+        cluster.restart_redis("h1")
+
+    (checkpoint,) = cluster.wait_until(lambda: history(cluster), "the checkpoint is recorded")
+    assert checkpoint["error"]
 
 
-def test_a_checkpoint_that_fails_is_recorded_with_the_words_of_redis(
-    one: Cluster, node: Node
-) -> None:
-    with no_room(node):
-        failed = one.ask(node, "checkpoint")
-        assert "Error moving temp DB file" in failed["error"]
-    # If it is gone. Expect the next one to succeed, and both to be known
-    assert one.ask(node, "checkpoint")["error"] == ""
-    kept = one.ask(node, "state")["checkpoints"]
-    assert [found["error"] for found in kept] == [failed["error"], ""]
-
-
-def test_redis_is_killed_in_the_middle_of_a_checkpoint(one: Cluster, node: Node) -> None:
-    client = one.client("h1")
-    client.mset({f"{{job}}:{n}": "1" for n in range(1000)})
-    client.config_set("rdb-key-save-delay", "1000000")  # a second a key
-    server, taken = own_server(config(node), "driver"), list[checkpoints.Checkpoint]()
-    thread = threading.Thread(target=lambda: taken.append(checkpoints.take(server, config(node))))
-    thread.start()
-    eventually(lambda: client.info("persistence")["rdb_bgsave_in_progress"], "it is saving")
-    # If Redis dies there, and another is there at once
-    node.kill_redis()
-    node.start_redis()
-    thread.join()
-    server.close()
-    # Expect that to be no checkpoint
-    (recorded,) = history(node)
-    assert recorded["error"] == taken[0].error != ""
-
-
-def test_the_latest_are_kept_and_the_last_good_one(
-    one: Cluster, node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.cluster
+def test_the_history_keeps_the_latest_checkpoints_and_the_last_successful_one(host, monkeypatch):
     monkeypatch.setattr(checkpoints, "KEPT", 2)
-    server = own_server(config(node), "driver")
-    times = [checkpoints.take(server, config(node)).at for _ in range(3)]
-    assert [found["at"] for found in history(node)] == times[1:]
-    # Given more that fail than are kept
-    with no_room(node):
-        times += [checkpoints.take(server, config(node)).at for _ in range(3)]
-    server.close()
-    assert [found["at"] for found in history(node)] == [times[2], times[5]]
+    succeeded = [take_checkpoint(host).at for _ in range(3)]
+    assert [entry["at"] for entry in history(host)] == succeeded[1:]
+    with failing_saves(host):
+        failed = [take_checkpoint(host).at for _ in range(3)]
+    assert [entry["at"] for entry in history(host)] == [succeeded[-1], failed[-1]]
 
 
-def test_a_failed_handshake_is_not_the_reason_for_a_failed_checkpoint() -> None:
-    # Given two warnings in the log, expect only the one about saving to be a candidate
+def test_a_failed_tls_handshake_is_not_mistaken_for_the_cause_of_a_failed_checkpoint():
     log = (
         "364:M 28 Dec 2026 09:20:20.442 # Error accepting a client connection: unexpected eof\n"
         "364:M 28 Dec 2026 09:20:21.001 # Background saving error\n"

@@ -1,4 +1,4 @@
-"""How often a driver polls, and since when nothing has changed."""
+"""The driver's adaptive poll interval and its stall timer."""
 
 from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
 from wc.driver.poll_interval import LONGEST, SHORTEST, SLOW_FOLD, PollInterval, StallTimer
@@ -9,45 +9,45 @@ def status(applied: int, total: int | None) -> JobStatus:
     return JobStatus({"h1": origin}, {}, "")
 
 
-def test_rests_longer_while_there_is_nothing_new() -> None:
+def test_the_interval_grows_while_there_is_no_progress() -> None:
     interval = PollInterval(0.0)
-    rests = []
+    pauses = []
     for now in range(8):
         interval.update(status(0, 10), 0.0, float(now))
-        rests.append(interval.seconds)
-    assert rests == sorted(rests)
-    assert rests[0] > SHORTEST
-    assert rests[-1] == LONGEST
+        pauses.append(interval.seconds)
+    assert pauses == sorted(pauses)
+    assert pauses[0] > SHORTEST
+    assert pauses[-1] == LONGEST
 
 
-def test_a_driver_that_is_behind_with_the_sum_does_not_pause() -> None:
+def test_the_interval_is_shortest_while_summing_lags_behind_the_workers() -> None:
     interval = PollInterval(0.0)
     interval.update(status(1, 1000), SLOW_FOLD, 10.0)
     assert interval.seconds == SHORTEST
 
 
-def test_the_end_is_seen_at_once() -> None:
+def test_the_interval_shrinks_as_the_job_nears_completion() -> None:
     interval = PollInterval(0.0)
     interval.lengthen()
     interval.update(status(50, 100), 0.0, 10.0)
-    assert interval.seconds == LONGEST  # ten seconds are to come
+    assert interval.seconds == LONGEST  # about 10 s remain
     interval.update(status(99, 100), 0.0, 10.0)
-    assert SHORTEST < interval.seconds < 0.1  # a tenth of a second is
+    assert SHORTEST < interval.seconds < 0.1  # about 0.1 s remains
     interval.update(status(999, 1000), 0.0, 10.0)
     assert interval.seconds == SHORTEST
 
 
-def test_what_is_counted_here_is_waited_for_elsewhere_impatiently_at_first() -> None:
+def test_the_interval_resets_and_grows_again_once_the_local_replica_has_every_split() -> None:
     interval = PollInterval(0.0)
     interval.lengthen()
-    rests = []
+    pauses = []
     for now in range(9):
         interval.update(status(10, 10), 0.0, float(now))
-        rests.append(interval.seconds)
-    assert (rests[0], rests[-1]) == (SHORTEST, LONGEST)
+        pauses.append(interval.seconds)
+    assert (pauses[0], pauses[-1]) == (SHORTEST, LONGEST)
 
 
-def test_a_split_that_does_not_come_is_waited_for_ever_more_calmly() -> None:
+def test_the_interval_grows_again_if_the_last_split_is_overdue() -> None:
     interval = PollInterval(0.0)
     for now in (10.0, 100.0, 1000.0):
         interval.update(status(99, 100), 0.0, now)
@@ -56,14 +56,14 @@ def test_a_split_that_does_not_come_is_waited_for_ever_more_calmly() -> None:
     assert interval.seconds == LONGEST
 
 
-def test_a_job_that_is_not_sealed_has_no_end_to_foresee() -> None:
+def test_the_interval_does_not_shrink_while_the_number_of_splits_is_unknown() -> None:
     interval = PollInterval(0.0)
     interval.lengthen()
     interval.update(status(5, None), 0.0, 1.0)
     assert interval.seconds == LONGEST
 
 
-def test_stillness_begins_anew_with_a_change_and_once_it_was_told() -> None:
+def test_the_stall_timer_restarts_after_a_change_and_after_it_expires() -> None:
     timer = StallTimer(1.0)
     seen = [timer.expired(value, now) for value, now in (("a", 0), ("a", 0.9), ("b", 1.1))]
     assert seen == [False, False, False]

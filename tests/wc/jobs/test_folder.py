@@ -1,84 +1,73 @@
-"""The two steps in which a job begins on an origin's disk."""
+"""A job starts on a host's disk in two steps: it is prepared, and then activated."""
 
-from __future__ import annotations
-
-import os
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from contextlib import closing
 
 import pytest
 
-from tests.wc.support.cluster import Cluster
-from wc.jobs import wakeup_pipe
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.wakeup_pipe import WakeupPipe
 
-pytestmark = pytest.mark.cluster
-
-FILES = Manifest(100, [InputFile("/in/a", 10, 1, "", False)])
+MANIFEST = Manifest(100, [InputFile("/in/a", 10, 1, "", False)])
 
 
-def spec_of(created: float) -> JobSpec:
+def spec(created):
+    """Return a specification. Its creation time identifies the controller that submitted it."""
     return JobSpec("job", "/in/*", "whitespace", "strict", 100, 1, ("h1",), True, created)
 
 
 @pytest.fixture
-def bell(tmp_path: Path) -> Iterator[Callable[[], bool]]:
-    """Whether the driver's bell was rung since the last time."""
-    bell = WakeupPipe(tmp_path)
-    pipe = os.open(tmp_path / wakeup_pipe.NAME, os.O_RDONLY | os.O_NONBLOCK)
-
-    def rang() -> bool:
-        try:
-            return bool(os.read(pipe, 4096))
-        except BlockingIOError:
-            return False
-
-    yield rang
-    os.close(pipe)
-    bell.close()
+def folder(tmp_path):
+    return JobFolder(tmp_path / "job")
 
 
-@pytest.mark.parametrize("at_once", [True, False])
-def test_a_job_begins_when_it_is_activated(
-    tmp_path: Path, bell: Callable[[], bool], at_once: bool
-) -> None:
-    folder = JobFolder(tmp_path / "job")
-    folder.prepare(spec_of(1.0), FILES, activate=at_once)
-    assert bell() == at_once
-    if not at_once:
-        assert folder.spec() is None
-        folder.activate(created=1.0)
-        assert bell()
-    assert folder.spec() == spec_of(1.0)
-    assert folder.manifest().total == FILES.total
+@pytest.fixture
+def wakeup(tmp_path):
+    with closing(WakeupPipe(tmp_path)) as pipe:
+        yield pipe
 
 
-def test_until_it_begins_the_latest_who_prepares_it_counts(tmp_path: Path) -> None:
-    folder = JobFolder(tmp_path / "job")
-    folder.prepare(spec_of(1.0), FILES)
-    folder.prepare(spec_of(2.0), FILES)
+def test_the_driver_sees_a_prepared_job_only_after_it_is_activated(folder, wakeup):
+    folder.prepare(spec(1.0), MANIFEST)
+    assert not wakeup.wait(0)
+    assert folder.spec() is None
+
+    folder.activate(created=1.0)
+    assert wakeup.wait(0)
+    assert folder.spec() == spec(1.0)
+    assert folder.manifest().total == MANIFEST.total
+
+
+def test_a_job_can_be_prepared_and_activated_in_one_call(folder, wakeup):
+    folder.prepare(spec(1.0), MANIFEST, activate=True)
+    assert wakeup.wait(0)
+    assert folder.spec() == spec(1.0)
+    assert folder.manifest().total == MANIFEST.total
+
+
+def test_only_the_last_controller_to_prepare_a_job_can_activate_it(folder):
+    folder.prepare(spec(1.0), MANIFEST)
+    folder.prepare(spec(2.0), MANIFEST)
     with pytest.raises(SpecError, match="another controller"):
         folder.activate(created=1.0)
     folder.activate(created=2.0)
-    folder.activate(created=2.0)  # again: no harm
-    assert folder.spec() == spec_of(2.0)
+    folder.activate(created=2.0)  # activation is idempotent
+    assert folder.spec() == spec(2.0)
 
 
-def test_a_job_that_has_begun_is_not_begun_by_another(tmp_path: Path) -> None:
-    folder = JobFolder(tmp_path / "job")
-    folder.prepare(spec_of(1.0), FILES, activate=True)
-    for at_once in (False, True):
-        with pytest.raises(SpecError, match="again to attach"):
-            folder.prepare(spec_of(2.0), Manifest(100, []), activate=at_once)
-    assert folder.spec() == spec_of(1.0)
-    assert folder.manifest().total == FILES.total
+@pytest.mark.parametrize("activate", [False, True])
+def test_an_active_job_cannot_be_prepared_again(folder, activate):
+    folder.prepare(spec(1.0), MANIFEST, activate=True)
+    with pytest.raises(SpecError, match="again to attach"):
+        folder.prepare(spec(2.0), Manifest(100, []), activate=activate)
+    assert folder.spec() == spec(1.0)
+    assert folder.manifest().total == MANIFEST.total
 
 
+@pytest.mark.cluster
 @pytest.mark.parametrize(
-    ("given", "says"),
+    ("stdin", "message"),
     [
         ("[", "Standard input .*JSON"),
         ("[1]", "Standard input .*JSON object .*spec and files"),
@@ -86,10 +75,8 @@ def test_a_job_that_has_begun_is_not_begun_by_another(tmp_path: Path) -> None:
         ('{"spec": {}, "files": []}', "Invalid job specification: name .* str"),
     ],
 )
-def test_what_cannot_be_prepared_is_refused(
-    make_cluster: Callable[..., Cluster], given: str, says: str
-) -> None:
-    cluster = make_cluster(nodes=1)
-    with pytest.raises(AssertionError, match=f"^{says}"):
-        cluster.ask(cluster.node("h1"), "prepare", "--activate", stdin=given)
+def test_prepare_refuses_an_invalid_request_and_writes_nothing(make_stepped, stdin, message):
+    cluster = make_stepped(nodes=1)
+    with pytest.raises(AssertionError, match=f"^{message}"):
+        cluster.ask(cluster.node("h1"), "prepare", "--activate", stdin=stdin)
     assert not list(cluster.node("h1").folder.glob("jobs/*/*"))

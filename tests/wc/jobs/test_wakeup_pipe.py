@@ -1,57 +1,51 @@
-"""A driver looks at its jobs as soon as it is woken, and in the end also without that."""
-
-from __future__ import annotations
+"""The named pipe that wakes the driver when a job is submitted."""
 
 import fcntl
 import threading
-import time
-from pathlib import Path
+from contextlib import closing
+
+import pytest
 
 from wc.jobs.wakeup_pipe import NAME, WakeupPipe, notify
 
-#: Much longer than anything here takes.
-LONG = 60.0
+
+@pytest.fixture
+def pipe(tmp_path):
+    with closing(WakeupPipe(tmp_path)) as pipe:
+        yield pipe
 
 
-def waited(pipe: WakeupPipe, seconds: float) -> float:
-    begun = time.monotonic()
-    pipe.wait(seconds)
-    return time.monotonic() - begun
+def test_a_notification_interrupts_the_wait(tmp_path, pipe):
+    threading.Timer(0.01, notify, (tmp_path,)).start()
+    assert pipe.wait(120)
 
 
-def test_a_ring_ends_the_waiting(tmp_path: Path) -> None:
-    pipe = WakeupPipe(tmp_path)
-    threading.Timer(0.05, notify, (tmp_path,)).start()
-    assert waited(pipe, LONG) < LONG
-    pipe.close()
-
-
-def test_rings_before_the_waiting_are_not_lost_and_count_once(tmp_path: Path) -> None:
-    pipe = WakeupPipe(tmp_path)
+def test_earlier_notifications_are_delivered_as_one(tmp_path, pipe):
     for _ in range(3):
         notify(tmp_path)
-    assert waited(pipe, LONG) < LONG
-    assert waited(pipe, 0.05) >= 0.05
-    pipe.close()
+    assert pipe.wait(0)
+    assert not pipe.wait(0.01)
 
 
-def test_nobody_need_hear(tmp_path: Path) -> None:
-    notify(tmp_path)  # no driver was ever there
+def test_a_notification_is_dropped_if_no_driver_is_running(tmp_path):
+    notify(tmp_path)  # the pipe does not exist yet
     WakeupPipe(tmp_path).close()
-    notify(tmp_path)  # it has gone
-    pipe = WakeupPipe(tmp_path)
-    assert waited(pipe, 0.05) >= 0.05
-    with (tmp_path / NAME).open("rb+", buffering=0) as pipe:
-        taken = fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 4096)
-    for _ in range(taken + 1):  # more than the pipe takes
-        notify(tmp_path)
-    pipe.close()
+    notify(tmp_path)  # the pipe has no reader
+    with closing(WakeupPipe(tmp_path)) as pipe:
+        assert not pipe.wait(0)
 
 
-def test_what_is_in_the_way_is_replaced(tmp_path: Path) -> None:
+def test_notifying_does_not_block_when_the_pipe_is_full(tmp_path, pipe):
+    with (tmp_path / NAME).open("rb+", buffering=0) as file:
+        file.write(bytes(fcntl.fcntl(file, fcntl.F_SETPIPE_SZ, 4096)))
+    notify(tmp_path)
+    assert pipe.wait(0)
+
+
+def test_a_regular_file_in_the_place_of_the_pipe_is_replaced(tmp_path):
     (tmp_path / NAME).write_text("not a pipe")
     notify(tmp_path)
-    pipe = WakeupPipe(tmp_path)
-    notify(tmp_path)
-    assert waited(pipe, LONG) < LONG
-    pipe.close()
+    with closing(WakeupPipe(tmp_path)) as pipe:
+        assert not pipe.wait(0)
+        notify(tmp_path)
+        assert pipe.wait(0)

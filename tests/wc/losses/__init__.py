@@ -1,8 +1,7 @@
-"""A Redis dies at the worst moments, or loses what it had: every count is exact all the same.
+"""Counts stay exact when Redis crashes or loses data, and when a host's disk fails.
 
-test_moments       the only one is killed at each moment of a job, or has no memory left
-test_one_of_three  back at an older checkpoint, or empty; a full disk, a damaged file, answers that
-                   are errors; all three at once
-test_again         killed again and again for the length of a job
-test_host_disk     what a power cut or a full disk leaves of a host's own files
+- test_single_redis.py: the only Redis server crashes at each stage of a job.
+- test_one_of_three.py: one of three replicas rolls back, runs out of disk space or sends errors.
+- test_lost_counts.py: a replica loses counts, but still lists their splits as applied.
+- test_host_disk.py: a power cut or a full disk damages a host's own files.
 """

@@ -1,64 +1,59 @@
-"""A Redis loses counts, and keeps the marks that say that it has them."""
-
-from __future__ import annotations
-
-from pathlib import Path
+"""A replica loses the counts of some splits, but still lists those splits as applied."""
 
 import pytest
-import redis
 
-from tests.wc.losses.jobs import Job
-from tests.wc.support.cluster import Cluster, eventually
-from wc.backends.redis.keys import JobKeys
-from wc.replication.repair_jobs import repair_jobs
+from tests.wc.support.sample_job import submit_job
 
 pytestmark = pytest.mark.cluster
 
 
-def _damage(client: redis.Redis, keys: JobKeys) -> None:
-    """Change the last byte of one delta."""
-    seq, packed = next(iter(client.hgetall(keys.deltas("h1")).items()))
-    client.hset(keys.deltas("h1"), seq, packed[:-1] + bytes([packed[-1] ^ 1]))
+@pytest.fixture
+def job(stepped):
+    """A job without workers, in which h1 and h2 have each committed one of two splits."""
+    job = submit_job(stepped, files=6)
+    job.enqueue()
+    for host in ("h1", "h2"):
+        worker = stepped.worker(host)
+        worker.commit()
+        worker.kill()
+    return job
 
 
-def _lose_deltas(client: redis.Redis, keys: JobKeys) -> None:
-    assert client.unlink(keys.deltas("h1"))
+def delete_deltas(job, *hosts):
+    """Delete the counts of h1's splits from these replicas."""
+    for host in hosts:
+        assert job.cluster.client(host).delete(job.keys.deltas("h1"))
 
 
-def test_each_replica_loses_something_else(three: Cluster, tmp_path: Path) -> None:
-    # Given a job with some counts; if the replicas lose deltas, a digest, marks, and a right byte
-    job = Job(three, "each", tmp_path / "in")
-    job.start()
-    job.until_applied(1)
-    keys = JobKeys(job.name)
-    _lose_deltas(three.client("h2"), keys)
-    three.client("h3").unlink(keys.digest, keys.applied("h2"))
-    _damage(three.client("h1"), keys)
-    # Expect the job to end, exactly
-    job.ends()
+def is_intact(job):
+    report = job.ask("h1", "repair", "--check")
+    return report["converged"] and not report["lost"] and not report["uncounted"]
 
 
-def test_all_replicas_lose_the_same(three: Cluster, tmp_path: Path) -> None:
-    # Given a job with some counts; if no replica has them any more
-    job = Job(three, "all", tmp_path / "in")
-    job.start()
-    job.until_applied(1)
-    for node in three.nodes:
-        _lose_deltas(three.client(node.name), JobKeys(job.name))
-    # Expect their splits to be counted again
-    job.ends()
-    replicas = three.replicas()
+def test_a_job_recovers_when_each_replica_is_damaged_in_a_different_way(stepped, job):
+    packed = stepped.client("h1").hget(job.keys.deltas("h1"), 1)
+    stepped.client("h1").hset(job.keys.deltas("h1"), 1, packed[:-1] + bytes([packed[-1] ^ 1]))
+    delete_deltas(job, "h2")
+    assert stepped.client("h3").delete(job.keys.digest, job.keys.applied("h2")) == 2
 
-    def whole() -> bool:
-        found = repair_jobs(replicas, job.name, check=True)
-        return bool(found["converged"]) and not found["lost"] and not found["uncounted"]
+    stepped.worker("h3")
+    job.wait_and_verify()
 
-    eventually(whole, "every replica has every count, also if the job had just ended")
-    # If that happens after the end, and a replica loses what it has published
-    three.client("h2").unlink(JobKeys(job.name).counts)
-    for node in three.nodes:
-        _lose_deltas(three.client(node.name), JobKeys(job.name))
-    # Expect the same, and nobody to say that all is well before
-    eventually(whole, "every replica has every count")
-    replicas.close()
-    job.ends()
+
+def test_counts_that_every_replica_has_lost_are_recounted(stepped, job):
+    delete_deltas(job, "h1", "h2", "h3")
+
+    stepped.worker("h3")
+    job.wait_and_verify()
+    assert is_intact(job)
+
+
+def test_counts_that_are_lost_after_the_job_has_finished_are_recounted(stepped, job):
+    stepped.worker("h3")
+    job.wait()
+    stepped.client("h2").delete(job.keys.counts)
+    delete_deltas(job, "h1", "h2", "h3")
+    assert not is_intact(job)
+
+    stepped.wait_until(lambda: is_intact(job), "every replica has every count", tick=0.5)
+    job.wait_and_verify()

@@ -1,154 +1,19 @@
-"""One of three Redis has a full disk, goes back in time or answers with errors: it is filled again,
-and nobody ends of it."""
-
-from __future__ import annotations
+"""One of three replicas rolls back, runs out of disk space or sends errors, and then catches up."""
 
 import subprocess
-from collections.abc import Iterator
-from pathlib import Path
+from contextlib import closing
 
 import pytest
-import redis
 
 from tests.machine import require_root
-from tests.wc.losses.jobs import Job, restart
-from tests.wc.support.cluster import Cluster, Node, eventually
+from tests.wc.support.cluster import eventually
 from tests.wc.support.false_server import FalseServer
+from tests.wc.support.sample_job import submit_job
+from wc.backends import error_counts
 from wc.backends.api import Unavailable
-from wc.backends.error_counts import ErrorFile, read
-from wc.backends.redis.keys import JobKeys
 
-pytestmark = pytest.mark.cluster
-
-#: As provisioned: a checkpoint that fails refuses no writes.
-LIKE_PROVISIONED = ("--stop-writes-on-bgsave-error", "no")
-
-
-@pytest.fixture
-def disk(tmp_path: Path) -> Iterator[Path]:
-    """A disk of 4 MB."""
-    require_root()
-    folder = tmp_path / "disk"
-    folder.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m", "faultline-test", folder], check=True)
-    yield folder
-    subprocess.run(["umount", "-l", folder], check=True)  # Redis is still in it
-
-
-def fill(disk: Path) -> Path:
-    """Leave no room; the file to delete."""
-    filler = disk / "filler"
-    with filler.open("wb", buffering=0) as file:
-        try:
-            while file.write(bytes(65536)):
-                pass
-        except OSError:
-            return filler
-    raise AssertionError(f"{disk} is endless")
-
-
-@pytest.fixture
-def moved(three: Cluster) -> Iterator[Node]:
-    """h3, whose Redis a test starts elsewhere; it goes back with what it had before."""
-    node = three.node("h3")
-    yield node
-    restart(node)
-
-
-def test_the_disk_is_full_during_a_checkpoint(
-    three: Cluster, moved: Node, disk: Path, tmp_path: Path
-) -> None:
-    restart(moved, "--dir", str(disk), *LIKE_PROVISIONED)
-    three.load(moved)
-    filler = fill(disk)
-    job, client = Job(three, "full", tmp_path / "in"), three.client("h3")
-    job.start()
-    job.until_applied(0, "h3")
-    # If a checkpoint fails in the middle of a job; expect the job to go on, with that Redis too
-    client.bgsave()
-    eventually(
-        lambda: client.info("persistence")["rdb_last_bgsave_status"] == "err", "no room to save"
-    )
-    job.ends()
-    # And the next checkpoint to succeed once there is room
-    filler.unlink()
-    assert client.save()
-
-
-def test_the_disk_is_full_of_an_append_only_file(
-    three: Cluster, moved: Node, disk: Path, tmp_path: Path
-) -> None:
-    restart(moved, "--dir", str(disk), "--appendonly", "yes")
-    three.load(moved)
-    filler = fill(disk)
-    job, client = Job(three, "append", tmp_path / "in"), three.client("h3")
-    job.start()
-    # If Redis cannot write down what it is told; expect it to refuse that, and the others to go on
-    eventually(
-        lambda: client.info("persistence")["aof_last_write_status"] == "err", "no room to append"
-    )
-    key = JobKeys(job.name).published
-    eventually(lambda: three.client("h1").exists(key), "the others end the job")
-    # ... and it to be filled once there is room
-    filler.unlink()
-    job.ends()
-
-
-def test_an_append_only_file_that_ends_too_early(
-    three: Cluster, moved: Node, disk: Path, tmp_path: Path
-) -> None:
-    job = Job(three, "tail", tmp_path / "in")
-    restart(moved, "--dir", str(disk), "--appendonly", "yes", "--appendfsync", "always")
-    three.load(moved)
-    job.start()
-    job.until_applied(0, "h3")
-    # Given the end of the last write cut off, as by a power cut
-    moved.kill_redis()
-    (tail,) = (disk / "appendonlydir").glob("*.incr.aof")
-    tail.write_bytes(tail.read_bytes()[:-5])
-    # Expect Redis to start with what is before it, and the peers to give it the rest
-    moved.start_redis("--dir", str(disk), "--appendonly", "yes")
-    assert moved.server is not None
-    client: redis.Redis = three.client("h3")
-    eventually(lambda: client.exists(JobKeys(job.name).manifest), "Redis has the job")
-    assert job.ends()["recounted"] == 0
-
-
-@pytest.mark.parametrize("what", ["older", "empty"])
-def test_one_is_back_with_less_while_its_peers_are_ahead(
-    three: Cluster, tmp_path: Path, what: str
-) -> None:
-    job, node = Job(three, what, tmp_path / "in"), three.node("h2")
-    job.start()
-    job.until_applied(0, "h2")
-    # If one Redis goes back to what it was before the job
-    node.kill_redis()
-    if what == "empty":
-        (node.folder / "dump.rdb").unlink()
-    node.start_redis()
-    lost = job.ends()
-    # Expect nothing to be counted again, as its peers have it, and what it lost to be copied
-    assert lost["recounted"] == 0
-    assert lost["copied"] > 0
-    if what == "empty":
-        three.load(node)
-
-
-def test_all_three_at_once(three: Cluster, tmp_path: Path) -> None:
-    job = Job(three, "all", tmp_path / "in")
-    job.start()
-    for node in three.nodes:
-        job.until_applied(0, node.name)
-    # If all are killed in the middle of a job, and none has saved any of it
-    for node in three.nodes:
-        node.kill_redis()
-    for node in three.nodes:
-        node.start_redis()
-    # Expect it to be counted again
-    job.ends()
-
-
-#: By kind, what a server answers with.
+APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "always")
+#: A faulty server's reply, for each kind of error that clients count.
 REPLIES = {
     "MISCONF": b"-MISCONF Errors writing to the AOF file\r\n",
     "OOM": b"-OOM command not allowed\r\n",
@@ -164,50 +29,220 @@ REPLIES = {
 }
 
 
+@pytest.fixture
+def disk(tmp_path):
+    """A directory on a 1 MB file system."""
+    require_root()
+    folder = tmp_path / "disk"
+    folder.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "faultline-test", folder], check=True)
+    yield folder
+    subprocess.run(["umount", "--lazy", folder], check=True)  # Redis may still be using it
+
+
+def fill(disk):
+    """Use up all free space with one file, and return its path."""
+    with pytest.raises(OSError, match="No space left"):
+        (disk / "filler").write_bytes(bytes(2 << 20))
+    return disk / "filler"
+
+
+def restart_with_options(cluster, host, *options):
+    cluster.restart_redis(host, *options)
+    cluster.load(cluster.node(host))
+
+
+def wait_for_status(client, field, status):
+    eventually(lambda: client.info("persistence")[field] == status, f"{field} is {status}")
+
+
+@pytest.mark.cluster
+def test_a_replica_stays_in_the_job_when_its_checkpoint_does_not_fit_on_disk(stepped, disk):
+    # Provisioning sets the same option, so that a failed checkpoint does not block writes.
+    restart_with_options(stepped, "h3", "--dir", str(disk), "--stop-writes-on-bgsave-error", "no")
+    filler, client = fill(disk), stepped.client("h3")
+    job = submit_job(stepped)
+    job.enqueue()
+    client.bgsave()
+    wait_for_status(client, "rdb_last_bgsave_status", "err")
+
+    stepped.worker("h3")
+    assert [outcome["away"] for outcome in job.wait_and_verify()] == [[], [], []]
+
+    filler.unlink()
+    assert client.save()
+
+
+@pytest.mark.cluster
+def test_a_job_finishes_without_a_replica_whose_append_only_file_cannot_grow(make_stepped, disk):
+    cluster = make_stepped(adopt_after_seconds=0.5)
+    restart_with_options(cluster, "h3", "--dir", str(disk), "--appendonly", "yes")
+    filler, client = fill(disk), cluster.client("h3")
+    client.set("padding", bytes(1 << 17))  # overflows the file's last page
+    wait_for_status(client, "aof_last_write_status", "err")
+
+    job = submit_job(cluster)
+    job.start()
+    assert [outcome["away"] for outcome in job.wait_and_verify("h1", "h2")] == [["h3"], ["h3"]]
+
+    filler.unlink()
+    wait_for_status(client, "aof_last_write_status", "ok")
+    job.wait_and_verify()
+
+
+@pytest.mark.cluster
+def test_a_replica_with_an_append_only_file_loses_nothing_in_repeated_crashes(stepped):
+    restart_with_options(stepped, "h3", *APPEND_ONLY)
+    job = submit_job(stepped)
+    job.enqueue()
+    worker = stepped.worker("h3")
+    for committed in (1, 2):
+        worker.commit()
+        stepped.restart_redis("h3", *APPEND_ONLY)
+        assert job.applied("h3") == committed
+
+    worker.resume()
+    job.wait_and_verify()
+    assert job.losses() == {"recounted": 0, "copied": 0}
+
+
+@pytest.mark.cluster
+def test_a_commit_that_is_cut_off_in_the_append_only_file_is_copied_from_a_peer(stepped):
+    restart_with_options(stepped, "h3", *APPEND_ONLY)
+    job, node = submit_job(stepped), stepped.node("h3")
+    job.enqueue()
+    worker = stepped.worker("h3")
+    worker.commit()
+
+    node.kill_redis()
+    (file,) = node.folder.glob("appendonlydir/*.incr.aof")
+    file.write_bytes(file.read_bytes()[:-5])  # as a power cut might
+    stepped.restart_redis("h3", *APPEND_ONLY)
+    assert (job.applied("h3"), job.queued("h3")) == (0, 1)
+
+    worker.resume()
+    job.wait_and_verify()
+    assert job.losses() == {"recounted": 0, "copied": 1}
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("has_checkpoint", [True, False], ids=["old checkpoint", "no checkpoint"])
+def test_splits_that_one_replica_has_lost_are_copied_instead_of_recounted(stepped, has_checkpoint):
+    if has_checkpoint:
+        stepped.client("h2").save()
+    job = submit_job(stepped)
+    _, driver, _ = job.enqueue()
+    worker = stepped.worker("h2")
+    worker.commit()
+    driver.turn()
+
+    stepped.restart_redis("h2")
+
+    driver.turn()
+    worker.resume()
+    job.wait_and_verify()
+    assert job.losses() == {"recounted": 0, "copied": 1}
+
+
+@pytest.mark.cluster
+def test_a_split_is_not_reported_as_lost_while_a_peer_that_has_it_is_restarting(make_stepped):
+    cluster = make_stepped(nodes=2, adopt_after_seconds=60.0)
+    job = submit_job(cluster, files=1)
+    driver, worker = cluster.driver("h1"), cluster.worker("h1")
+    driver.turn()
+    worker.commit()
+    driver.turn()
+    cluster.client("h2").save()
+
+    cluster.node("h2").kill_redis()
+    cluster.restart_redis("h1")
+    driver.turn()
+    cluster.restart_redis("h2")
+
+    cluster.driver("h2")
+    worker.resume()
+    job.wait_and_verify()
+    assert job.losses()["recounted"] == 0
+
+
+@pytest.mark.cluster
+def test_repair_is_retried_if_its_source_crashes_just_before_the_copy(make_stepped):
+    cluster = make_stepped(nodes=2, adopt_after_seconds=60.0)
+    job = submit_job(cluster, files=1)
+    driver, _ = job.enqueue()
+    cluster.worker("h1").commit()
+    cluster.client("h2").save()
+    cluster.restart_redis("h1")
+    driver.run_to("before-copy")
+
+    cluster.node("h2").kill_redis()
+    driver.run()
+    assert job.applied("h1") == 0
+
+    cluster.restart_redis("h2")
+    driver.resume()
+    job.wait_and_verify()
+
+
+@pytest.mark.cluster
+def test_splits_that_all_replicas_have_lost_are_recounted(stepped):
+    job = submit_job(stepped, files=6)
+    drivers, workers = job.enqueue(), stepped.workers()
+    for driver, worker in zip(drivers, workers, strict=True):
+        worker.commit()
+        driver.turn()
+
+    for host in job.spec.origins:
+        stepped.restart_redis(host)
+
+    for driver in drivers:
+        driver.turn()
+    workers[0].resume()
+    job.wait_and_verify()
+    assert job.losses() == {"recounted": 3, "copied": 0}
+
+
+@pytest.mark.cluster
 @pytest.mark.parametrize("kind", REPLIES)
-def test_a_replica_that_answers_so_is_away_until_it_answers_well(three: Cluster, kind: str) -> None:
-    node = three.node("h3")
-    assert node.server is not None
+def test_a_replica_that_sends_errors_is_unavailable_until_it_recovers(servers, kind):
+    node = servers.node("h3")
     node.kill_redis()
-    with FalseServer(node.port, REPLIES[kind], closes=kind == "no answer"):
-        replica = three.replicas("h1", "worker").by_name["h3"]
-        # Given a server that answers so; expect the call to fail, counted and with its words
-        with pytest.raises(Unavailable):
-            replica.job("none").status(["h1"])
-        assert not replica.available()
-        assert replica.failure_reason()
-        assert [(k, one["count"]) for k, one in replica.errors.kinds().items()] == [(kind, 1)]
-    # If Redis is there again; expect that to be found out
-    node.start_redis()
-    eventually(replica.available, "the replica is well")
-    replica.close()
+    with closing(servers.replicas("h1", "worker")) as replicas:
+        replica = replicas.by_name["h3"]
+        try:
+            with FalseServer(node.port, REPLIES[kind], closes=kind == "no answer"):
+                with pytest.raises(Unavailable):
+                    replica.job("job").status(["h1"])
+                assert not replica.available()
+                assert replica.failure_reason()
+                errors = replica.errors.kinds()
+                assert {name: error["count"] for name, error in errors.items()} == {kind: 1}
+        finally:
+            node.start_redis()
+        eventually(replica.available, "the replica is available again")
 
 
-def test_a_job_goes_on_beside_one_and_nobody_ends(three: Cluster, tmp_path: Path) -> None:
-    node, job = three.node("h3"), Job(three, "beside", tmp_path / "in")
-    repair = three.spawn(three.nodes[0], "replication.anti_entropy")
-    node.kill_redis()
-    with FalseServer(node.port, REPLIES["protocol"]):
-        # Given a job beside a server that answers with garbage; expect that to be counted
+@pytest.mark.cluster
+def test_drivers_workers_and_repair_survive_a_replica_that_sends_garbage(make_stepped):
+    cluster = make_stepped(adopt_after_seconds=0.5, repair_interval_seconds=0.5)
+    job = submit_job(cluster)
+    cluster.node("h3").kill_redis()
+    with FalseServer(cluster.node("h3").port, REPLIES["protocol"]):
         job.start()
-        eventually(
-            lambda: "protocol" in three.ask(three.nodes[0], "state")["errors"].get("h3", {}),
-            "the errors of h3 are counted",
-        )
-        # ... and the job to end on the others
-        for other in three.nodes[:2]:
-            eventually(lambda o=other: three.outcome(o, job.name), f"{other.name} ends the job")
-    node.start_redis()
-    # Expect the job to end on all, exactly, and every process to live
-    job.ends()
-    assert repair.poll() is None
-    assert all(process.poll() is None for n in three.nodes for process in n.processes)
+        cluster.repair_daemon("h1")
+        cluster.run(1.5, tick=0.5)  # processes save their error counts once a second
+        assert "protocol" in cluster.ask(cluster.node("h1"), "state")["errors"]["h3"]
+        job.wait_and_verify("h1", "h2")
+
+    cluster.restart_redis("h3")
+    job.wait_and_verify()
 
 
-def test_counts_go_on_after_a_restart_and_add_up(tmp_path: Path) -> None:
-    one = {"h3": {"OOM": {"count": 2, "text": "OOM first", "at": 1.0}}}
-    two = {"h3": {"OOM": {"count": 1, "text": "OOM last", "at": 2.0}}}
-    ErrorFile(tmp_path, "driver").write(one)
-    ErrorFile(tmp_path, "driver").write(two)
-    ErrorFile(tmp_path, "worker-0").write(one)
-    assert read(tmp_path) == {"h3": {"OOM": {"count": 5, "text": "OOM last", "at": 2.0}}}
+def test_error_counts_are_summed_across_restarts_and_processes(tmp_path):
+    earlier = {"h3": {"OOM": {"count": 2, "text": "OOM first", "at": 1.0}}}
+    later = {"h3": {"OOM": {"count": 1, "text": "OOM last", "at": 2.0}}}
+    error_counts.ErrorFile(tmp_path, "driver").write(earlier)
+    error_counts.ErrorFile(tmp_path, "driver").write(later)
+    error_counts.ErrorFile(tmp_path, "worker-0").write(earlier)
+    total = error_counts.read(tmp_path)
+    assert total == {"h3": {"OOM": {"count": 5, "text": "OOM last", "at": 2.0}}}

@@ -1,50 +1,50 @@
-"""A job that names its workers is counted by these, and by others only if theirs is gone."""
-
-from __future__ import annotations
-
-from collections.abc import Callable
-from contextlib import closing
-from pathlib import Path
+"""Restricting which workers count a job, and which job a worker counts."""
 
 import pytest
 
-from tests.wc.support.cluster import Cluster, eventually
-from tests.wc.support.texts import write_files
-from wc.core import config
+from tests.wc.support.sample_job import submit_job
+from wc.jobs.spec import JobSpec
 from wc.worker.daemon import Worker
 
-pytestmark = pytest.mark.cluster
+
+@pytest.mark.cluster
+def test_only_the_workers_that_a_job_names_count_it(make_stepped):
+    cluster = make_stepped(nodes=2)
+    job = submit_job(cluster, workers=("h1/worker-0",))
+    job.enqueue()
+
+    cluster.worker("h1", index=1).drain()
+    cluster.worker("h2", index=0).drain()
+    assert job.applied("h1") == 0
+
+    cluster.worker("h1", index=0).drain()
+    assert job.applied("h1") == 3
+    job.wait_and_verify()
 
 
-def test_only_the_workers_that_a_job_names_count_it(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    cluster = make_cluster(nodes=2)
-    expected = write_files(tmp_path / "in", 4, 500)
-    # Given a job for the first worker of h1, and workers of h1 and h2
-    pattern = f"{tmp_path}/in/*.txt"
-    named = cluster.submit("named", pattern, split_bytes=1000, workers=("h1/worker-0",))
-    settings = [config.load(node.config_path) for node in cluster.nodes]
-    chosen, second = Worker(settings[0], 0), Worker(settings[0], 1)
-    other = Worker(settings[1], 0)
-    with closing(chosen), closing(second), closing(other):
-        assert [worker.accepts_job(named) for worker in (chosen, second, other)] == [
-            True,
-            False,
-            False,
-        ]
-        # Expect it to do the job
-        cluster.start()
-        cluster.wait("named")
-        assert cluster.counts("named") == [expected] * 2
-        # If its host is gone, expect the other host to help
-        cluster.node("h1").kill_redis()
-        eventually(lambda: other.accepts_job(named), "h2's worker serves the job")
+@pytest.mark.cluster
+def test_other_workers_take_over_if_the_named_workers_host_is_down(make_stepped):
+    cluster = make_stepped(nodes=2, adopt_after_seconds=0.5)
+    job = submit_job(cluster, workers=("h1/worker-0",))
+    job.enqueue()
+    cluster.node("h1").power_off()
+    cluster.worker("h2")
+    job.wait_and_verify("h2")
 
 
-def test_hosts_of_an_earlier_version_get_no_field_that_they_do_not_need(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    cluster = make_cluster(nodes=1)
-    write_files(tmp_path / "in", 1, 10)
-    assert '"workers"' not in cluster.submit("all", f"{tmp_path}/in/*.txt").to_json()
+@pytest.mark.cluster
+def test_a_worker_that_is_given_one_job_exits_when_that_job_is_counted(make_stepped):
+    cluster = make_stepped(nodes=1)
+    chosen, other = submit_job(cluster, "chosen"), submit_job(cluster, "other")
+    cluster.driver("h1").run()
+
+    worker = cluster.call("h1", lambda settings: Worker(settings, 0).run("chosen"))
+    worker.run()
+
+    assert worker.returncode == 0
+    assert (chosen.applied("h1"), other.applied("h1")) == (3, 0)
+
+
+def test_an_unrestricted_job_omits_the_workers_field_so_that_older_versions_can_run_it():
+    spec = JobSpec("job", "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
+    assert '"workers"' not in spec.to_json()

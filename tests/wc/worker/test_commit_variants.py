@@ -1,307 +1,236 @@
-"""How counts get into the result: which ways stay exact whatever dies, and which do not."""
-
-from __future__ import annotations
+"""Atomic commit variants stay exact after any crash. The non-atomic variants can double-count."""
 
 import json
-import multiprocessing
-import signal
-import threading
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
-from itertools import product
-from pathlib import Path
-from typing import Any
-from unittest.mock import patch
 
 import pytest
 
-from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.sample_job import submit_job
 from wc.backends.api import Commit, Extent
 from wc.backends.redis.result_store import ResultStore
-from wc.backends.replica_set import ReplicaSet
 from wc.cli import top_groups
-from wc.cli.count import count
-from wc.cli.top import top
-from wc.core import config
 from wc.counts import delta
-from wc.inputs.expand import expand
-from wc.jobs.folder import JobFolder
-from wc.jobs.manifests.manifest import Manifest
-from wc.jobs.reading import Reading
 from wc.jobs.spec import COMMITS, JobSpec, SpecError
 from wc.transfer.export import export
 from wc.transfer.state_file import StateError
 from wc.worker.commit_variants import EMPTY
-from wc.worker.crash_points import INCREMENTS, NAMES, CrashPoints
-from wc.worker.daemon import Worker
-from wc.worker.step import Stepper
 
-pytestmark = pytest.mark.cluster
-
-POINTS = [name for name in NAMES if name != "before-exit"]
-#: Where a worker dies after some increments, and before its split is settled.
-MISCOUNTS = {
-    *(("pipeline", point) for point in INCREMENTS),
-    *(("per-word", point) for point in (*INCREMENTS, "while-counting", "before-commit")),
-}
-#: Points that a variant does not have.
-ABSENT = set(product(("delta", "fcall"), INCREMENTS))
-#: Tried with three replicas (test_crashes.py), and here at one point.
-TRIED = {("delta", point) for point in POINTS if point != "after-claim"}
-TEXT = "one two two three three three é\n" * 20
+TEXT = "one two two three three three é\n"
 WORDS = Counter(TEXT.split())
-
-fork = multiprocessing.get_context("fork")
-
-
-@pytest.fixture(scope="module")
-def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A host with the one replica and a driver, for all tests of this module."""
-    with Cluster(tmp_path_factory.mktemp("single"), 1, replication="single") as cluster:
-        cluster.spawn(cluster.nodes[0], "driver")
-        yield cluster
+SPEC = JobSpec("job", "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
+#: Crash points that come after the only replica has marked the split as done.
+AFTER_COMMIT = ("between-commits", "after-first-ack", "before-ack-handled")
 
 
-def store(cluster: Cluster, job: str) -> ResultStore:
-    return ResultStore(cluster.replicas().by_name["h1"].client, job)
+@pytest.fixture
+def single(make_stepped):
+    """A one-host cluster in single mode, which is the only mode that supports every variant."""
+    return make_stepped(nodes=1, replication="single")
 
 
-def submit(
-    cluster: Cluster, folder: Path, name: str, commit: str, split_bytes: int = 1 << 20
-) -> JobSpec:
-    """Count one file, in one split or more."""
-    text = folder / "in.txt"
-    if not text.exists():
-        text.write_text(TEXT)
-    spec = JobSpec(
-        name, str(text), "whitespace", "strict", split_bytes, 1, ("h1",), True, time.time(),
-        commit=commit,
-    )  # fmt: skip
-    manifest = Manifest(spec.split_bytes, expand(str(text), Reading(spec.tokenizer)))
-    JobFolder(cluster.nodes[0].folder / "jobs" / name).prepare(spec, manifest, activate=True)
-    return spec
+def enqueue_job(cluster, commit, splits=1):
+    """Submit and enqueue a job in which every split contains TEXT."""
+    files = {f"{number}.txt": TEXT.encode() for number in range(splits)}
+    job = submit_job(cluster, files=files, commit=commit)
+    job.enqueue()
+    return job
 
 
-def work(cluster: Cluster, job: str, index: int) -> multiprocessing.process.BaseProcess:
-    """A worker that does one job; a fork, as many of them start sooner so."""
-
-    def serve() -> None:
-        worker = Worker(config.load(cluster.nodes[0].config_path), index)
-        while not store(cluster, job).status(["h1"]).settled:
-            worker.run(job)
-
-    process = fork.Process(target=serve)
-    process.start()
-    return process
+def published(job):
+    return Counter(job.cluster.counts(job.name)[0])
 
 
-def compare(cluster: Cluster, job: str, folder: Path) -> dict[str, object]:
-    """What `verify` asks of a replica."""
-    expected = folder / "expected.json"
-    expected.write_text(json.dumps(WORDS))
-    options = ("--job", job, "--expected", str(expected), "--limit", "2")
-    return cluster.ask(cluster.nodes[0], "compare", *options)
+def kill_worker_at(job, point):
+    worker = job.cluster.worker("h1")
+    worker.run_to(point)
+    worker.kill()
 
 
-def test_earlier_versions_refuse_a_job_that_they_cannot_do() -> None:
-    spec = JobSpec("job", "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
-    assert '"commit"' not in spec.to_json()
-    other = replace(spec, commit="fcall")
+def finish_with_another_worker(job):
+    job.cluster.clock.advance(job.cluster.options["lease_seconds"])
+    job.cluster.worker("h1", index=1)
+    job.wait()
+
+
+def test_only_a_non_default_variant_is_written_to_the_specification():
+    """Older versions refuse jobs with unknown fields, and can only run the default variant."""
+    assert '"commit"' not in SPEC.to_json()
+    other = replace(SPEC, commit="fcall")
     assert JobSpec.from_json(other.to_json()) == other
+
+
+def test_an_unknown_variant_is_refused():
     with pytest.raises(SpecError, match=r"--commit .*delta, fcall.*'twice'"):
-        replace(spec, commit="twice")
+        replace(SPEC, commit="twice")
 
 
-def test_one_call_adds_many_words_once(single: Cluster) -> None:
-    # Given a split of more words than a Lua function can have values on its stack
-    words = {f"word{number}": 1 + number % 3 for number in range(12_000)}
+@pytest.mark.cluster
+def test_a_large_split_that_is_committed_twice_with_fcall_is_counted_once(single):
+    words = {f"word{n}": 1 + n % 3 for n in range(12_000)}  # more than fit on Lua's stack
     commits = [Commit(1, "", delta.pack(words))]
-    results = store(single, "many")
-    # If it is committed twice, as by a speculative copy or after an answer that was lost
-    assert results.commit_increments("h1", commits, settle=False) == [True]
-    assert results.commit_increments("h1", commits, settle=False) == [False]
-    # Expect it to count once, and its delta to be empty
-    assert dict(results.published()) == words
-    assert results.deltas("h1", [1]) == [EMPTY]
-    # and, once it is noted, to be the whole result of that state
-    assert results.extent() is None
-    state = results.status(["h1"]).digest
-    assert results.note_published(state) == results.extent() == Extent(12_000, 12_000, 0)
-    assert results.status(["h1"]).published == state
+    store = ResultStore(single.client("h1", "driver"), "job")
+    assert store.commit_increments("h1", commits, settle=False) == [True]
+    assert store.commit_increments("h1", commits, settle=False) == [False]
+    assert dict(store.published()) == words
+    assert store.deltas("h1", [1]) == [EMPTY]
+
+    # The totals are not final until the driver marks them as published.
+    assert store.extent() is None
+    digest = store.status(["h1"]).digest
+    assert store.note_published(digest) == store.extent() == Extent(12_000, 12_000, 0)
+    assert store.status(["h1"]).published == digest
 
 
-def test_a_worker_that_dies_miscounts_only_where_a_commit_is_not_atomic(
-    single: Cluster, tmp_path: Path
-) -> None:
-    # Given a job for each variant and crash point
-    cases = [case for case in product(COMMITS, POINTS) if case not in ABSENT | TRIED]
-    jobs = {case: "-".join(case) for case in cases}
-    orders = single.nodes[0].folder / "crash"
-    orders.mkdir()
-    for index, (commit, point) in enumerate(cases):
-        submit(single, tmp_path, jobs[commit, point], commit)
-        (orders / f"worker-{index}.json").write_text(json.dumps({"at": point}))
-    for job in jobs.values():
-        eventually(lambda j=job: store(single, j).status(["h1"]).origins["h1"].high, "it is queued")
-    # If its worker dies there
-    died = [work(single, job, index) for index, job in enumerate(jobs.values())]
-    for process in died:
-        process.join()
-    codes = {case: process.exitcode for case, process in zip(cases, died, strict=True)}
-    assert codes == dict.fromkeys(cases, -signal.SIGKILL)
-    assert not any(orders.iterdir())
-    counted = {case: Counter(single.counts(job)[0]) for case, job in jobs.items()}
-    settled = {case: store(single, job).settled("h1", [1]) for case, job in jobs.items()}
-    # and another one does the rest
-    for process in [work(single, job, index) for index, job in enumerate(jobs.values())]:
-        process.join()
-        assert process.exitcode == 0
-    for job in jobs.values():
-        single.wait(job)
-    # Expect the increments of the dead to be counted twice, where they had not ended the split
-    miscounted = set()
-    for case, job in jobs.items():
-        ended = settled[case][0][0] or case[0] == "delta"
-        twice = Counter() if ended else counted[case]
-        assert Counter(single.counts(job)[0]) == WORDS + twice, case
-        if twice:
-            miscounted.add(case)
-    assert miscounted == MISCOUNTS
-    # of one word, of half of them, and of all
-    assert counted["per-word", "between-increments"].total() == 1
-    assert len(counted["pipeline", "between-increments"]) == len(WORDS) // 2
-    assert counted["pipeline", "after-increments"] == counted["per-word", "before-commit"] == WORDS
-    # and the comparison to tell: of a job with deltas it has the merged value, too
-    right = {"host": "h1", "published": len(WORDS), "different": 0, "differences": []}
-    assert compare(single, "fcall-after-claim", tmp_path) == right | {"merged": None}
-    assert compare(single, "delta-after-claim", tmp_path) == right | {"merged": len(WORDS)}
-    wrong = compare(single, "pipeline-after-increments", tmp_path)
-    assert wrong["different"] == len(WORDS)
-    assert wrong["differences"] == [["published", "one", 20, 40], ["published", "three", 60, 120]]
-
-
+@pytest.mark.cluster
 @pytest.mark.parametrize(
-    ("commit", "call", "twice"),
+    ("commit", "point"),
     [
-        ("delta", "commit", 0),
-        ("fcall", "commit_increments", 0),
-        ("pipeline", "commit", WORDS.total()),  # all are sent again
-        ("per-word", "commit", 0),  # only the end of the split is
-        ("per-word", "increment", 2),  # the split is counted from its start
+        ("delta", "after-claim"),  # test_crashes.py covers this variant's other points
+        *(
+            (commit, point)
+            for commit in ("fcall", "pipeline")
+            for point in ("after-claim", "while-counting", "before-commit", *AFTER_COMMIT)
+        ),
+        *(("per-word", point) for point in ("after-claim", *AFTER_COMMIT)),
     ],
 )
-def test_a_redis_that_dies_before_a_split_ends(
-    make_cluster: Callable[..., Cluster],
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    commit: str,
-    call: str,
-    twice: int,
-) -> None:
-    # Given a job of one split, and a Redis that loses nothing of what it has answered
-    cluster = make_cluster(nodes=1, replication="single")
-    (node,) = cluster.nodes
-    log = ("--appendonly", "yes", "--appendfsync", "always")
-    node.kill_redis()
-    node.start_redis(*log)
-    cluster.load(node)
-    cluster.spawn(node, "driver")
-    spec = submit(cluster, tmp_path, "dies", commit)
-    original = getattr(ResultStore, call)
-    calls = 0
-
-    # If it is killed when the worker is about to end the split, or to add the third word
-    def kill_first(*args: Any, **kwargs: Any) -> Any:
-        nonlocal calls
-        calls += 1
-        if calls == (3 if call == "increment" else 1):
-            node.kill_redis()
-            threading.Thread(target=node.start_redis, args=log).start()
-        return original(*args, **kwargs)
-
-    monkeypatch.setattr(ResultStore, call, kill_first)
-    settings = config.load(node.config_path)
-    crash = CrashPoints(node.folder / "none")
-    with closing(ReplicaSet(settings, "worker")) as replicas:
-        stepper = Stepper(settings, "h1/worker-0:1", replicas, crash, lambda: False)
-        with closing(stepper):
-
-            def settled() -> bool:
-                stepper.step(spec)
-                stepper.wait()
-                return cluster.outcome(node, "dies") is not None
-
-            eventually(settled, "the job ends")
-    # Expect what the commit had added before to be there twice, and nothing else
-    assert Counter(cluster.counts("dies")[0]).total() == WORDS.total() + twice
+def test_a_worker_crash_before_or_after_the_whole_commit_is_harmless(single, commit, point):
+    job = enqueue_job(single, commit)
+    kill_worker_at(job, point)
+    finish_with_another_worker(job)
+    assert published(job) == WORDS
 
 
-def test_a_redis_that_goes_back_in_time_takes_words_and_dots_along(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    # Given a job of eleven splits for each variant
-    cluster = make_cluster(nodes=1, replication="single")
-    (node,) = cluster.nodes
-    cluster.spawn(node, "driver")
-    jobs = {commit: submit(cluster, tmp_path, commit, commit, 64) for commit in COMMITS}
-    settings = config.load(node.config_path)
-    crash = CrashPoints(node.folder / "none")
-    with closing(ReplicaSet(settings, "worker")) as replicas:
-        stepper = Stepper(settings, "h1/worker-0:1", replicas, crash, lambda: False)
-        with closing(stepper):
-
-            def commit_some(splits: int) -> None:
-                for spec in jobs.values():
-                    for _ in range(splits):
-                        eventually(lambda s=spec: stepper.step(s), "a split is free")
-                stepper.wait()
-
-            # If some are committed before a checkpoint and some after it
-            commit_some(4)
-            cluster.client("h1").save()
-            tops = [top(store(cluster, job), spec, 0)["words"] for job, spec in jobs.items()]
-            found = [count(store(cluster, j), s, ["two", "no"])["words"] for j, s in jobs.items()]
-            commit_some(3)
-    # Expect the counts so far to be the same in all, and known to top and count
-    assert tops == tops[:1] * 4
-    assert found == [[("two", dict(tops[0])["two"]), ("no", 0)]] * 4
-    assert 0 < dict(tops[0])["two"] < WORDS["two"]
-    # If Redis is killed and comes back with the checkpoint
-    node.kill_redis()
-    node.start_redis()
-    applied = [store(cluster, job).status(["h1"]).origins["h1"].applied for job in jobs]
-    assert applied == [4] * 4
-    for process in [work(cluster, job, index) for index, job in enumerate(jobs)]:
-        process.join()
-    # Expect the same sorted set of all, and exact
-    ends = []
-    for job, spec in jobs.items():
-        cluster.wait(job)
-        ends.append(store(cluster, job).published_top(0))
-        with patch.object(top_groups, "PAGE_WORDS", 2):
-            _, rows, groups = top_groups.top_groups(store(cluster, job), spec, 0)
-            assert [(word, number) for number, words in groups for word in words] == ends[-1]
-            assert rows == len(WORDS)
-    assert ends == ends[:1] * 4
-    assert dict(ends[0]) == WORDS
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    ("commit", "point", "already_added"),
+    [
+        ("pipeline", "after-increments", WORDS),
+        ("per-word", "between-increments", Counter(one=1)),
+        ("per-word", "while-counting", WORDS),
+        ("per-word", "after-increments", WORDS),
+        ("per-word", "before-commit", WORDS),
+    ],
+)
+def test_a_worker_crash_during_a_non_atomic_commit_double_counts(
+    single, commit, point, already_added
+):
+    job = enqueue_job(single, commit)
+    kill_worker_at(job, point)
+    assert published(job) == already_added
+    finish_with_another_worker(job)
+    assert published(job) == WORDS + already_added
 
 
-def test_counts_without_deltas_are_not_exported(single: Cluster, tmp_path: Path) -> None:
-    # Given a job of each kind
-    (replica,) = single.replicas().all
-    specs = [
-        JobSpec(f"export-{commit}", "/x", "whitespace", "strict", 1, 1, ("h1",), True, 1.0,
-                commit=commit)
-        for commit in ("delta", "fcall")
-    ]  # fmt: skip
-    replica.registry.register(specs)
-    with pytest.raises(StateError, match=r"export-fcall .*started with --commit fcall"):
-        export(replica, "export-fcall", tmp_path / "one")
-    # Expect a file of all jobs to name those that it has not
-    answer = export(replica, "", tmp_path / "all")
-    assert "export-delta" in answer["jobs"]
-    assert "export-fcall" in answer["without_deltas"]
-    assert not set(answer["jobs"]) & set(answer["without_deltas"])
+@pytest.mark.cluster
+def test_a_worker_crash_halfway_through_a_pipeline_double_counts_half_of_the_words(single):
+    job = enqueue_job(single, "pipeline")
+    kill_worker_at(job, "between-increments")
+    already_added = published(job)
+    assert len(already_added) == len(WORDS) // 2
+    finish_with_another_worker(job)
+    assert published(job) == WORDS + already_added
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    ("commit", "merged", "differences"),
+    [
+        ("delta", len(WORDS), []),
+        ("fcall", None, []),
+        ("per-word", None, [["published", "one", 1, 2], ["published", "three", 3, 6]]),
+    ],
+)
+def test_compare_detects_double_counting(single, tmp_path, commit, merged, differences):
+    job = enqueue_job(single, commit)
+    kill_worker_at(job, "before-commit")
+    finish_with_another_worker(job)
+    expected = tmp_path / "expected.json"
+    expected.write_text(json.dumps(WORDS))
+
+    assert job.ask("h1", "compare", "--expected", str(expected), "--limit", "2") == {
+        "host": "h1",
+        "published": len(WORDS),
+        "merged": merged,  # only a job with deltas has per-split counts to add up
+        "different": len(WORDS) if differences else 0,
+        "differences": differences,
+    }
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    ("commit", "point", "counted_twice"),
+    [
+        ("delta", "before-commit", Counter()),
+        ("fcall", "before-commit", Counter()),
+        ("pipeline", "after-increments", WORDS),  # the worker resends the whole pipeline
+        ("per-word", "before-commit", Counter()),  # the worker only resends the final call
+        ("per-word", "between-increments", Counter(one=1)),  # the split starts over
+    ],
+)
+def test_a_redis_crash_double_counts_the_increments_that_are_resent(
+    single, commit, point, counted_twice
+):
+    job = enqueue_job(single, commit)
+    worker = single.worker("h1")
+    worker.run_to(point)
+
+    single.client("h1").save()  # like an append-only file, this keeps every acknowledged write
+    single.node("h1").kill_redis()
+    worker.run()
+    single.restart_redis("h1")
+
+    worker.resume()
+    job.wait()
+    assert published(job) == WORDS + counted_twice
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("commit", COMMITS)
+def test_every_variant_stays_exact_when_redis_rolls_back(single, commit):
+    """A checkpoint holds the counts together with the list of applied splits."""
+    job = enqueue_job(single, commit, splits=3)
+    worker = single.worker("h1")
+    worker.commit()
+    single.client("h1").save()
+    worker.commit()
+
+    single.restart_redis("h1")
+    assert job.applied("h1") == 1
+
+    worker.resume()
+    job.wait_and_verify()
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("commit", COMMITS)
+def test_top_and_count_give_the_same_answers_for_every_variant(single, commit, monkeypatch):
+    monkeypatch.setattr(top_groups, "PAGE_WORDS", 2)
+    job = enqueue_job(single, commit, splits=2)
+    worker = single.worker("h1")
+
+    worker.commit()
+    top = job.ask("h1", "top", "--limit", "0")["words"]
+    assert top == [["three", 3], ["two", 2], ["é", 1], ["one", 1]]
+    assert job.ask("h1", "count", stdin=["two", "no"])["words"] == [["two", 2], ["no", 0]]
+
+    worker.commit()
+    job.wait()
+    final = [(word, 2 * number) for word, number in top]
+    assert job.store("h1").published_top(0) == final
+    _, rows, groups = top_groups.top_groups(job.store("h1"), job.spec, 0)
+    assert [(word, number) for number, words in groups for word in words] == final
+    assert rows == len(WORDS)
+
+
+@pytest.mark.cluster
+def test_export_skips_jobs_without_deltas_and_lists_them(single, tmp_path):
+    with closing(single.replicas()) as replicas:
+        (replica,) = replicas.all
+        replica.registry.register([replace(SPEC, name=c, commit=c) for c in ("delta", "fcall")])
+        with pytest.raises(StateError, match=r"fcall .*started with --commit fcall"):
+            export(replica, "fcall", tmp_path / "one")
+        answer = export(replica, "", tmp_path / "all")
+    assert (list(answer["jobs"]), list(answer["without_deltas"])) == (["delta"], ["fcall"])

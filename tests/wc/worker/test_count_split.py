@@ -1,4 +1,4 @@
-"""What cannot be counted becomes a final error that names the file and the place."""
+"""Input that cannot be counted causes a permanent failure that names the file and position."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
 from wc.jobs.reading import Reading
 from wc.jobs.spec import JobSpec
-from wc.text.csv_buffer import LONGEST_RECORD
+from wc.text import csv_buffer
 from wc.text.word_limit import LONGEST_WORD
 from wc.worker import count_split
 from wc.worker.count_split import Failure
@@ -25,7 +25,7 @@ MIB = 1 << 20
 
 
 def count(path: Path, tokenizer: str = "whitespace", errors: str = "strict") -> list[object]:
-    """What comes of each split of a file."""
+    """Count each split of a file, and return a list of deltas and failures."""
     manifest = Manifest(4 * MIB, expand(str(path), Reading(tokenizer)))
     spec = JobSpec("job", "", tokenizer, errors, 4 * MIB, 1, ("h1",), True, 0.0)
 
@@ -37,19 +37,24 @@ def count(path: Path, tokenizer: str = "whitespace", errors: str = "strict") -> 
     return [count_one(seq, split) for seq, split in manifest.splits(1, manifest.total)]
 
 
+def permanent_error(results: list[object]) -> str:
+    """Assert that exactly one split has failed permanently, and return its error message."""
+    (failure,) = (result for result in results if isinstance(result, Failure))
+    assert failure.final
+    return failure.error["error"]
+
+
 @pytest.mark.parametrize("errors", ["strict", "replace"])
 def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, errors: str) -> None:
-    # Given a file with words before and behind a hole of 20 MiB, over several splits
+    """The word is a run of 20 MiB of NUL bytes, which spans several splits."""
     path = tmp_path / "words"
     path.write_bytes(b"word " * MIB)
     os.truncate(path, 25 * MIB)
     with path.open("ab") as file:
         file.write(b" and more " * 10)
     deltas = count(path, errors=errors)
-    # Expect one error, which names a byte of the word, and all else counted
-    failures = [found for found in deltas if isinstance(found, Failure)]
-    assert [found.final for found in failures] == [True]
-    text = failures[0].error["error"]
+
+    text = permanent_error(deltas)
     assert text.startswith(f"{path} contains a word longer than 4 MiB at byte ")
     at = int(text.split(" at byte ")[1].split(".")[0])
     assert 5 * MIB <= at < 25 * MIB
@@ -57,28 +62,26 @@ def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, er
     assert len(deltas[-1]) > 0
 
 
-@pytest.mark.parametrize(
-    ("content", "reason"),
-    [
-        (b"x" * (4 * LONGEST_RECORD + 1), "on line 1) is longer than"),
-        (b"text\na\n" + b"x" * (LONGEST_WORD + 1), "line 3) contains a word longer than 4 MiB"),
-    ],
-)
-def test_a_record_that_is_too_long(tmp_path: Path, content: bytes, reason: str) -> None:
-    path = tmp_path / "tweets"
-    path.write_bytes(content)
-    [failure] = count(path, "tweets-csv")
-    assert isinstance(failure, Failure)
-    assert failure.final
-    assert reason in failure.error["error"]
+def test_a_csv_record_that_is_too_long_fails_the_split(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(csv_buffer, "LONGEST_RECORD", MIB // 4)
+    (tmp_path / "tweets").write_bytes(b"x" * 2 * MIB)
+    assert "on line 1) is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
 
 
-def test_more_counts_than_redis_stores(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_word_in_a_csv_file_that_is_too_long_fails_the_split(tmp_path: Path) -> None:
+    (tmp_path / "tweets").write_bytes(b"text\na\n" + b"x" * (LONGEST_WORD + 1))
+    error = permanent_error(count(tmp_path / "tweets", "tweets-csv"))
+    assert "line 3) contains a word longer than 4 MiB" in error
+
+
+def test_a_split_fails_if_its_counts_are_too_large_for_redis(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "words"
     path.write_text(" ".join(map(str, random.Random(1).sample(range(10**6), 1000))))
     monkeypatch.setattr(count_split, "LARGEST_DELTA", 1000)
-    [failure] = count(path)
-    assert isinstance(failure, Failure)
-    assert failure.final
-    assert f"{path} bytes 0 to " in failure.error["error"]
-    assert "smaller --split-size" in failure.error["error"]
+    error = permanent_error(count(path))
+    assert f"{path} bytes 0 to " in error
+    assert "smaller --split-size" in error

@@ -1,4 +1,4 @@
-"""A crash point that several threads reach at once: the worker says where it dies, and dies."""
+"""Crash points in a worker with several threads."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.wc.support.cluster import REPOSITORY
 
-#: The first thread to say so is slow to get it out; the other has the time to overtake it.
+#: Logging is slow in this program, which gives the second thread a chance to overtake the first.
 WORKER = """
 import logging, sys, threading, time
 from pathlib import Path
@@ -18,7 +18,7 @@ from wc.worker.crash_points import CrashPoints
 
 class Slow(logging.StreamHandler):
     def emit(self, record):
-        time.sleep(0.3)
+        time.sleep(0.1)
         super().emit(record)
 
 logging.basicConfig(handlers=[Slow()], level=logging.INFO)
@@ -32,11 +32,11 @@ for thread in threads:
 """
 
 
-def test_two_threads_reach_it_at_once(tmp_path: Path) -> None:
-    order = tmp_path / "order.json"
-    order.write_text('{"at": "after-first-ack"}')
+def test_the_crash_is_logged_even_if_two_threads_reach_the_point_at_once(tmp_path: Path) -> None:
+    settings = tmp_path / "settings.json"
+    settings.write_text('{"at": "after-first-ack"}')
     worker = subprocess.run(
-        [sys.executable, "-c", WORKER, str(order)],
+        [sys.executable, "-c", WORKER, str(settings)],
         cwd=REPOSITORY,
         capture_output=True,
         text=True,
@@ -45,4 +45,4 @@ def test_two_threads_reach_it_at_once(tmp_path: Path) -> None:
     )
     assert worker.returncode == -signal.SIGKILL
     assert "crash point after-first-ack\n" in worker.stderr
-    assert not order.exists()
+    assert not settings.exists()

@@ -1,56 +1,59 @@
-"""How many workers a stream asks for, from literal histories, and how it asks."""
+"""How a stream decides on the number of workers, and requests them from the scaler."""
 
-from __future__ import annotations
-
-from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from tests.netns import poll
-from tests.wc.core.test_config import load
+from tests.wc.support.host_config import load_config
 from wc.driver.queueing import worker_scale
 from wc.driver.queueing.worker_scale import WorkerDemand, WorkerScale
 
+#: The maximum number of inputs in flight.
 LIMIT = 100
-#: Each second's inputs in flight, and how many workers are asked for then, of 2 to 4.
-HISTORIES = {
-    "nothing to do": ([0] * 25, [2] * 25),
-    "one more each three busy seconds": ([51] * 10, [2, 2, 3, 3, 3, 4, 4, 4, 4, 4]),
-    "half of the limit is not much": ([50] * 9, [2] * 9),
-    "short bursts": ([99, 99, 10] * 5, [2] * 15),
-    "one fewer each ten idle seconds": (
-        [99] * 6 + [0] * 21,
-        [2, 2, 3, 3, 3, 4, *[4] * 9, *[3] * 10, *[2] * 2],
-    ),
-    "not quite idle": ([99] * 6 + [0, 0, 0, 0, 0, 0, 0, 0, 0, 3] * 3, [2, 2, 3, 3, 3, *[4] * 31]),
-}
 
 
-@pytest.mark.parametrize("name", HISTORIES)
-def test_demand(name: str) -> None:
-    history, expected = HISTORIES[name]
+@pytest.mark.parametrize(
+    ("in_flight", "workers"),
+    [
+        pytest.param([0] * 25, [2] * 25, id="stays at the minimum when idle"),
+        pytest.param(
+            [51] * 10, [2, 2, 3, 3, 3, 4, 4, 4, 4, 4], id="adds a worker every three busy seconds"
+        ),
+        pytest.param([50] * 9, [2] * 9, id="half of the limit is not busy"),
+        pytest.param([99, 99, 10] * 5, [2] * 15, id="ignores short bursts"),
+        pytest.param(
+            [99] * 6 + [0] * 21,
+            [2, 2, 3, 3, 3, 4, *[4] * 9, *[3] * 10, *[2] * 2],
+            id="removes a worker every ten idle seconds",
+        ),
+        pytest.param(
+            [99] * 6 + [0, 0, 0, 0, 0, 0, 0, 0, 0, 3] * 3,
+            [2, 2, 3, 3, 3, *[4] * 31],
+            id="keeps workers that are occasionally needed",
+        ),
+    ],
+)
+def test_the_number_of_workers_follows_the_load(in_flight, workers):
+    """Each list has one value per second."""
     demand, counts = WorkerDemand(2, 4), [2]
-    for in_flight in history:
-        counts.append(demand.decide(in_flight, LIMIT, counts[-1]))
-    assert counts[1:] == expected
+    for inputs in in_flight:
+        counts.append(demand.decide(inputs, LIMIT, counts[-1]))
+    assert counts[1:] == workers
 
 
-def test_workers_without_an_input_are_not_too_few() -> None:
-    """Given a limit so low that four workers have all that may be in flight. Expect no fifth."""
+def test_no_worker_is_added_if_every_input_in_flight_already_has_one():
     demand = WorkerDemand(1, 9)
-    assert [demand.decide(4, 4, 4) for _ in range(9)] == [1] * 9
+    assert [demand.decide(in_flight=4, limit=4, running_now=4) for _ in range(9)] == [1] * 9
 
 
-def test_a_worker_that_takes_long_to_start_is_not_asked_for_twice() -> None:
-    """Given two workers running, though a third was asked for. Expect the wish to stay three."""
+def test_a_worker_that_is_slow_to_start_is_not_requested_twice():
     demand = WorkerDemand(2, 9)
-    assert [demand.decide(99, LIMIT, 2) for _ in range(9)] == [2, 2, *[3] * 7]
+    assert [demand.decide(99, LIMIT, running_now=2) for _ in range(9)] == [2, 2, *[3] * 7]
 
 
 @pytest.mark.parametrize("rate", [0.5, 1.5, 2.5, 3.9, 9.0])
-def test_a_steady_stream_has_a_steady_number_of_workers(rate: float) -> None:
-    """Given so many inputs a second, and workers that do one a second each. Expect their number to
-    become steady within five minutes."""
+def test_the_number_of_workers_settles_within_five_minutes_at_a_constant_rate(rate):
+    """In this simulation, each worker processes one input per second."""
     demand, count, in_flight, arrived, counts = WorkerDemand(1, 6), 1, 0, 0.0, []
     for _ in range(900):
         arrived += rate
@@ -63,22 +66,24 @@ def test_a_steady_stream_has_a_steady_number_of_workers(rate: float) -> None:
     assert counts[-1] >= min(rate, 6)
 
 
-def test_a_wish_is_sent_at_once_and_now_and_then_again(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    scale = WorkerScale(load(tmp_path, workers_per_host=2, workers_most=4))
-    token = "<!--XSUPERVISOR:BEGIN-->workers 3<!--XSUPERVISOR:END-->"
-    for _ in range(100):
+def test_a_request_is_sent_immediately_and_then_repeated_periodically(tmp_path, capfd, monkeypatch):
+    now = 100.0
+    monkeypatch.setattr(worker_scale, "time", SimpleNamespace(monotonic=lambda: now))
+    scale = WorkerScale(load_config(tmp_path, workers_per_host=2, workers_most=4))
+    for _ in range(2):
         scale.request_workers(3)
-    assert capfd.readouterr().out == token
-    monkeypatch.setattr(worker_scale, "REPEAT_SECONDS", 0.2)
-    poll(lambda: scale.request_workers(3) or capfd.readouterr().out == token)
+        scale.request_workers(3)
+        assert capfd.readouterr().out == "<!--XSUPERVISOR:BEGIN-->workers 3<!--XSUPERVISOR:END-->"
+        now += worker_scale.REPEAT_SECONDS
 
 
-def test_nothing_is_sent_where_no_more_workers_may_be(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
-    """Given a host with as many workers as it may have, or an older version's configuration."""
-    for changes in ({"workers_per_host": 4, "workers_most": 4}, {}):
-        WorkerScale(load(tmp_path, **changes)).request_workers(9)
+@pytest.mark.parametrize(
+    "settings",
+    [
+        pytest.param({"workers_per_host": 4, "workers_most": 4}, id="already at the maximum"),
+        pytest.param({}, id="configured by an older version"),
+    ],
+)
+def test_no_request_is_sent_if_the_host_has_no_spare_workers(tmp_path, capfd, settings):
+    WorkerScale(load_config(tmp_path, **settings)).request_workers(9)
     assert capfd.readouterr().out == ""

@@ -1,4 +1,4 @@
-"""A manifest: every byte of every file is in one split, and no number ever means another."""
+"""A manifest puts every input byte in exactly one split, and never renumbers a split."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError
 from wc.jobs.manifests.small_files import SHARED_BYTES, group_small_files
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, split_from_json
 
-#: What of a file matters here: its size, and whether it is read whole.
+#: Files, each described by its size and by whether it must be read as a whole.
 SHAPES = st.lists(st.tuples(st.integers(0, 60), st.booleans()), max_size=25)
 SPLIT_BYTES, MOST = st.integers(1, 50), st.integers(1, 6)
 
@@ -25,7 +25,7 @@ def input_files(shapes: list[tuple[int, bool]], numbers: count[int]) -> list[Inp
 
 
 def covered(files: Manifest, seqs: range | list[int]) -> Counter[tuple[str, int]]:
-    """How often each byte of each file is in one of the splits; byte -1: the file itself."""
+    """Count how often these splits cover each (path, offset). Offset -1 stands for the file."""
     found: Counter[tuple[str, int]] = Counter()
     for seq in seqs:
         split = files.split(seq)
@@ -44,19 +44,19 @@ def bytes_of(files: list[InputFile]) -> Counter[tuple[str, int]]:
 
 
 @given(SHAPES, SPLIT_BYTES, MOST)
-def test_every_byte_is_in_one_split(
+def test_every_byte_is_in_exactly_one_split(
     shapes: list[tuple[int, bool]], split_bytes: int, most: int
 ) -> None:
     files = input_files(shapes, count())
     made = Manifest(split_bytes, group_small_files(files, most, split_bytes))
-    # Expect dense numbers, every byte once, and the same splits however they are asked for
     assert covered(made, range(1, made.total + 1)) == bytes_of(files)
     assert list(made.splits(1, made.total)) == [
         (s, made.split(s)) for s in range(1, made.total + 1)
     ]
     assert made.total_bytes == sum(f.size for f in files)
     assert sum(made.split(seq).length for seq in range(1, made.total + 1)) == made.total_bytes
-    # Expect small files alone to share, not too many, and not too much
+
+    # Only small files share a split, within the limits on its size and its number of files.
     for seq in range(1, made.total + 1):
         split = made.split(seq)
         assert split_from_json(split.to_json()) == split
@@ -70,10 +70,10 @@ def test_every_byte_is_in_one_split(
 
 
 @given(SHAPES, SPLIT_BYTES, MOST, st.lists(st.tuples(st.randoms(), SHAPES), max_size=4))
-def test_revisions_move_no_split(
+def test_revisions_never_change_an_existing_split(
     shapes: list[tuple[int, bool]], split_bytes: int, most: int, changes: list
 ) -> None:
-    # Given a manifest, and revisions that retract any files and add others
+    """Each revision retracts some random files and adds new ones."""
     numbers = count()
     wanted = input_files(shapes, numbers)
     now = Manifest(split_bytes, group_small_files(wanted, most, split_bytes))
@@ -84,19 +84,23 @@ def test_revisions_move_no_split(
         recounted = {f.path for f in before.recounted(gone)}
         now = before.revise(revision, gone, group_small_files(added, most, split_bytes))
         wanted = [f for f in wanted if f.path not in gone] + added
-        # Expect the splits that were there as they were, and what was retracted to stay so
+
+        # Existing splits are unchanged, and retracted splits stay retracted.
         assert [*before.splits(1, before.total)] == [*now.splits(1, before.total)]
         assert set(before.retracted()) <= set(now.retracted())
         assert all(seq <= before.total for seq in now.retracted())
-        # Expect what counts to be counted once
+
+        # The live splits cover each remaining file exactly once.
         live = sorted(set(range(1, now.total + 1)) - set(now.retracted()))
         assert covered(now, live) == bytes_of(wanted)
         assert sorted(now.live) == sorted(wanted)
         assert now.total_bytes == sum(f.size for f in wanted)
-        # Expect nothing retracted but what is gone or shares a split with it
+
+        # Only the removed files, and the files that shared a split with them, are retracted.
         newly = set(now.retracted()) - set(before.retracted())
         assert {path for path, _ in covered(now, sorted(newly))} == gone | recounted
-        # Expect it to survive being written
+
+        # The revision survives serialization.
         again = manifest_file.unpack(manifest_file.pack(now))
         assert (again.entries, again.revision, again.retracted()) == (
             now.entries,
@@ -105,7 +109,7 @@ def test_revisions_move_no_split(
         )
 
 
-def test_small_files_share_and_others_do_not_part_them() -> None:
+def test_small_files_are_grouped_even_if_other_files_come_between_them() -> None:
     small = [InputFile(f"/s{n}", 10, 1, "none", False) for n in range(5)]
     zipped = InputFile("/z", 10, 1, "gzip", True)
     large = InputFile("/l", SHARED_BYTES + 1, 1, "none", False)
@@ -124,7 +128,7 @@ OLD = (
 )
 
 
-def test_what_is_written_is_read(tmp_path: Path) -> None:
+def test_a_manifest_survives_a_round_trip_through_a_file(tmp_path: Path) -> None:
     path = tmp_path / "manifest.jsonl"
     manifest_file.write(path, FILES)
     assert manifest_file.read(path).entries == FILES.entries
@@ -132,23 +136,25 @@ def test_what_is_written_is_read(tmp_path: Path) -> None:
     assert path.read_text().count("\n") == 4
 
 
-def test_manifests_of_the_first_version_are_read_and_written(tmp_path: Path) -> None:
-    # Given a manifest from before files shared splits
+def test_the_first_manifest_format_is_still_read_and_written(tmp_path: Path) -> None:
+    """The first format has no shared splits."""
     path = tmp_path / "manifest.jsonl"
     path.write_bytes(OLD)
     found = manifest_file.read(path)
     assert (found.total, found.retracted(), found.revision) == (5, [1, 2, 3], 2)
     assert [f.path for f in found.live] == ["/b.gz", "/\udc80"]
-    # Expect one that needs no more to be written as it was, for hosts that know no other
+
+    # The old format is kept where possible, so that hosts with an older version can read it.
     manifest_file.write(path, found)
     assert path.read_bytes() == OLD
-    # And splits that were enqueued then to be read
+
+    # Splits that an older version enqueued can be read too.
     assert split_from_json('["/a", 100, 100, 250, 7, "none"]') == FileSplit(
         "/a", 100, 100, 250, 7, "none"
     )
 
 
-def test_a_damaged_manifest_is_refused_by_name(tmp_path: Path) -> None:
+def test_a_truncated_newer_or_inconsistent_manifest_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "manifest.jsonl"
     manifest_file.write(path, FILES)
     whole = path.read_bytes()
@@ -164,7 +170,7 @@ def test_a_damaged_manifest_is_refused_by_name(tmp_path: Path) -> None:
         manifest_file.read(path)
 
 
-def test_a_manifest_whose_copy_no_replica_could_store(
+def test_a_manifest_that_is_too_large_for_redis_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(manifest_file, "LARGEST_VALUE", 50)
@@ -173,7 +179,7 @@ def test_a_manifest_whose_copy_no_replica_could_store(
     assert not list(tmp_path.iterdir())
 
 
-def test_how_a_shared_split_is_called() -> None:
+def test_a_shared_split_is_described_by_its_first_file_and_its_file_count() -> None:
     split = FILES.split(4)
     assert isinstance(split, SharedSplit)
     assert [f.path for f in files_of(SMALL)] == [p.path for p in split.files]

@@ -1,4 +1,4 @@
-"""When a stream's inputs are due."""
+"""A schedule determines when a stream's inputs are due."""
 
 from __future__ import annotations
 
@@ -10,21 +10,19 @@ from wc.jobs.manifests.schedule import TICK, Schedule
 
 
 def due(schedule: Schedule, of: int = 1) -> list[tuple[float, int]]:
-    """(second, inputs) of all origins together."""
+    """Return (time, number of inputs) pairs for a schedule that is shared by ``of`` hosts."""
     found = [(tick * TICK, n) for index in range(of) for tick, n in schedule.due(index, of)]
     return sorted(found)
 
 
-def test_a_constant_rate() -> None:
-    # Given 25 a second for 2 s; expect one every 40 ms, the first at once
-    times = due(Schedule(0, 2, 25))
+def test_a_constant_rate_spaces_inputs_evenly_from_time_zero() -> None:
+    times = due(Schedule(begins=0, seconds=2, rate=25))
     assert times == [(pytest.approx(0.04 * number), 1) for number in range(50)]
 
 
 @pytest.mark.parametrize("poisson", [False, True])
 @pytest.mark.parametrize("of", [1, 3, 7])
-def test_origins_share_a_schedule(of: int, poisson: bool) -> None:
-    """Given several origins. Expect all of them together to send what one would."""
+def test_hosts_divide_a_schedule_evenly(of: int, poisson: bool) -> None:
     schedule = Schedule(0, 5, 333, poisson=poisson, seed=4)
     alone = sum(number for _, number in due(schedule))
     assert sum(number for _, number in due(schedule, of)) == alone
@@ -32,9 +30,8 @@ def test_origins_share_a_schedule(of: int, poisson: bool) -> None:
     assert max(shares) - min(shares) <= 1
 
 
-def test_a_ramp() -> None:
-    # Given a rate that rises from 10 to 110 within 10 s, and stays; expect the area below it
-    schedule = Schedule(0, 20, 10, ramp_rate=110, ramp_seconds=10)
+def test_a_ramp_raises_the_rate_linearly_and_then_holds_it() -> None:
+    schedule = Schedule(begins=0, seconds=20, rate=10, ramp_rate=110, ramp_seconds=10)
     assert schedule.expected(10) == 600
     assert schedule.expected(20) == 600 + 1100
     times = due(schedule)
@@ -42,13 +39,12 @@ def test_a_ramp() -> None:
     assert sum(number for _, number in times) == 1700
 
 
-def test_batches_come_at_once_and_less_often() -> None:
-    times = due(Schedule(0, 2, 20, batch=10))
+def test_batching_sends_several_inputs_at_a_time_at_the_same_average_rate() -> None:
+    times = due(Schedule(begins=0, seconds=2, rate=20, batch=10))
     assert times == [(0.0, 10), (0.5, 10), (1.0, 10), (1.5, 10)]
 
 
-def test_arrivals_by_chance() -> None:
-    # Given a seed; expect the same arrivals again, about as many as the rate says, and unevenly
+def test_poisson_arrivals_are_uneven_but_repeatable_and_match_the_rate() -> None:
     schedule = Schedule(0, 100, 50, poisson=True, seed=1)
     times = due(schedule)
     assert times == due(schedule) != due(Schedule(0, 100, 50, poisson=True, seed=2))
@@ -57,5 +53,5 @@ def test_arrivals_by_chance() -> None:
     assert max(gaps) > 4 / 50
 
 
-def test_without_an_end_it_goes_on() -> None:
+def test_a_schedule_with_a_duration_of_zero_never_ends() -> None:
     assert sum(number for _, number in islice(Schedule(0, 0, 50).due(0, 1), 1000)) == 1000

@@ -1,4 +1,4 @@
-"""Which inputs make which split of a stream."""
+"""A stream's manifest assigns its inputs to splits."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def files(number: int, size: int = 100) -> list[FileSplit]:
 
 
 def paths(manifest: StreamManifest) -> list[str]:
-    """The inputs of all splits, in order."""
+    """Return the paths of the inputs in all splits, in order."""
     found = []
     for _, split in manifest.splits(1, manifest.total):
         many = split.files if isinstance(split, SharedSplit) else [split]
@@ -24,7 +24,7 @@ def paths(manifest: StreamManifest) -> list[str]:
     return found
 
 
-def test_each_file_once_or_again_and_again() -> None:
+def test_each_file_is_sent_once_unless_the_stream_loops() -> None:
     inputs = files(10)
     once = StreamManifest(Schedule(0, 0, 5), inputs, 0, 1)
     assert paths(once) == [file.path for file in inputs]
@@ -39,9 +39,8 @@ def test_a_host_without_files_sends_nothing() -> None:
     assert (manifest.total, manifest.files) == (0, 0)
 
 
-def test_what_is_due_at_once_shares_a_split() -> None:
-    """Given files that are due ten at a time, one of them large and one compressed. Expect these to
-    be alone, and the order to be kept."""
+def test_small_files_that_are_due_together_share_a_split() -> None:
+    """Large and compressed files get their own splits, and the order of the files is preserved."""
     inputs = files(20)
     inputs[3] = FileSplit("/in/large", 0, 1 << 20, 1 << 20, 7, "none")
     inputs[15] = FileSplit("/in/packed", 0, 100, 100, 7, "gzip")
@@ -60,7 +59,7 @@ def test_what_is_due_at_once_shares_a_split() -> None:
 
 
 @pytest.mark.parametrize("total", [None, 4])
-def test_it_is_read_back(total: int | None) -> None:
+def test_a_stream_manifest_survives_serialization(total: int | None) -> None:
     schedule = Schedule(3.5, 20, 7, poisson=True, seed=5, loop=True)
     manifest = StreamManifest(schedule, files(3), 1, 3, 2, total)
     again = manifest_file.unpack(manifest_file.pack(manifest))
@@ -69,9 +68,7 @@ def test_it_is_read_back(total: int | None) -> None:
     assert paths(again) == paths(manifest)
 
 
-def test_inputs_that_arrive() -> None:
-    """Given a folder that is watched, in which a file is written again, and one renamed. Expect
-    their earlier versions to be retracted, also where the manifest is read."""
+def test_rewriting_or_renaming_a_watched_file_retracts_its_earlier_version() -> None:
     manifest = StreamManifest(Schedule(0, 0, 1), (), 0, 3)
     assert manifest.total == 0
     for number, file in enumerate([*files(3), *files(1, size=7)]):
@@ -87,7 +84,7 @@ def test_inputs_that_arrive() -> None:
     assert not again.contains(again.inputs[2])
 
 
-def test_what_counts_without_what_was_dropped() -> None:
+def test_dropped_splits_are_excluded_from_the_counted_inputs() -> None:
     manifest = StreamManifest(Schedule(0, 3, 1, loop=True), files(2), 0, 1)
     dropped = bytearray()
     bitmap.add(dropped, 1)
