@@ -1,4 +1,4 @@
-"""Bitmaps are sets of numbers, in Redis' order of bits."""
+"""Bitmaps behave like sets of integers, and use the same bit order as Redis."""
 
 from __future__ import annotations
 
@@ -19,23 +19,25 @@ def of(seqs: set[int]) -> bytearray:
     return bits
 
 
-def test_the_order_of_bits_is_that_of_redis() -> None:
+def test_the_most_significant_bit_comes_first_as_in_redis() -> None:
     assert of({0, 9}) == b"\x80\x40"
 
 
 @given(numbers)
-def test_one_bitmap(a: set[int]) -> None:
+def test_a_bitmap_has_the_same_members_as_a_set(a: set[int]) -> None:
     bits = of(a)
     assert list(bitmap.members(bits)) == sorted(a)
     assert bitmap.count(bits) == len(a)
     assert {seq for seq in range(90) if bitmap.contains(bits, seq)} == a
     assert bitmap.prefix(bits) == next(n for n in range(80) if n + 1 not in a)
-    bitmap.add(bits, 99)  # nothing above still looks at it
+    bitmap.add(bits, 99)  # resizing would fail if a function above still held a memoryview
     assert list(bitmap.members(bits)) == sorted(a | {99})
 
 
 @given(st.lists(numbers, max_size=4), numbers)
-def test_several_bitmaps(sets: list[set[int]], a: set[int]) -> None:
+def test_union_intersection_and_difference_match_the_set_operations(
+    sets: list[set[int]], a: set[int]
+) -> None:
     every = [of(one) for one in sets]
     lengths = [len(bits) for bits in every]
     both = bitmap.union(every), bitmap.intersection(every)
@@ -49,6 +51,6 @@ def test_several_bitmaps(sets: list[set[int]], a: set[int]) -> None:
 
 
 @given(numbers, st.integers(0, 80))
-def test_up_to_a_number(a: set[int], last: int) -> None:
+def test_truncated_and_bits_up_to_include_the_last_number(a: set[int], last: int) -> None:
     assert bitmap.truncated(of(a), last) == of({seq for seq in a if seq <= last})
     assert bitmap.bits_up_to(last) == of(set(range(1, last + 1)))

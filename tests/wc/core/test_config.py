@@ -1,89 +1,66 @@
-"""wc.json is read as it was written, and what is wrong with it is told by file and field."""
+"""Loading wc.json, and checking that its format matches this version."""
 
-from __future__ import annotations
-
-import json
-import os
-import subprocess
-import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from tests.wc.support.host_config import load_config
+from wc.__main__ import main
 from wc.core import config
 from wc.core.config import ConfigError, ReplicaAddress
 
-WRITTEN: dict[str, Any] = {
-    "cluster": "lab",
-    "host": "h1",
-    "data": "/d",  # nobody reads it
-    "jobs": "/d/jobs",
-    "replicas": [{"host": "h1", "address": "10.0.0.1", "port": 6379}],
-    "origins": ["h1"],
-    "secrets": {"worker": "/d/etc/secrets/worker"},
-    "lease_seconds": 5,
-    "max_deliveries": 10,
-    "write_quorum": 1,
-    "shared_files": True,
-    "adopt_after_seconds": 10,
-    "compact_after_seconds": 30,
-    "compact_bytes": 1 << 28,
-}
+
+def test_settings_are_converted_to_their_types(tmp_path):
+    loaded = load_config(tmp_path)
+    assert loaded.replicas == (ReplicaAddress("h1", "10.0.0.1", 6379),)
+    assert (loaded.jobs, loaded.origins) == (Path("/d/jobs"), ("h1",))
+    assert loaded.secrets == {"worker": Path("/d/etc/secrets/worker")}
 
 
-def load(folder: Path, **changes: Any) -> config.Config:
-    path = folder / "wc.json"
-    content = {key: value for key, value in (WRITTEN | changes).items() if value is not None}
-    path.write_text(json.dumps(content))
-    return config.load(path)
-
-
-def test_what_is_written_is_read(tmp_path: Path) -> None:
-    read = load(tmp_path)
-    assert read.replicas == (ReplicaAddress("h1", "10.0.0.1", 6379),)
-    assert (read.jobs, read.origins) == (Path("/d/jobs"), ("h1",))
-    assert read.secrets == {"worker": Path("/d/etc/secrets/worker")}
-    # What an older version did not write
-    assert (read.repair_interval_seconds, read.repair_bytes_per_second) == (5.0, 8 << 20)
-    assert load(tmp_path, repair_interval_seconds=0).repair_interval_seconds == 0
+def test_settings_that_older_versions_did_not_write_have_defaults(tmp_path):
+    loaded = load_config(tmp_path)
+    assert (loaded.repair_interval_seconds, loaded.repair_bytes_per_second) == (5.0, 8 << 20)
+    assert load_config(tmp_path, repair_interval_seconds=0).repair_interval_seconds == 0
 
 
 @pytest.mark.parametrize(
-    ("changes", "says"),
+    ("changes", "message"),
     [
         ({"jobs": None}, "missing required field `jobs`"),
         ({"write_quorum": "1"}, r"Expected `int`, got `str` - at `\$.write_quorum`"),
         ({"replicas": [{"host": "h1"}]}, r"field `address` - at `\$.replicas\[0\]`"),
     ],
+    ids=["missing field", "wrong type", "missing nested field"],
 )
-def test_what_is_wrong_is_named(tmp_path: Path, changes: dict[str, Any], says: str) -> None:
-    with pytest.raises(ConfigError, match=f"wc.json: .*{says}.*`fab provision`"):
-        load(tmp_path, **changes)
+def test_an_invalid_setting_is_reported_with_its_file_and_field(tmp_path, changes, message):
+    with pytest.raises(ConfigError, match=f"wc.json: .*{message}.*`fab provision`"):
+        load_config(tmp_path, **changes)
+
+
+def test_a_missing_file_is_reported(tmp_path):
     with pytest.raises(ConfigError, match=r"nothing\.json: No such file"):
         config.load(tmp_path / "nothing.json")
 
 
-def test_a_file_of_a_later_format_is_refused(tmp_path: Path) -> None:
-    """Given a file in which what is known means something else now, or is gone."""
+def test_a_file_in_a_newer_format_is_refused_before_its_fields_are_checked(tmp_path):
     with pytest.raises(ConfigError, match=r"faultline 3.1 .*format 2.*up to 1"):
-        load(tmp_path, format=2, version="3.1", jobs=None)
-    assert load(tmp_path, format=1, version="0.1.0") == load(tmp_path)
+        load_config(tmp_path, format=2, version="3.1", jobs=None)
+    assert load_config(tmp_path, format=1, version="0.1.0") == load_config(tmp_path)
 
 
-def test_a_controller_of_another_format_is_told_so(tmp_path: Path) -> None:
-    """Given a command of a later controller. Expect it to be refused before anything else, and that
-    of an older one, which says nothing of its format, not to be."""
-    command = [sys.executable, "-m", "wc", "top", "--config", str(tmp_path / "wc.json")]
-
-    def said(**variables: str) -> str:
-        environment = {**os.environ, **variables}
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 1
-        return done.stderr
-
-    mismatch = said(FAULTLINE_FORMAT="2")
-    assert "host uses format 1" in mismatch
-    assert "controller uses format 2" in mismatch
-    for known in ({}, {"FAULTLINE_FORMAT": "1"}):
-        assert "No such file" in said(**known)
+@pytest.mark.parametrize(
+    ("controller_format", "message"),
+    [
+        pytest.param("2", "host uses format 1, but the controller uses format 2", id="newer"),
+        pytest.param("1", "No such file", id="same"),
+        pytest.param(None, "No such file", id="too old to send its format"),
+    ],
+)
+def test_a_command_checks_the_controllers_format_before_it_reads_wc_json(
+    tmp_path, monkeypatch, capsys, controller_format, message
+):
+    monkeypatch.delenv("FAULTLINE_FORMAT", raising=False)
+    if controller_format:
+        monkeypatch.setenv("FAULTLINE_FORMAT", controller_format)
+    assert main(["top", "--config", f"{tmp_path}/etc/wc.json"]) == 1
+    assert message in capsys.readouterr().err

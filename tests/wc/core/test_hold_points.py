@@ -21,11 +21,11 @@ def test_a_held_driver_waits_until_it_is_released(make_cluster, tmp_path):
     assert cluster.counts("job") == [expected]
 
 
-def test_a_file_left_by_a_killed_test_holds_nothing(tmp_path, monkeypatch):
+def test_a_hold_file_that_is_no_longer_locked_is_ignored(tmp_path, monkeypatch):
     file = hold_points.path(tmp_path / "jobs", "before-publish")
     file.parent.mkdir()
     file.touch()
-    monkeypatch.setattr(hold_points, "_prefix", "")  # restores it afterwards
+    monkeypatch.setattr(hold_points, "_prefix", "")  # undoes enable() after the test
     hold_points.enable(tmp_path / "jobs")
     hold_points.at("before-publish")
     assert file.read_text() == ""

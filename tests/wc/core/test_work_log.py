@@ -1,4 +1,4 @@
-"""A worker's log stays small, and its sums stay right."""
+"""The log in which a worker records how much it has counted."""
 
 from pathlib import Path
 
@@ -6,7 +6,9 @@ from wc.core import work_log, worker_files
 from wc.core.work_log import BATCHES, Work, WorkLog
 
 
-def test_sums_outlast_restarts_and_half_lines(tmp_path: Path) -> None:
+def test_the_log_stays_small_and_its_totals_survive_restarts_and_partial_lines(
+    tmp_path: Path,
+) -> None:
     worker_files.write(tmp_path, "worker-0", 1)
     for _ in range(3):
         log = WorkLog(tmp_path, "worker-0")

@@ -1,3 +1,5 @@
+"""Each worker has a temporary directory, which is emptied when the worker starts."""
+
 from __future__ import annotations
 
 import os
@@ -15,19 +17,18 @@ from wc.core import worker_files
 
 @pytest.fixture
 def jobs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A folder whose path is as short as a host's."""
+    """A jobs directory. The path of tmp_path would be too long for a worker to use it."""
     monkeypatch.setenv("TMPDIR", "/tmp")
     with TemporaryDirectory(dir="/tmp") as name:
         yield Path(name)
 
 
-def test_what_a_killed_task_leaves_goes_with_the_next_start(jobs: Path) -> None:
-    making = [sys.executable, "-c", "import tempfile; print(tempfile.mkdtemp())"]
-    # Given a worker whose task made a temporary folder, and did not remove it
+def test_a_workers_temporary_files_are_removed_when_that_worker_restarts(jobs: Path) -> None:
+    task = [sys.executable, "-S", "-c", "import tempfile; print(tempfile.mkdtemp())"]
     worker_files.take_temporary_folder(jobs, "worker-0")
-    left = Path(subprocess.check_output(making, text=True).strip())
+    left = Path(subprocess.check_output(task, text=True).strip())
     assert jobs in left.parents
-    # If another starts, expect it to stay; if that worker starts again, expect it to be gone
+
     worker_files.take_temporary_folder(jobs, "worker-10")
     assert left.is_dir()
     worker_files.take_temporary_folder(jobs, "worker-0")
@@ -35,15 +36,16 @@ def test_what_a_killed_task_leaves_goes_with_the_next_start(jobs: Path) -> None:
     assert worker_files.live_workers(jobs) == {}
 
 
-def test_a_path_too_long_for_a_socket_is_not_taken(jobs: Path) -> None:
+def test_tmpdir_is_unchanged_if_the_path_would_be_too_long_for_a_socket(jobs: Path) -> None:
     worker_files.take_temporary_folder(jobs / ("x" * worker_files.MAX_PATH_BYTES), "worker-0")
     assert os.environ["TMPDIR"] == "/tmp"
 
 
-def test_a_folder_that_a_dying_task_still_fills_is_taken_all_the_same(
+def test_the_temporary_folder_is_used_even_if_it_cannot_be_emptied(
     jobs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     worker_files.take_temporary_folder(jobs, "worker-0")
-    monkeypatch.setattr(shutil, "rmtree", lambda *_, **__: None)  # a new file came in between
+    # Removal fails if a task that is being killed creates another file at the same moment.
+    monkeypatch.setattr(shutil, "rmtree", lambda *_, **__: None)
     worker_files.take_temporary_folder(jobs, "worker-0")
     assert Path(os.environ["TMPDIR"]).is_dir()

@@ -1,4 +1,4 @@
-"""A file is replaced as a whole, and what must be on disk is, before anybody goes on."""
+"""Files are replaced atomically, and are synced in an order that survives a power cut."""
 
 from __future__ import annotations
 
@@ -33,16 +33,14 @@ def test_the_content_is_synced_before_the_rename_and_the_folder_after(
     assert (tmp_path / "a.json").read_text() == "é"
 
 
-def test_what_may_be_lost_is_not_synced(tmp_path: Path, synced: list[str]) -> None:
+def test_a_non_durable_write_is_not_synced(tmp_path: Path, synced: list[str]) -> None:
     atomic_file.write(tmp_path / "a", "text", durable=False)
     assert synced == ["a.part -> a"]
 
 
-def test_an_error_leaves_the_old_file_and_no_other(tmp_path: Path) -> None:
-    # Given a file
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_temporary_file(tmp_path: Path) -> None:
     path = tmp_path / "a"
     path.write_text("old")
-    # If writing another in its place fails half-way; expect the old one alone
 
     def fail() -> None:
         with atomic_file.replacing(path) as file:
@@ -55,18 +53,16 @@ def test_an_error_leaves_the_old_file_and_no_other(tmp_path: Path) -> None:
     assert path.read_text() == "old"
 
 
-def test_a_file_is_as_private_as_asked_from_its_first_byte(tmp_path: Path) -> None:
+def test_the_file_mode_is_set_before_anything_is_written(tmp_path: Path) -> None:
     with atomic_file.replacing(tmp_path / "a", mode=0o600) as file:
         assert stat.S_IMODE(os.fstat(file.fileno()).st_mode) == 0o600
 
 
 @pytest.mark.parametrize(("activate", "name"), [(False, "spec.pending"), (True, "spec.json")])
-def test_a_prepared_job_survives_a_power_cut(
+def test_preparing_a_job_syncs_its_folder_first_and_its_specification_last(
     tmp_path: Path, synced: list[str], activate: bool, name: str
 ) -> None:
-    # If a job is prepared
     JobFolder(tmp_path / "jobs" / "job").prepare(SPEC, FILES, activate=activate)
-    # Expect its folder to be on disk first, then the manifest, then what makes it a job
     assert synced == [
         "jobs",
         *["manifest.jsonl.part", "manifest.jsonl.part -> manifest.jsonl", "job"],
@@ -75,7 +71,7 @@ def test_a_prepared_job_survives_a_power_cut(
     ]
 
 
-def test_what_is_activated_or_ended_stays_so_after_a_power_cut(
+def test_activating_and_finishing_a_job_are_synced_to_disk(
     tmp_path: Path, synced: list[str]
 ) -> None:
     folder = JobFolder(tmp_path / "job")

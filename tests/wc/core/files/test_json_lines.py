@@ -1,4 +1,4 @@
-"""Rows that are appended: whole or not at all, and on disk if they have to be."""
+"""Appending rows to a JSON Lines file is atomic, and optionally durable."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.wc.support.disk import no_room, record_syncs
 from wc.core.files import json_lines
 
 
-def test_a_full_disk_takes_none_of_the_rows(tmp_path: Path) -> None:
+def test_no_rows_are_appended_if_the_disk_fills_up_partway(tmp_path: Path) -> None:
     path = tmp_path / "rows"
     json_lines.append(path, [[1]])
     with no_room(beyond=10), pytest.raises(OSError, match="too large"):
@@ -19,15 +19,15 @@ def test_a_full_disk_takes_none_of_the_rows(tmp_path: Path) -> None:
     assert list(json_lines.read(path)) == [[1], [4]]
 
 
-@pytest.mark.parametrize("left", [b"[2", b"\0" * 8])
-def test_what_a_power_cut_left_of_a_row_is_skipped(tmp_path: Path, left: bytes) -> None:
+@pytest.mark.parametrize("damaged", [b"[2", b"\0" * 8], ids=["truncated", "zeros"])
+def test_a_row_that_was_damaged_by_a_power_cut_is_skipped(tmp_path: Path, damaged: bytes) -> None:
     path = tmp_path / "rows"
-    path.write_bytes(b"[1]\n" + left)
+    path.write_bytes(b"[1]\n" + damaged)
     json_lines.append(path, [[3]])
     assert list(json_lines.read(path)) == [[1], [3]]
 
 
-def test_the_name_of_a_new_file_is_synced_too(
+def test_a_durable_append_syncs_the_folder_only_if_it_creates_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced = record_syncs(monkeypatch)

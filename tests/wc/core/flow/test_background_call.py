@@ -1,4 +1,4 @@
-"""A background call goes on beside its caller; the next one waits for it, and raises its error."""
+"""BackgroundCall runs one function at a time without blocking the caller."""
 
 from __future__ import annotations
 
@@ -17,8 +17,9 @@ def background() -> Iterator[BackgroundCall]:
     call.close()
 
 
-def test_a_call_goes_on_and_the_next_waits_for_it(background: BackgroundCall) -> None:
-    # Given a call that cannot end yet
+def test_a_call_runs_in_the_background_and_the_next_call_waits_for_it(
+    background: BackgroundCall,
+) -> None:
     may_end, done = threading.Event(), []
 
     def first() -> None:
@@ -27,14 +28,16 @@ def test_a_call_goes_on_and_the_next_waits_for_it(background: BackgroundCall) ->
 
     background.run(first)
     assert done == []
-    # If it may; expect the next to come after it
+
     threading.Timer(0.05, may_end.set).start()
     background.run(lambda: done.append("second"))
     background.wait()
     assert done == ["first", "second"]
 
 
-def test_what_a_call_raises_is_raised_once(background: BackgroundCall) -> None:
+def test_an_exception_from_a_call_is_raised_in_the_caller_only_once(
+    background: BackgroundCall,
+) -> None:
     def fail() -> None:
         raise ValueError("no")
 

@@ -1,4 +1,4 @@
-"""Polling backs off on slow hosts, and is unaffected on ordinary ones."""
+"""Poll intervals and timeouts grow on slow hosts, and timeouts can also be scaled by hand."""
 
 import threading
 from itertools import chain
@@ -6,8 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from wc.backends.redis.replica import options
+from wc.backends.redis.replica import CONNECT_SECONDS, options
 from wc.core.flow import host_speed, pacing
+
+
+@pytest.fixture(autouse=True)
+def _no_timeout_scale(monkeypatch):
+    monkeypatch.delenv("FAULTLINE_TIMEOUT_SCALE", raising=False)
 
 
 def clock(durations):
@@ -31,6 +36,23 @@ def test_intervals_and_timeouts_follow_the_speed_of_the_host(milliseconds, facto
     monkeypatch.setattr(host_speed, "slowdown", lambda: measured)
     assert pacing.interval(1.0, replicas=3) == pytest.approx(factor)
     assert options("worker", "password", 4.0)["socket_timeout"] == pytest.approx(4 * factor)
+
+
+@pytest.mark.parametrize(("value", "factor"), [("", 1), ("3", 3), ("0.5", 0.5)])
+def test_the_timeout_scale_multiplies_timeouts_but_not_poll_intervals(value, factor, monkeypatch):
+    monkeypatch.setattr(host_speed, "slowdown", lambda: 2.0)
+    monkeypatch.setenv("FAULTLINE_TIMEOUT_SCALE", value)
+    connection = options("worker", "password", 4.0)
+    assert host_speed.timeout(4.0) == connection["socket_timeout"] == 8 * factor
+    assert connection["socket_connect_timeout"] == CONNECT_SECONDS * factor
+    assert host_speed.scaled(1.0) == pacing.interval(1.0, replicas=3) == 2
+
+
+@pytest.mark.parametrize("value", ["0", "-1", "inf", "nan", "twice"])
+def test_an_invalid_timeout_scale_is_refused(value, monkeypatch):
+    monkeypatch.setenv("FAULTLINE_TIMEOUT_SCALE", value)
+    with pytest.raises(ValueError, match=f"SCALE must be a positive number, got '{value}'"):
+        host_speed.timeout(1.0)
 
 
 def test_ticks_back_off_only_while_polls_are_slow(monkeypatch):

@@ -1,4 +1,4 @@
-"""The token bucket, on literal times and bytes; and batches that keep to what it allows."""
+"""The token bucket, and batches of deltas that stay within its budget."""
 
 from __future__ import annotations
 
@@ -7,9 +7,12 @@ import pytest
 from wc.core.flow.delta_batches import batches
 from wc.core.flow.token_bucket import TokenBucket
 
+#: In bytes per second, and in bytes.
+RATE, BURST = 5, 10
+
 
 class Clock:
-    """Seconds, as the test says."""
+    """A fake clock. Tests advance it by changing ``now``."""
 
     now = 100.0
 
@@ -22,55 +25,47 @@ def clock() -> Clock:
     return Clock()
 
 
-def test_a_full_bucket_gives_its_burst_and_no_more(clock: Clock) -> None:
-    # Given a bucket of 10 bytes that fills by 5 a second; expect it full at first
-    bucket = TokenBucket(5, 10, clock)
+def test_a_new_bucket_holds_exactly_one_burst(clock: Clock) -> None:
+    bucket = TokenBucket(RATE, BURST, clock)
     assert bucket.left() == 10
-    # If all is taken; expect nothing to be left, and no time to have passed
     bucket.take(10)
     assert bucket.left() == 0
 
 
-def test_it_fills_at_its_rate_up_to_its_burst(clock: Clock) -> None:
-    # Given an empty bucket
-    bucket = TokenBucket(5, 10, clock)
+def test_a_bucket_refills_at_its_rate_up_to_the_burst_size(clock: Clock) -> None:
+    bucket = TokenBucket(RATE, BURST, clock)
     bucket.take(10)
-    # If a tenth of a second passes; expect half a byte, which is none
     clock.now += 0.1
-    assert bucket.left() == 0
+    assert bucket.left() == 0  # half a byte is rounded down
     clock.now += 0.9
     assert bucket.left() == 5
-    # If it is left alone for an hour; expect the burst
     clock.now += 3600
     assert bucket.left() == 10
 
 
 def test_an_overdrawn_bucket_first_pays_its_debt(clock: Clock) -> None:
-    # Given a bucket of 10 bytes of which 30 were taken
-    bucket = TokenBucket(5, 10, clock)
+    bucket = TokenBucket(RATE, BURST, clock)
     bucket.take(30)
-    # Expect nothing for the 4 seconds in which 20 bytes come in, and then something
-    clock.now += 4
+    clock.now += 4  # just enough to repay 20 bytes
     assert bucket.left() == 0
     clock.now += 1
     assert bucket.left() == 5
 
 
-def test_a_shut_bucket_gives_nothing_any_more(clock: Clock) -> None:
-    bucket = TokenBucket(5, 10, clock)
+def test_a_closed_bucket_stays_empty(clock: Clock) -> None:
+    bucket = TokenBucket(RATE, BURST, clock)
     bucket.close()
     clock.now += 3600
     assert bucket.left() == 0
 
 
 @pytest.mark.parametrize(("rate", "burst"), [(0, 10), (-1, 10), (5, 0)])
-def test_a_bucket_that_could_never_give_is_refused(clock: Clock, rate: int, burst: int) -> None:
+def test_the_rate_and_burst_must_be_positive(clock: Clock, rate: int, burst: int) -> None:
     with pytest.raises(ValueError, match="rate must be positive"):
         TokenBucket(rate, burst, clock)
 
 
-def test_batches_keep_to_what_is_allowed(clock: Clock) -> None:
-    # Given 100 deltas of 10 bytes, and 35 bytes to move
+def test_batches_of_deltas_stay_within_the_budget(clock: Clock) -> None:
     bucket = TokenBucket(1, 35, clock)
     asked: list[list[int]] = []
 
@@ -79,10 +74,12 @@ def test_batches_keep_to_what_is_allowed(clock: Clock) -> None:
         bucket.take(10 * len(seqs))
         return [b"0123456789"] * len(seqs)
 
-    # Expect one to learn the size, then as many as go in, then one for the rest
+    # The first batch measures the size of a delta, the second has as many deltas as fit in the
+    # remaining 25 bytes, and the third overdraws the bucket by 5 bytes.
     assert sum(len(batch) for batch in batches(range(1, 101), fetch, bucket.left)) == 4
     assert asked == [[1], [2, 3], [4]]
-    # Expect more only when the overdrawn 5 bytes have come in again
+
+    # Nothing more is fetched until those 5 bytes have been repaid.
     clock.now += 5
     assert not list(batches(range(5, 101), fetch, bucket.left))
     clock.now += 1
