@@ -45,6 +45,8 @@ log = logging.getLogger(__name__)
 
 #: How often to look for a stream's splits outside the local queue.
 SEARCH_SECONDS = 0.1
+#: How often to look for a stream's expired leases, even if new splits cut every search short.
+TAKEOVER_SECONDS = 1.0
 
 Request = Callable[[WorkQueue], list[Claim]]
 
@@ -84,6 +86,7 @@ class Stepper:
         self._variants = variants(crash)
         self._background = BackgroundCall("commit")
         self._search_at = 0.0  # monotonic seconds
+        self._takeover_at: dict[str, float] = {}  # stream -> monotonic seconds
         self._refused = WaitNote(config.jobs, self._worker)
         self._work = WorkLog(config.jobs, self._worker)
 
@@ -147,7 +150,9 @@ class Stepper:
         straggler.
 
         During a stream, workers look for splits very often, so they usually check only the local
-        queue. They run the full search every SEARCH_SECONDS, or after claiming a full batch.
+        queue. They run the full search every SEARCH_SECONDS, or after claiming a full batch. A
+        search ends at the first split that it finds, so once every TAKEOVER_SECONDS it is repeated
+        until it reaches the expired leases.
         """
         host, limit = self._config.host, self._config.max_deliveries
         lease_ms = int(self._config.lease_seconds * 1000)
@@ -161,7 +166,8 @@ class Stepper:
         away = [name for name in ring if not by_name[name].available()]
         # Check another host's adopted queues only if their origins are unreachable from here too.
         homes = [(by_name[o], origins if o == host else (o, *away)) for o in ring]
-        if spec.stream and homes and time.monotonic() < self._search_at:
+        search_at = min(self._search_at, self._takeover_at.get(spec.name, 0.0))
+        if spec.stream and homes and time.monotonic() < search_at:
             yield homes[0][0], lambda q: q.claim(self._name, spec.batch, homes[0][1])
             return
         self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
@@ -170,6 +176,8 @@ class Stepper:
             if number == 1 and spec.stream:
                 self._replicas.ping()
             yield replica, methodcaller("claim", self._name, spec.batch, queues)
+            if spec.stream:
+                self._takeover_at[spec.name] = time.monotonic() + TAKEOVER_SECONDS
             yield replica, methodcaller("takeover", self._name, lease_ms, spec.batch, limit, queues)
         for replica, queues in homes if spec.speculate else []:
             yield replica, methodcaller("speculate", self._name, 1, queues)
