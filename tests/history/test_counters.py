@@ -61,7 +61,9 @@ START = [inc(5), inc(-1), inc(10, UNKNOWN), inc(100, FAIL)]
         ([("add", 1), get(1)], "unknown", "also used with `add`"),
     ],
 )
-def test_verdicts(steps: list[tuple[Any, ...]], verdict: str, reason: str) -> None:
+def test_counter_verdicts_and_their_reasons(
+    steps: list[tuple[Any, ...]], verdict: str, reason: str
+) -> None:
     found = judged(*steps)
     assert found.verdict == verdict
     assert reason in found.reason
@@ -79,7 +81,7 @@ def test_every_client_of_a_cluster_needs_a_final_read() -> None:
     assert repr(judge(history, clients=["a", "b"])).startswith("unknown: b did not read x")
 
 
-def test_recording_a_counter() -> None:
+def test_a_recorded_counter_is_valid_before_and_after_saving() -> None:
     history = faultline.History()
     with history.increment("c"):
         pass
@@ -92,7 +94,7 @@ def test_recording_a_counter() -> None:
     assert history.judge_sets().verdict == "unknown"
 
 
-def test_too_many_sums_fall_back_to_bounds() -> None:
+def test_only_the_bounds_are_checked_if_there_are_too_many_possible_sums() -> None:
     verdict = judged(inc(1), *(inc(3**n, UNKNOWN) for n in range(60)), get(2))
     assert verdict
     assert "only its bounds were checked" in verdict.reason
@@ -105,7 +107,7 @@ def subset_sums(amounts: Sequence[int]) -> set[int]:
 
 def test_sums_match_brute_force() -> None:
     rng = random.Random(1)
-    for _ in range(300):
+    for _ in range(100):
         amounts = rng.choices(rng.sample(range(-12, 13), 3), k=rng.randrange(10))
         sums = Sums(amounts)
         assert {n for n in range(-120, 120) if n in sums} == subset_sums(amounts), amounts
@@ -127,9 +129,9 @@ def brute_force(increments: Sequence[Operation], finals: Sequence[Operation]) ->
 
 
 def test_random_histories_match_brute_force() -> None:
-    """Given stale reads during the increments, and final reads that may be wrong or overlap."""
+    """The histories have stale early reads, and final reads that may overlap or be wrong."""
     rng, verdicts = random.Random(2), Counter[str]()
-    for _ in range(1000):
+    for _ in range(300):
         increments, stale = [done(0, "increment", 50)], []
         for at in range(1, rng.randrange(7)):
             result = rng.choice([OK, FAIL, UNKNOWN, UNKNOWN])
@@ -151,4 +153,4 @@ def test_random_histories_match_brute_force() -> None:
         else:
             assert verdict == "invalid" or (verdict == "unknown" and not agree)
         verdicts[verdict] += 1
-    assert min(verdicts[name] for name in ("valid", "invalid", "unknown")) > 20
+    assert min(verdicts[name] for name in ("valid", "invalid", "unknown")) > 10

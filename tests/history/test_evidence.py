@@ -1,4 +1,4 @@
-"""A verdict is valid only with evidence, and sound runs stay valid."""
+"""A verdict is only valid if there is enough evidence, but healthy runs must remain valid."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def done(
 
 
 def pairs(seconds: range, write: str = OK, read: str = OK, **names: str) -> list[Operation]:
-    """Each second a write of that second, and a read of it."""
+    """Return a write and a read of the same value for each of these seconds."""
     return [
         operation
         for at in seconds
@@ -33,7 +33,7 @@ def pairs(seconds: range, write: str = OK, read: str = OK, **names: str) -> list
     ]
 
 
-def dead(seconds: range, **names: str) -> list[Operation]:
+def outage(seconds: range, **names: str) -> list[Operation]:
     return pairs(seconds, UNKNOWN, FAIL, **names)
 
 
@@ -41,126 +41,130 @@ def fault(began: float, ended: float | None, text: str = "paused") -> dict[str, 
     return {"began": began, "ended": ended, "host": "h1", "target": "node", "text": text}
 
 
-SOUND = pairs(range(10))
-EMPTY = done(-1, "read", None)
+HEALTHY = pairs(range(10))
+EMPTY_READ = done(-1, "read", None)
 LOST_SET = [done(20, "add", 1, key="s"), done(21, "read_all", [], key="s")]
 GOOD_SET = [LOST_SET[0], replace(LOST_SET[1], value=[1])]
-WAITED = replace(done(2, "write", "late", UNKNOWN), ended=4)
+SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
 
 
 @pytest.mark.parametrize(
-    ("history", "given", "reason"),
+    ("history", "options", "reason"),
     [
         (
-            pairs(range(1)) + dead(range(1, 1000)),
+            pairs(range(1)) + outage(range(1, 1000)),
             {},
             "the last 1,998 operations got no response: down",
         ),
-        (SOUND + dead(range(10, 13)), {}, "the last 6 operations got no response"),
-        (SOUND + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads got no response"),
-        ([EMPTY, done(0, "write", 0)], {}, "no read observed an update to x (1 attempted)"),
+        (HEALTHY + outage(range(10, 13)), {}, "the last 6 operations got no response"),
+        (HEALTHY + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads got no response"),
+        ([EMPTY_READ, done(0, "write", 0)], {}, "no read observed an update to x (1 attempted)"),
         (
-            [*SOUND, *(done(n, "add", n, UNKNOWN) for n in range(5)), done(11, "read_all", [])],
+            [*HEALTHY, *(done(n, "add", n, UNKNOWN) for n in range(5)), done(11, "read_all", [])],
             {},
             "no read observed an update to x (5 attempted): down",
         ),
         (
-            [*SOUND, replace(EMPTY, of="y"), *(done(n, "write", n, key="y") for n in range(11))],
+            [
+                *HEALTHY,
+                replace(EMPTY_READ, of="y"),
+                *(done(n, "write", n, key="y") for n in range(11)),
+            ],
             {},
             "no read observed an update to y (11 attempted)",
         ),
-        (dead(range(2), client="b") + SOUND, {}, "client b never got a response: down"),
-        ([done(0, "read", None, FAIL, "b"), *SOUND], {"clients": "ab"}, "client b never got"),
-        (SOUND, {"clients": ["a", "b"]}, "client b recorded no operation"),
-        (dead(range(1), key="y") + SOUND, {}, "no operation on y got a response: down"),
-        (SOUND, {"faults": [fault(10, 11), fault(12, 12)]}, "first fault started after"),
-        (SOUND, {"faults": [fault(-5, -4), fault(10, 11)]}, "first fault started after"),
-        (SOUND + dead(range(10, 11)), {"faults": [fault(9.9, None)]}, "no operation succeeded"),
+        (outage(range(2), client="b") + HEALTHY, {}, "client b never got a response: down"),
+        ([done(0, "read", None, FAIL, "b"), *HEALTHY], {"clients": "ab"}, "client b never got"),
+        (HEALTHY, {"clients": ["a", "b"]}, "client b recorded no operation"),
+        (outage(range(1), key="y") + HEALTHY, {}, "no operation on y got a response: down"),
+        (HEALTHY, {"faults": [fault(10, 11), fault(12, 12)]}, "first fault started after"),
+        (HEALTHY, {"faults": [fault(-5, -4), fault(10, 11)]}, "first fault started after"),
+        (HEALTHY + outage(range(10, 11)), {"faults": [fault(9.9, None)]}, "no operation succeeded"),
         (
-            [*SOUND, WAITED, *dead(range(10, 16))],
+            [*HEALTHY, SLOW_WRITE, *outage(range(10, 16))],
             {"faults": [fault(2, 4), fault(9.9, None, "stopped")]},
             "succeeded after the last fault started (h1 node stopped",
         ),
-        (SOUND, {"gaps": ["a child was not recorded"]}, "a child was not recorded"),
-        # The `put` may explain the read, so nobody is accused.
+        (HEALTHY, {"gaps": ["a child was not recorded"]}, "a child was not recorded"),
+        # The unknown `put` operation might explain the read, so this is not a violation.
         (
-            [*SOUND, done(10, "put", 0), done(11, "read", 0)],
+            [*HEALTHY, done(10, "put", 0), done(11, "read", 0)],
             {},
             "1 operation of unknown kind 'put'",
         ),
         (
-            SOUND + LOST_SET,
+            HEALTHY + LOST_SET,
             {"kinds": REGISTERS},
             "s was excluded from this check, but its verdict is invalid: s lost 1",
         ),
         (GOOD_SET, {"kinds": REGISTERS}, "no write, read or swap"),
-        ([replace(one, began=1, ended=1) for one in SOUND], {}, "the same timestamp"),
+        ([replace(one, began=1, ended=1) for one in HEALTHY], {}, "the same timestamp"),
     ],
 )
-def test_too_little_evidence(
-    history: Sequence[Operation], given: dict[str, Any], reason: str
+def test_too_little_evidence_makes_the_verdict_unknown(
+    history: Sequence[Operation], options: dict[str, Any], reason: str
 ) -> None:
-    """Expect unknown; and invalid as soon as another key has a wrong answer."""
-    verdict = judge(history, **given)
+    verdict = judge(history, **options)
     assert verdict.verdict == "unknown"
     assert reason in verdict.reason
+
+    # A violation on another key takes precedence.
     stale = [*pairs(range(2), key="z"), done(3, "read", 0, key="z")]
-    assert judge([*history, *stale], **given).verdict == "invalid"
+    assert judge([*history, *stale], **options).verdict == "invalid"
 
 
 @pytest.mark.parametrize(
-    ("history", "given"),
+    ("history", "options"),
     [
         pytest.param(
-            SOUND + pairs(range(2), client="b", key="y") + dead(range(2, 500), client="b", key="y")
-            + pairs(range(500, 501)),
+            HEALTHY + pairs(range(2), client="b", key="y")
+            + outage(range(2, 500), client="b", key="y") + pairs(range(500, 501)),
             {"faults": [fault(2, None)], "clients": ["a", "b"]},
-            id="a client on a minority, whose failures outnumber all answers",
+            id="a client in a minority partition fails most operations",
         ),
         pytest.param(
-            SOUND + [done(10 + n, "swap", [-1, n], FAIL, "b") for n in range(5)],
+            HEALTHY + [done(10 + n, "swap", [-1, n], FAIL, "b") for n in range(5)],
             {},
-            id="swaps that are refused",
+            id="refused swaps",
         ),
         pytest.param(
-            SOUND + dead(range(2, 3), client="a") + dead(range(3, 4), client="a, renamed"),
+            HEALTHY + outage(range(2, 3), client="a") + outage(range(3, 4), client="a, renamed"),
             {},
             id="a client that Jepsen renames after a timeout",
         ),
-        pytest.param(SOUND + dead(range(10, 11)), {}, id="one last try fails"),
+        pytest.param(HEALTHY + outage(range(10, 11)), {}, id="the last attempt fails"),
         pytest.param(
-            pairs(range(2)) + dead(range(2, 5)) + pairs(range(5, 7)) + dead(range(7, 10)),
+            pairs(range(2)) + outage(range(2, 5)) + pairs(range(5, 7)) + outage(range(7, 10)),
             {},
-            id="it ends in an outage like an earlier one",
+            id="the final outage is no longer than an earlier one",
         ),
         pytest.param(
-            [*SOUND, replace(EMPTY, of="y"), done(10, "write", 1, key="y")],
+            [*HEALTHY, replace(EMPTY_READ, of="y"), done(10, "write", 1, key="y")],
             {},
             id="a key that was written just before the end",
         ),
-        pytest.param(SOUND + GOOD_SET, {"kinds": REGISTERS}, id="registers beside a set"),
-        pytest.param(SOUND + GOOD_SET, {"kinds": SETS}, id="a set beside registers"),
+        pytest.param(HEALTHY + GOOD_SET, {"kinds": REGISTERS}, id="checking only registers"),
+        pytest.param(HEALTHY + GOOD_SET, {"kinds": SETS}, id="checking only sets"),
     ],
 )  # fmt: skip
-def test_sound_runs_are_valid(history: Sequence[Operation], given: dict[str, Any]) -> None:
-    assert judge(history, **given)
+def test_healthy_runs_are_valid(history: Sequence[Operation], options: dict[str, Any]) -> None:
+    assert judge(history, **options)
 
 
 @pytest.mark.parametrize("began", [9.9, 13])
-def test_faults_may_go_on_until_the_clients_end(began: float) -> None:
-    """Given a last fault just before or after the last operation. Expect a note, not a doubt."""
+def test_a_fault_at_the_very_end_of_a_run_only_adds_a_note(began: float) -> None:
     faults = [fault(2, 4), fault(began, began, "killed")]
-    verdict = judge([*SOUND, WAITED, *dead(range(10, 12))], faults=faults)
+    verdict = judge([*HEALTHY, SLOW_WRITE, *outage(range(10, 12))], faults=faults)
     assert verdict
     assert str(verdict).endswith("too early to test the last fault (h1 node killed)")
 
 
-def test_evidence_by_client_and_fault() -> None:
-    """Given a partition that two hosts list, and a kill. Expect one row for each."""
+def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
+    """Both hosts report the same partition, but it gets only one row."""
     cut = fault(2, 4, "no packets from h2") | {"id": "p", "target": "p"}
     faults = [cut, cut | {"host": "h2"}, fault(8, 8, "killed")]
-    others = [done(2.2, "write", "no", FAIL, "b"), *dead(range(3, 4), client="b")]
-    verdict = judge([*SOUND, *others, done(9.7, "read", 9, client="b")], faults=faults)
+    others = [done(2.2, "write", "no", FAIL, "b"), *outage(range(3, 4), client="b")]
+    verdict = judge([*HEALTHY, *others, done(9.7, "read", 9, client="b")], faults=faults)
     assert str(verdict).splitlines() == [
         "valid: no violations found in 22 operations",
         "  answered   refused  unanswered",
@@ -179,20 +183,19 @@ def test_evidence_by_client_and_fault() -> None:
     ("ended", "until", "verdict"),
     [(4, 8, "unknown"), (-3, 8, "unknown"), (-3, -1, "valid"), (10, 20, "valid")],
 )
-def test_a_fault_that_vanished_while_it_was_needed_makes_the_verdict_unknown(
+def test_a_fault_that_ended_early_during_the_run_makes_the_verdict_unknown(
     ended: float, until: float, verdict: str
 ) -> None:
     vanished = {"reason": "its rules were removed", "until": until}
     faults = [fault(-5, ended) | {"id": "partition-1", "vanished": vanished}]
-    found = judge(SOUND, faults=faults)
+    found = judge(HEALTHY, faults=faults)
     assert found.verdict == verdict
     assert ("partition-1 ended early on h1" in found.reason) == (verdict == "unknown")
 
 
-def test_many_clients_and_faults_fit_a_screen() -> None:
-    """Expect the table to keep the client with the fewest answers, and the JSON to keep all."""
+def test_a_long_evidence_table_is_shortened_but_keeps_the_least_successful_client() -> None:
     history = [one for n in range(100) for one in pairs(range(n, n + 1), client=f"c{n}")]
-    history += dead(range(2), client="silent")
+    history += outage(range(2), client="silent")
     verdict = judge(history, faults=[fault(n, n + 0.5) for n in range(100)])
     lines = str(verdict).splitlines()
     assert len(lines) < 20
@@ -204,10 +207,10 @@ def test_many_clients_and_faults_fit_a_screen() -> None:
     ("update", "read"), [("add", "read_all"), ("increment", "read_counter"), ("write", "read")]
 )
 @pytest.mark.parametrize("first", [OK, UNKNOWN])
-def test_unknown_quotes_the_most_frequent_error_and_the_final_read(
+def test_an_unknown_verdict_quotes_the_most_frequent_error_and_the_final_read(
     update: str, read: str, first: str
 ) -> None:
-    """Given an early error that repeats exactly, and a more frequent one with varying IDs."""
+    """Errors that differ only in an ID count as the same error."""
     errors = ["reset", "reset", *(f"request {id} timed out" for id in ("7", "a3-ff", "0xb2"))]
     history = [done(0, update, 1, first)]
     history += (replace(done(n, update, n, UNKNOWN), error=e) for n, e in enumerate(errors, 2))
@@ -219,13 +222,13 @@ def test_unknown_quotes_the_most_frequent_error_and_the_final_read(
 
 
 def test_a_verdict_points_out_that_no_key_was_shared() -> None:
-    separate = SOUND + pairs(range(2), client="b", key="y")
+    separate = HEALTHY + pairs(range(2), client="b", key="y")
     threaded = [*separate, done(20, "read", 9, client="a/Thread-1")]
     for verdict in (judge(separate), judge(threaded, clients=["a", "b"])):
         assert verdict
         assert verdict.evidence.notes == ["no two clients shared a key"]
         assert repr(verdict).endswith("but no two clients shared a key")
-    assert not judge(SOUND + GOOD_SET).evidence.notes
+    assert not judge(HEALTHY + GOOD_SET).evidence.notes
     assert not judge([*separate, done(20, "read", 9, client="b")]).evidence.notes
 
 
@@ -243,15 +246,17 @@ def test_a_client_that_is_always_refused_is_only_a_caveat(update: str, read: str
     assert "client follower was refused 20 times and never succeeded: down" in verdict.reason
 
 
-def test_refusals_are_not_called_missing_responses() -> None:
+def test_refusals_are_not_reported_as_missing_responses() -> None:
     refused = [done(at, "write", at, FAIL) for at in range(10, 20)]
-    assert "the last 10 operations were refused" in judge(SOUND + refused).reason
+    assert "the last 10 operations were refused" in judge(HEALTHY + refused).reason
     assert "no operation succeeded" in judge(refused).reason
-    assert "no operation on y succeeded" in judge([done(0, "add", 1, FAIL, key="y"), *SOUND]).reason
+    assert (
+        "no operation on y succeeded" in judge([done(0, "add", 1, FAIL, key="y"), *HEALTHY]).reason
+    )
 
 
 @pytest.mark.parametrize("method", ["read", "read_all", "read_counter"])
-def test_a_refused_read_is_told_apart_from_an_unanswered_one(method: str) -> None:
+def test_refused_and_unanswered_reads_are_counted_separately(method: str) -> None:
     history = History()
     for reason in ("", "not the leader"):
         with getattr(history, method)("x") as read:

@@ -1,4 +1,4 @@
-"""A history that another language wrote is read, or refused by line and cause."""
+"""Reading history files that programs in other languages have written."""
 
 from __future__ import annotations
 
@@ -17,9 +17,12 @@ def line(**changed: object) -> str:
     return json.dumps(LINE | {"value": 1} | changed, ensure_ascii=False)
 
 
-def test_what_other_languages_write() -> None:
-    """Given a byte order mark, CRLF, blank lines, numbers as names, other keys, a line separator
-    in a string, and a read without a value, which is how JavaScript writes `undefined`."""
+def test_harmless_variations_in_the_format_are_accepted() -> None:
+    """The file has a byte order mark, CRLF, blank lines, numeric names and extra keys.
+
+    One string contains a Unicode line separator. The read has no value, because JavaScript omits
+    `undefined`.
+    """
     first = line(value="a\u2028b", node="h1", error=None)
     text = f"\ufeff{first}\r\n\r\n  \n{json.dumps(LINE | {'kind': 'read'})}\r\n\n"
     assert read(text, strict=True) == [
@@ -29,7 +32,7 @@ def test_what_other_languages_write() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         (line(kind="get"), "write, read, swap, add, read_all, increment, read_counter, got 'get'"),
         (line(began=START * 1e3, ended=START * 1e3), "milliseconds, divide by 1,000"),
@@ -44,6 +47,6 @@ def test_what_other_languages_write() -> None:
         (line()[:-9], "Invalid JSON: .* at column"),
     ],
 )
-def test_a_line_that_would_be_misread(text: str, said: str) -> None:
-    with pytest.raises(UsageError, match=f"x.jsonl, line 3: .*{said}"):
+def test_an_invalid_line_is_rejected_with_its_number_and_the_cause(text: str, message: str) -> None:
+    with pytest.raises(UsageError, match=f"x.jsonl, line 3: .*{message}"):
         read(f"{line()}\n\n{text}", "x.jsonl", strict=True)

@@ -1,4 +1,4 @@
-"""What `faultline.History` records, and what its judges say of it."""
+"""Recording operations with `faultline.History`, and checking the result."""
 
 from __future__ import annotations
 
@@ -18,9 +18,8 @@ from faultline.history.operation import read
 from provision.reporting.exit_codes import UsageError
 
 
-def test_what_no_client_hears_may_have_happened() -> None:
-    """Given blocks that raise. Expect only errors that mean `no answer` to stay in the block, and
-    a write without an answer to be one that may take effect."""
+def test_a_write_that_raises_an_exception_may_still_have_taken_effect() -> None:
+    """The block suppresses only the exceptions that mean that the server did not respond."""
     history = faultline.History(no_answer=(EOFError,))
     for error in (TimeoutError, EOFError):
         with history.write("x", 1):
@@ -48,7 +47,7 @@ def test_what_no_client_hears_may_have_happened() -> None:
     assert history.judge_registers()
 
 
-def test_mistakes_of_a_client_are_named() -> None:
+def test_mistakes_in_client_code_are_explained() -> None:
     history = faultline.History()
     with pytest.raises(json.JSONDecodeError) as raised, history.write("x", 1):
         json.loads("")
@@ -58,9 +57,9 @@ def test_mistakes_of_a_client_are_named() -> None:
     assert history.judge().reason.endswith("never read successfully: the block did not set a value")
 
 
-def test_a_lost_write_is_shown(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """Given many operations and a write that is lost. Expect the log to show that write, the read
-    that misses it and the write that this one saw, and nothing else."""
+def test_a_lost_write_is_logged_with_only_the_operations_that_prove_it(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     history = faultline.History()
     for number in range(100):
         with history.write("x", number):
@@ -87,7 +86,9 @@ def test_a_lost_write_is_shown(tmp_path: Path, caplog: pytest.LogCaptureFixture)
         ("6", 'invalid: x held "6", which had not been written'),
     ],
 )
-def test_a_value_of_another_type(value: object, verdict: str) -> None:
+def test_the_verdict_points_out_a_value_that_differs_only_in_type(
+    value: object, verdict: str
+) -> None:
     history = faultline.History()
     with history.write("x", "5"):
         pass
@@ -96,7 +97,7 @@ def test_a_value_of_another_type(value: object, verdict: str) -> None:
     assert repr(history.judge_registers()) == verdict
 
 
-def test_a_write_that_still_runs_may_be_seen() -> None:
+def test_a_read_may_observe_a_write_that_is_still_in_progress() -> None:
     history = faultline.History()
     with history.write("x", 1):
         with history.read("x") as found:
@@ -104,7 +105,9 @@ def test_a_write_that_still_runs_may_be_seen() -> None:
         assert history.judge_registers()
 
 
-def test_sets_keep_what_was_added() -> None:
+def test_a_set_must_contain_acknowledged_elements_but_not_refused_ones() -> None:
+    """Elements 0 to 6 are acknowledged, 7 times out, and 8 is refused."""
+
     def judged(last: set[int] | None, *, elements: range = range(9)) -> str:
         history = faultline.History()
 
@@ -136,7 +139,7 @@ def test_sets_keep_what_was_added() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changed", "said"),
+    ("changed", "message"),
     [
         ({"ended": 0}, "ended before it began"),
         ({"ended": "2"}, "Expected `float`, got `str` - at `..ended`"),
@@ -144,16 +147,17 @@ def test_sets_keep_what_was_added() -> None:
         ({"kind": "swap"}, "value of a swap"),
     ],
 )
-def test_a_line_that_is_refused(changed: dict[str, object], said: str) -> None:
-    """Expect its number, since other programs write histories too."""
+def test_an_inconsistent_operation_is_rejected_with_its_line_number(
+    changed: dict[str, object], message: str
+) -> None:
     line = {"process": "a", "kind": "write", "of": "x", "began": 1, "ended": 2, "result": "ok"}
     text = "\n".join(json.dumps({**line, "value": [1], **change}) for change in ({}, changed))
-    with pytest.raises(UsageError, match=f"line 2: .*{said}"):
+    with pytest.raises(UsageError, match=f"line 2: .*{message}"):
         read(text)
 
 
-def test_a_forked_child_records_too() -> None:
-    """Given a stale read in a child, and a child that is killed while it writes."""
+def test_operations_in_forked_children_are_recorded() -> None:
+    """One child is killed during a write, and another child makes a stale read."""
     history = faultline.History()
 
     def in_child(work: Callable[[], None]) -> None:
@@ -178,7 +182,9 @@ def test_a_forked_child_records_too() -> None:
     assert history.judge().verdict == "invalid"
 
 
-def test_a_frozen_clock_hides_no_stale_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stale_read_is_detected_even_if_the_clock_is_frozen(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     for name in ("time", "monotonic", "perf_counter"):  # as freezegun does
         monkeypatch.setattr(time, name, lambda: 1.8e9)
     history = faultline.History()
@@ -190,7 +196,7 @@ def test_a_frozen_clock_hides_no_stale_read(monkeypatch: pytest.MonkeyPatch) -> 
     assert history.judge().verdict == "invalid"
 
 
-def test_a_value_counts_as_it_was_given() -> None:
+def test_a_value_is_recorded_before_the_client_can_modify_it() -> None:
     """MongoDB's client adds `_id` to the document that it writes."""
     history, document = faultline.History(), {"a": 1}
     with history.write(b"x", document):
@@ -200,7 +206,7 @@ def test_a_value_counts_as_it_was_given() -> None:
     assert history.judge()
 
 
-def test_a_history_longer_than_one_read_of_its_file() -> None:
+def test_a_history_larger_than_the_read_buffer_is_read_completely() -> None:
     history = faultline.History()
     values = [f"{number}é\t\n" * 3000 for number in range(60)]
     for value in values:

@@ -20,8 +20,7 @@ def test_all_violations_are_reported_together() -> None:
     assert [one.kind for one in verdict.witness] == ["add", "add", "read_all"]
 
 
-def test_one_read_does_not_hide_the_losses_of_another() -> None:
-    """Expect the losses of all final reads, which do not include the unexpected element."""
+def test_losses_from_all_final_reads_are_combined() -> None:
     values = {"a": 5, "b": [*ALL, 3, 99], "c": ALL[:-1], "d": ALL[1:]}
     reads = [done(at, "read_all", values[c], client=c) for at, c in enumerate(values, 20)]
     verdict = judge(ADDS + reads)
@@ -29,7 +28,7 @@ def test_one_read_does_not_hide_the_losses_of_another() -> None:
     assert [add.value for add in verdict.lost] == [0, 11]
 
 
-def test_one_key_does_not_hide_the_losses_of_another() -> None:
+def test_losses_are_reported_before_violations_on_other_keys() -> None:
     def duplicates(keys: str) -> list[Operation]:
         adds = [done(0, "add", 1, key=key) for key in keys]
         return adds + [done(1, "read_all", [1, 1], key=key) for key in keys]

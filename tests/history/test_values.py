@@ -1,4 +1,4 @@
-"""Right systems are not accused for the types of their values, and wrong ones are."""
+"""Comparing values. A different type alone must not cause a violation, but a wrong value must."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from faultline.history.verdict import Verdict
 
 
 def judged(*steps: tuple[Any, ...]) -> Verdict:
-    """Judge steps of (kind, value, result, client) in turn, after a trip through a file."""
+    """Check a sequence of (kind, value, result, client) steps, after saving and reloading it."""
     lines = []
     for at, (kind, value, *rest) in enumerate(steps, 1):
         result, client = *rest, *(OK, "a")[len(rest) :]
@@ -47,7 +47,7 @@ def judged(*steps: tuple[Any, ...]) -> Verdict:
         ({1: "a", (2, 3): "b"}, {(2, 3): "b", 1.0: "a"}),
     ],
 )
-def test_equal_values(written: Any, found: Any) -> None:
+def test_equal_values_of_different_types_match(written: Any, found: Any) -> None:
     assert judged(("write", written), ("read", found))
 
 
@@ -61,7 +61,7 @@ def test_equal_values(written: Any, found: Any) -> None:
         ([1, 2], [2, 1]),
     ],
 )
-def test_different_values(written: Any, found: Any) -> None:
+def test_similar_but_different_values_are_a_violation(written: Any, found: Any) -> None:
     assert judged(("write", written), ("read", found)).verdict == "invalid"
 
 
@@ -76,29 +76,32 @@ def test_different_values(written: Any, found: Any) -> None:
         ([("add", "ab"), ("read_all", "ab")], "a read of x returned 'ab'"),
     ],
 )
-def test_values_that_cannot_be_compared(steps: list[tuple[Any, ...]], reason: str) -> None:
+def test_values_that_cannot_be_compared_make_the_verdict_unknown(
+    steps: list[tuple[Any, ...]], reason: str
+) -> None:
     verdict = judged(*steps)
     assert verdict.verdict == "unknown"
     assert reason in verdict.reason
 
 
 @pytest.mark.parametrize("elements", [{1: "a"}.keys(), map(int, [b"1"]), deque([1]), range(1, 2)])
-def test_any_collection_is_a_set(elements: Any) -> None:
+def test_read_all_accepts_any_iterable(elements: Any) -> None:
     assert judged(("add", 1), ("read_all", elements))
 
 
-def test_the_last_read_of_each_client_counts() -> None:
+def test_each_clients_final_read_must_contain_every_element() -> None:
     polled = [("add", 1), ("add", 2), ("read_all", [1]), ("read_all", [1, 2])]
     assert judged(*polled)
     behind = judged(*polled[:2], ("read_all", [1], OK, "b"), *polled[2:])
     assert (behind.verdict, [add.value for add in behind.lost]) == ("invalid", [2])
-    # An element that a read has shown must stay, though its add had no answer.
+
+    # Once a read has returned an element, it must stay, even if its add was not acknowledged.
     shown = [("add", 1), ("add", 2, UNKNOWN), ("read_all", [1, 2]), ("read_all", [1])]
     assert judged(*shown).verdict == "invalid"
 
 
 @pytest.mark.parametrize(
-    ("steps", "said"),
+    ("steps", "message"),
     [
         ([("add", 1), ("read_all", [1, 1, 1])], "3 copies of 1, more than were added"),
         ([("add", 1, FAIL), ("read_all", [1])], "add x 1 (refused)"),
@@ -109,7 +112,7 @@ def test_the_last_read_of_each_client_counts() -> None:
         ([("add", 1), ("read_all", None)], "x lost 1 of 1"),
     ],
 )
-def test_a_wrong_set(steps: list[tuple[Any, ...]], said: str) -> None:
+def test_set_violations_are_explained(steps: list[tuple[Any, ...]], message: str) -> None:
     verdict = judged(*steps)
     assert verdict.verdict == "invalid"
-    assert said in str(verdict)
+    assert message in str(verdict)

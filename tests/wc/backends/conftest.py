@@ -1,5 +1,4 @@
-"""One plain Redis with each of the two libraries: streams and the server's clock, or sorted sets
-and the caller's."""
+"""Single Redis servers that are shared by all the tests in a module."""
 
 from __future__ import annotations
 
@@ -16,7 +15,11 @@ from wc.backends.redis.replica import Replica
 def backend(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
-    """For all tests of a module, which keep apart by the names of their jobs."""
+    """A server with each of the two function libraries. Tests must use distinct job names.
+
+    The default library uses streams and the server's clock. Raft mode's library uses sorted sets
+    and the caller's clock.
+    """
     folder = tmp_path_factory.mktemp("backend")
     cluster = Cluster(folder, 1) if request.param == "streams" else PlainRaft(folder)
     with cluster:
@@ -24,8 +27,15 @@ def backend(
 
 
 @pytest.fixture
-def one(backend: Cluster) -> Iterator[Replica]:
-    """Its replica, as a driver sees it."""
+def replica(backend: Cluster) -> Iterator[Replica]:
+    """A driver's connection to the ``backend`` server."""
     replicas = backend.replicas()
     yield replicas.all[0]
     replicas.close()
+
+
+@pytest.fixture(scope="module")
+def one_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A cluster with one host, h1, and the default function library."""
+    with Cluster(tmp_path_factory.mktemp("single"), nodes=1) as cluster:
+        yield cluster

@@ -1,4 +1,4 @@
-"""Cuts without a firewall: calls to a real Redis stall as if packets were dropped."""
+"""Simulated partitions, which stall calls to a real Redis as if packets were being dropped."""
 
 from __future__ import annotations
 
@@ -15,10 +15,12 @@ from wc.backends.redis.cuts import StallingConnection
 pytestmark = pytest.mark.cluster
 
 
-@pytest.mark.parametrize(("direction", "arrives"), [("to", False), ("from", True)])
-def test_a_call_stalls(servers: Cluster, tmp_path: Path, direction: str, arrives: bool) -> None:
-    port = servers.nodes[0].port
-    options = replica.options("admin", servers.passwords["admin"], 60) | {"port": port}
+@pytest.mark.parametrize(("direction", "reaches_redis"), [("to", False), ("from", True)])
+def test_a_call_stalls_until_the_partition_heals_or_it_times_out(
+    one_host: Cluster, tmp_path: Path, direction: str, reaches_redis: bool
+) -> None:
+    port = one_host.nodes[0].port
+    options = replica.options("admin", one_host.passwords["admin"], 60) | {"port": port}
     direct = redis.Redis("127.0.0.1", **options)
     connection = StallingConnection(cuts=tmp_path, host="127.0.0.1", **options)
     cut = tmp_path / f"127.0.0.1:{port}_{direction}_partition-1"
@@ -27,19 +29,22 @@ def test_a_call_stalls(servers: Cluster, tmp_path: Path, direction: str, arrives
         connection.send_command("INCR", direction)
         return connection.read_response()
 
-    # If a cut ends before the time-out; expect the call to go on
+    # A stalled call completes when the partition heals.
     assert call() == 1
     cut.touch()
     with ThreadPoolExecutor() as pool:
         answer = pool.submit(call)
-        eventually(lambda: direct.get(direction) == b"%d" % (1 + arrives), "the call arrives")
+        eventually(
+            lambda: direct.get(direction) == b"%d" % (1 + reaches_redis), "the call is stalled"
+        )
         assert not answer.done()
         cut.unlink()
         assert answer.result() == 2
-    # If it lasts; expect a time-out, for a new connection too
+
+    # If the partition lasts, the call times out, and so does the attempt to reconnect.
     connection.socket_timeout = connection.socket_connect_timeout = 0.1
     cut.touch()
     for reason in ("Timeout reading", "Timeout connecting"):
         with pytest.raises(redis.TimeoutError, match=reason):
             call()
-    assert direct.get(direction) == b"%d" % (2 + arrives)
+    assert direct.get(direction) == b"%d" % (2 + reaches_redis)

@@ -1,11 +1,14 @@
-"""Redis keeps what a function wrote before an error. Here calls fail because a key has a wrong
-type, or no memory is free. Repeated, each must do all that it would have done."""
+"""Retrying a failed Redis function must have the same effect as one successful call.
+
+Redis does not roll back the writes that a function made before an error. These tests make calls
+fail with a key of the wrong type, or with a lack of memory.
+"""
 
 from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -31,19 +34,18 @@ LARGE = delta.pack({f"{number:01000}": 1 for number in range(1 + LARGE_BYTES // 
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
-    with Cluster(tmp_path_factory.mktemp("errors"), 1) as cluster:
-        yield cluster.client("h1")
+def client(one_host: Cluster) -> redis.Redis:
+    return one_host.client("h1")
 
 
-def history(client: redis.Redis, job: str, attempt: Attempt) -> dict[str, Any]:
-    """Call every function by ``attempt``. Return their results, and what the replica holds."""
+def run_scenario(client: redis.Redis, job: str, attempt: Attempt) -> dict[str, Any]:
+    """Call every function through ``attempt``, and return the replies and the final state."""
     queue, store = WorkQueue(client, job, "h1"), ResultStore(client, job)
-    said: list[Any] = []
+    replies: list[Any] = []
 
     def call(act: Callable[[], Any]) -> Any:
-        said.append(attempt(act))
-        return said[-1]
+        replies.append(attempt(act))
+        return replies[-1]
 
     def commit(claim: Any, packed: bytes) -> None:
         commits = [Commit(claim.seq, claim.entry, packed)]
@@ -82,7 +84,7 @@ def history(client: redis.Redis, job: str, attempt: Attempt) -> dict[str, Any]:
     view.refresh(store)
     status = store.status(["h1"])
     return {
-        "said": said,
+        "replies": replies,
         "applied": list(bitmap.members(dots.applied)),
         "retracted": list(bitmap.members(dots.retracted)),
         "through": dots.through,
@@ -96,10 +98,10 @@ def history(client: redis.Redis, job: str, attempt: Attempt) -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def expected(client: redis.Redis) -> dict[str, Any]:
-    return history(client, "undisturbed", lambda act: act())
+    return run_scenario(client, "undisturbed", lambda act: act())
 
 
-def test_the_history_has_every_kind_of_dot(expected: dict[str, Any]) -> None:
+def test_the_scenario_covers_applied_and_retracted_splits(expected: dict[str, Any]) -> None:
     assert expected["applied"] == [1, 2, 3, 4, 7, 8]
     assert expected["retracted"] == [1, 2, 10]
     assert expected["counts"] == {"w": 7 + 4 + 8, "w4": 1, "w7": 1, "w8": 1}
@@ -107,15 +109,16 @@ def test_the_history_has_every_kind_of_dot(expected: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("name", [key.partition("}:")[2] for key in JobKeys("").all(["h1"])])
-def test_a_key_of_a_wrong_type(client: redis.Redis, expected: dict[str, Any], name: str) -> None:
-    # Given a key of a type that no job uses, at each call; if the call fails, and is repeated
-    # with the right key; expect all to be as if nothing had happened
+def test_calls_can_be_retried_after_a_wrong_type_error(
+    client: redis.Redis, expected: dict[str, Any], name: str
+) -> None:
+    """Before each call, the key is temporarily replaced with a set, which no job uses."""
     job = f"wrong-{name.replace(':', '-')}"
-    key, aside = f"{{{job}}}:{name}", f"{{{job}}}:aside"
+    key, backup = f"{{{job}}}:{name}", f"{{{job}}}:backup"
 
     def attempt(act: Callable[[], Any]) -> Any:
         if client.exists(key):
-            client.rename(key, aside)
+            client.rename(key, backup)
         client.sadd(key, "odd")
         try:
             result, failed = act(), False
@@ -123,15 +126,16 @@ def test_a_key_of_a_wrong_type(client: redis.Redis, expected: dict[str, Any], na
             failed = True
         if client.type(key) == b"set":
             client.unlink(key)
-        if client.exists(aside):
-            client.rename(aside, key)
+        if client.exists(backup):
+            client.rename(backup, key)
         return act() if failed else result
 
-    assert history(client, job, attempt) == expected
+    assert run_scenario(client, job, attempt) == expected
 
 
-def test_no_free_memory(client: redis.Redis, expected: dict[str, Any]) -> None:
-    # Given a Redis without free memory, at each call
+def test_calls_can_be_retried_after_an_out_of_memory_error(
+    client: redis.Redis, expected: dict[str, Any]
+) -> None:
     def attempt(act: Callable[[], Any]) -> Any:
         client.config_set("maxmemory", 1)
         try:
@@ -141,12 +145,13 @@ def test_no_free_memory(client: redis.Redis, expected: dict[str, Any]) -> None:
             client.config_set("maxmemory", 0)
         return act()
 
-    # If it is repeated with free memory; expect all to be as if nothing had happened
-    assert history(client, "full", attempt) == expected
+    assert run_scenario(client, "full", attempt) == expected
 
 
-def test_the_status_for_an_earlier_version(client: redis.Redis, expected: dict[str, Any]) -> None:
-    # Given a call with the keys that the first release passes; expect only the fields that it knows
+def test_status_gives_a_client_from_the_first_release_only_the_fields_it_knows(
+    client: redis.Redis, expected: dict[str, Any]
+) -> None:
+    """That release passes fewer keys to the function."""
     keys = JobKeys("undisturbed")
     names = [keys.manifest, keys.files, keys.digest, keys.dead, keys.stats, keys.published]
     names += [keys.voids, keys.bases, keys.applied("h1"), keys.retracted("h1")]

@@ -1,18 +1,19 @@
-"""The client that follows a leader, against a real Redis behind two nodes that are proxies."""
+"""The Raft client follows the leader. The two nodes are proxies for one real Redis server."""
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.wc.support.cluster import eventually
+from tests.wc.support.cluster import SECONDS, eventually
 from tests.wc.support.raft_cluster import PlainRaft
 from tests.wc.support.resp_proxy import RespProxy
 from wc.backends.api import Commit, Rejected, Unavailable
 from wc.backends.raft import nodes
-from wc.backends.raft import replica as raft_replica
 from wc.backends.raft.replica import RaftReplica
+from wc.backends.redis.result_store import LARGE_BYTES
 from wc.core.config import ReplicaAddress
 from wc.counts import delta
 
@@ -27,7 +28,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PlainRaft]:
 
 
 class Pair:
-    """Two nodes; ``replica`` asks the first one first."""
+    """Two nodes, and a client that initially treats the first one as the leader."""
 
     def __init__(self, server: PlainRaft) -> None:
         self.first, self.second = (RespProxy(server.nodes[0].port) for _ in range(2))
@@ -38,7 +39,7 @@ class Pair:
 
 @pytest.fixture
 def pair(server: PlainRaft, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
-    monkeypatch.setattr(raft_replica, "ANSWER_SECONDS", 0.5)
+    monkeypatch.setattr(nodes, "PROBE_SECONDS", SECONDS)  # the machine may be busy
     made = Pair(server)
     yield made
     made.replica.close()
@@ -47,7 +48,7 @@ def pair(server: PlainRaft, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
 
 
 def always(answer: bytes) -> Callable[[list[bytes]], bytes | None]:
-    """For all but what says who one is."""
+    """Return a rule that gives this reply to every command except those that open a connection."""
     return lambda words: None if words[0] in (b"HELLO", b"AUTH", b"CLIENT", b"PING") else answer
 
 
@@ -69,66 +70,90 @@ def applied(pair: Pair, job: str) -> int:
         b"-TIMEOUT not committed yet\r\n",
         b"",
     ],
-    ids=["moved", "no leader", "loading", "no cluster", "time-out", "broken"],
+    ids=["moved", "no leader", "loading", "no cluster", "timeout", "disconnected"],
 )
-def test_the_leader_is_followed(pair: Pair, answer: bytes, request: pytest.FixtureRequest) -> None:
+def test_the_client_switches_to_the_node_that_leads(
+    pair: Pair, answer: bytes, request: pytest.FixtureRequest
+) -> None:
     job = request.node.callspec.id.replace(" ", "-")
     pair.first.rule = always(answer % pair.second.port if b"%d" in answer else answer)
     assert commit(pair, job) == [True]
-    # Expect the second to be asked from now on
+
+    # Later calls go straight to the second node.
     asked = len(pair.first.requests)
     assert applied(pair, job) == 1
     assert len(pair.first.requests) == asked
     assert pair.replica.available()
 
 
-@pytest.mark.parametrize("lost", ["breaks", "silent"])
-def test_what_was_carried_out_is_not_done_twice(pair: Pair, lost: str) -> None:
-    # If a node carries out a commit, and the answer is lost; expect the repetition to find it done
-    pair.first.lost = lambda words: lost if words[0] == b"FCALL" else ""
-    pair.first.rule = lambda words: DOWN if words[0] == b"EXISTS" else None
-    assert commit(pair, lost) == [False]
-    assert applied(pair, lost) == 1
-    # In a transaction too
-    large = delta.pack({f"word{n}": 1 for n in range(20_000)})
-    pair.replica.nodes.find_leader()
-    pair.second.lost = lambda words: lost if words[0] == b"EXEC" else ""
-    pair.second.rule = lambda words: DOWN if words[0] == b"EXISTS" else None
-    pair.first.lost, pair.first.rule = (lambda _: ""), (lambda _: None)
-    store = pair.replica.job(lost)
-    assert store.commit("h1", [Commit(2, "", large)], settle=False) == [False]
-    assert store.deltas("h1", [2]) == [large]
+def lose_reply(node: RespProxy, command: bytes, failure: str) -> None:
+    """Make a node carry out a command, fail to reply, and then lose its leadership."""
+    executed = threading.Event()
+
+    def lost(words: list[bytes]) -> str:
+        if words[0] != command:
+            return ""
+        executed.set()
+        return failure
+
+    # The client checks for leadership with EXISTS. Delay that, so that the retry comes second.
+    node.rule = lambda words: DOWN if words[0] == b"EXISTS" and executed.wait(SECONDS) else None
+    node.lost = lost
 
 
-def test_without_a_leader_the_replica_is_away_until_there_is_one(
+def test_a_commit_is_applied_once_if_the_connection_breaks(pair: Pair) -> None:
+    lose_reply(pair.first, b"FCALL", "breaks")
+    assert commit(pair, "broken") == [False]
+    assert applied(pair, "broken") == 1
+
+
+def test_a_commit_is_applied_once_if_the_reply_times_out(pair: Pair) -> None:
+    # Shorten the timeout only for this connection, and only after it has logged in.
+    pool = pair.replica.nodes.leader.connection_pool
+    connection = pool.get_connection()
+    connection.update_current_socket_timeout(0.05)
+    pool.release(connection)
+    lose_reply(pair.first, b"FCALL", "silent")
+    assert commit(pair, "silent") == [False]
+    assert applied(pair, "silent") == 1
+
+
+def test_a_large_commit_is_applied_once_if_its_transaction_gets_no_reply(pair: Pair) -> None:
+    large = delta.pack({f"{n:01000}": 1 for n in range(1 + LARGE_BYTES // 1000)})
+    lose_reply(pair.first, b"EXEC", "breaks")
+    store = pair.replica.job("large")
+    assert store.commit("h1", [Commit(1, "", large)], settle=False) == [False]
+    assert store.deltas("h1", [1]) == [large]
+
+
+def test_the_replica_is_unavailable_until_a_leader_is_elected(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(nodes.Nodes.find_leader, "__defaults__", (0.2,))
+    monkeypatch.setattr(nodes.Nodes.find_leader, "__defaults__", (0.06,))
     pair.first.rule = always(DOWN)
     pair.second.close()
     with pytest.raises(Unavailable, match=r"no leader.* 1 of 2 nodes .*\(h2\)") as caught:
         commit(pair, "down")
     assert not pair.replica.available()
     assert pair.replica.failure_reason() == caught.value.reason
-    # If there is a leader again; expect the probe to find it
+
+    # The first node becomes the leader.
     pair.first.rule = lambda _: None
-    eventually(pair.replica.available, "the replica is used again")
+    eventually(pair.replica.available, "the replica is available")
     assert commit(pair, "down") == [True]
 
 
-def test_what_is_not_about_the_leader_is_an_answer(pair: Pair) -> None:
+def test_errors_unrelated_to_leadership_are_not_retried(pair: Pair) -> None:
     pair.first.rule = lambda words: b"-OOM no memory\r\n" if words[0] == b"FCALL" else None
     with pytest.raises(Rejected, match="OOM"):
         commit(pair, "oom")
     assert pair.second.requests == []
 
 
-def test_the_time_is_the_leaders(pair: Pair) -> None:
-    # Given a leader whose clock is far ahead
-    ahead = b"*2\r\n$10\r\n4102444800\r\n$1\r\n0\r\n"
-    pair.first.rule = lambda words: ahead if words[0] == b"TIME" else None
+def test_the_client_uses_the_current_leaders_clock(pair: Pair) -> None:
+    year_2100 = b"*2\r\n$10\r\n4102444800\r\n$1\r\n0\r\n"
+    pair.first.rule = lambda words: year_2100 if words[0] == b"TIME" else None
     assert 4102444800 <= pair.replica.nodes.now() < 4102444900
-    # If another leads; expect the time to be that one's
     pair.first.rule = always(DOWN)
     pair.replica.nodes.find_leader()
     assert pair.replica.nodes.now() < 4102444800

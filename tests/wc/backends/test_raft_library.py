@@ -1,4 +1,4 @@
-"""The library for Raft has nothing that the module refuses, or that would differ between nodes."""
+"""Raft mode's function library must use only deterministic commands that RedisRaft supports."""
 
 from __future__ import annotations
 
@@ -11,32 +11,37 @@ from wc.backends.redis.functions import SORTED_SETS, STREAMS, Library
 
 pytestmark = pytest.mark.cluster
 
-#: Besides what Redis itself calls nondeterministic.
-REFUSED = {"SELECT", "SAVE", "BGSAVE", "TIME", "WATCH", "SYNC", "PSYNC", "REPLICAOF", "DEBUG"}
+#: Commands that RedisRaft rejects, in addition to those that Redis marks as nondeterministic.
+UNSUPPORTED = {"SELECT", "SAVE", "BGSAVE", "TIME", "WATCH", "SYNC", "PSYNC", "REPLICAOF", "DEBUG"}
 
 
 def calls(library: Library) -> set[str]:
-    """The commands that it calls."""
+    """Return the Redis commands that a library calls."""
     found = set(re.findall(r"redis\.p?call\('(\w+)'", library.source))
     found |= set(re.findall(r"with_all\('(\w+)'", library.source))
-    # Each call names its command.
+
+    # The search above misses commands that are held in variables. Only with_all may do that.
     assert re.findall(r"redis\.p?call\(([^'].*)", library.source) == [
         "command, key, unpack(batch))"
     ]
     return found
 
 
-def refused(cluster: Cluster, library: Library) -> set[str]:
+def unsupported_calls(cluster: Cluster, library: Library) -> set[str]:
     client, names = cluster.client("h1"), sorted(calls(library))
     client.set_response_callback("COMMAND", lambda rows: rows)
     rows = client.execute_command("COMMAND", "INFO", *names)
     tips = {name: row[7] for name, row in zip(names, rows, strict=True)}
-    chance = {name for name in names if b"nondeterministic_output" in tips[name]}
-    return chance | (set(names) & REFUSED) | {name for name in names if name.startswith("X")}
+    nondeterministic = {name for name in names if b"nondeterministic_output" in tips[name]}
+    return (
+        nondeterministic
+        | (set(names) & UNSUPPORTED)
+        | {name for name in names if name.startswith("X")}
+    )
 
 
-def test_nothing_that_raft_refuses(backend: Cluster) -> None:
-    assert refused(backend, SORTED_SETS) == set()
-    assert {"TIME", "XADD", "XREADGROUP", "XPENDING"} <= refused(backend, STREAMS)
+def test_the_raft_library_calls_no_unsupported_commands(one_host: Cluster) -> None:
+    assert unsupported_calls(one_host, SORTED_SETS) == set()
+    assert {"TIME", "XADD", "XREADGROUP", "XPENDING"} <= unsupported_calls(one_host, STREAMS)
     for word in ("math.random", "os.", "io."):
         assert word not in SORTED_SETS.source

@@ -1,5 +1,4 @@
-"""Jobs on three real nodes, if the environment names a server and a module: nodes that are killed,
-two at once, and one that loses its disk."""
+"""Jobs on three real RedisRaft nodes. These tests are skipped unless RedisRaft is installed."""
 
 from __future__ import annotations
 
@@ -25,14 +24,14 @@ Words = tuple[str, dict[str, int]]
 @pytest.fixture(scope="module")
 def raft(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RaftCluster]:
     with RaftCluster(tmp_path_factory.mktemp("raft")) as cluster:
-        cluster.count_slowly()
+        cluster.environment["FAULTLINE_KERNEL"] = "python"  # so that jobs outlast the faults
         cluster.start()
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def words(tmp_path_factory: pytest.TempPathFactory) -> Words:
-    """A pattern of files, and what they count."""
+    """Write the input files, and return their glob pattern and their word counts."""
     folder, counts = tmp_path_factory.mktemp("words"), Counter[str]()
     for number in range(FILES):
         text = "".join(f"w{number} of{n % 97} the\n" for n in range(LINES))
@@ -42,7 +41,7 @@ def words(tmp_path_factory: pytest.TempPathFactory) -> Words:
 
 
 def states(cluster: RaftCluster) -> dict[str, str]:
-    """Each node's state as the leader has it; {} without one."""
+    """Return each node's state according to the leader, or {} if there is no leader."""
     replica = cluster.replica("admin")
     try:
         nodes: dict[str, str] = replica.server()["raft"]["nodes"]
@@ -53,19 +52,21 @@ def states(cluster: RaftCluster) -> dict[str, str]:
         replica.close()
 
 
-def whole(cluster: RaftCluster) -> dict[str, str]:
-    """The states once all nodes are members that take part."""
+def wait_until_healthy(cluster: RaftCluster) -> dict[str, str]:
+    """Wait until all nodes are connected, and return their states."""
 
-    def all_there() -> dict[str, str]:
+    def healthy_states() -> dict[str, str]:
         now = states(cluster)
         return now if sorted(now.values()) == ["connected", "connected", "leads"] else {}
 
-    found: dict[str, str] = eventually(all_there, "all nodes take part")
+    found: dict[str, str] = eventually(healthy_states, "all nodes are connected")
     return found
 
 
 def leader(cluster: RaftCluster) -> Node:
-    return cluster.node(next(n for n, state in whole(cluster).items() if state == "leads"))
+    return cluster.node(
+        next(n for n, state in wait_until_healthy(cluster).items() if state == "leads")
+    )
 
 
 def applied(cluster: RaftCluster, job: str) -> int:
@@ -78,20 +79,22 @@ def applied(cluster: RaftCluster, job: str) -> int:
         replica.close()
 
 
-def require_exact(cluster: RaftCluster, job: str, words: Words) -> None:
+def assert_exact_counts(cluster: RaftCluster, job: str, words: Words) -> None:
     (outcome,) = cluster.wait(job)
     assert outcome["complete"], outcome
     assert cluster.counts(job)[0] == words[1]
 
 
-def test_one_node_is_killed_again_and_again(raft: RaftCluster, words: Words) -> None:
+def test_a_job_finishes_while_nodes_are_killed_one_at_a_time(
+    raft: RaftCluster, words: Words
+) -> None:
     raft.submit("killed", words[0], SPLIT_BYTES)
     ended, kills = threading.Event(), 0
 
     def kill() -> None:
         nonlocal kills
         while not ended.is_set():
-            # Now the one that leads, now another, once all are there again
+            # Alternate between the leader and a follower. leader() waits for all nodes to recover.
             first = leader(raft)
             victim = first if kills % 2 == 0 else next(n for n in raft.nodes if n is not first)
             victim.kill_redis()
@@ -101,17 +104,16 @@ def test_one_node_is_killed_again_and_again(raft: RaftCluster, words: Words) -> 
     killer = threading.Thread(target=kill)
     killer.start()
     try:
-        require_exact(raft, "killed", words)
+        assert_exact_counts(raft, "killed", words)
     finally:
         ended.set()
         killer.join()
     assert kills > 1
 
 
-def test_two_killed_nodes_are_waited_for(raft: RaftCluster, words: Words) -> None:
+def test_a_job_waits_while_a_majority_of_nodes_is_down(raft: RaftCluster, words: Words) -> None:
     raft.submit("waits", words[0], SPLIT_BYTES)
-    eventually(lambda: applied(raft, "waits") > 0, "the job has begun")
-    # If two nodes are killed; expect the driver to say so, and nothing to end
+    eventually(lambda: applied(raft, "waits") > 0, "the job has started")
     first = leader(raft)
     victims = [first, next(node for node in raft.nodes if node is not first)]
     for node in victims:
@@ -124,16 +126,17 @@ def test_two_killed_nodes_are_waited_for(raft: RaftCluster, words: Words) -> Non
         troubles: dict[str, str] = folder.read_progress()[0].get("troubles", {})
         return troubles.get("replica h1", "")
 
-    eventually(lambda: all(fact in reason() for fact in facts), "the driver says why")
+    eventually(lambda: all(fact in reason() for fact in facts), "the driver reports the cause")
     assert folder.outcome() is None
-    # If one returns; expect the job to go on, and to be right
+
+    # One node is enough to restore the majority.
     victims[0].start_redis()
-    require_exact(raft, "waits", words)
+    assert_exact_counts(raft, "waits", words)
     victims[1].start_redis()
-    whole(raft)
+    wait_until_healthy(raft)
 
 
-def test_a_node_that_lost_its_disk_joins_again(raft: RaftCluster, words: Words) -> None:
+def test_a_node_that_lost_its_disk_rejoins_the_cluster(raft: RaftCluster, words: Words) -> None:
     node = leader(raft)
     node.kill_redis()
     for path in node.folder.glob("raft*"):
@@ -143,10 +146,11 @@ def test_a_node_that_lost_its_disk_joins_again(raft: RaftCluster, words: Words) 
         f"{node.name} is uninitialized"
     )
     raft_admin.load(config.load(node.config_path), SECONDS)
-    whole(raft)
-    # Expect it to have the functions and what was counted, and to need nothing more
-    has = raft.client(node.name).execute_command("RAFT.DEBUG", "EXEC", "FUNCTION", "LIST")
-    assert b"wc" in has[0]
+    wait_until_healthy(raft)
+
+    # The node receives the function library from its peers, so a second load changes nothing.
+    libraries = raft.client(node.name).execute_command("RAFT.DEBUG", "EXEC", "FUNCTION", "LIST")
+    assert b"wc" in libraries[0]
     raft.submit("again", words[0], SPLIT_BYTES)
-    require_exact(raft, "again", words)
+    assert_exact_counts(raft, "again", words)
     assert raft_admin.load(config.load(node.config_path), SECONDS)["changed"] is False

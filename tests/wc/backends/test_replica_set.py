@@ -1,36 +1,35 @@
-"""The grace period of replicas."""
+"""How long a ReplicaSet waits for slow replicas."""
 
 from __future__ import annotations
 
 import time
-from contextlib import closing
 
 import pytest
-from msgspec.structs import replace
+import redis
 
-from tests.wc.support.cluster import Cluster, eventually
-from tests.wc.support.resp_proxy import RespProxy
-from wc.backends import replica_set
-from wc.core import config
+from wc.backends.replica_set import GRACE_SECONDS, WATCH_SECONDS, ReplicaSet
 
 pytestmark = pytest.mark.cluster
 
 
-def test_a_driver_hears_a_distant_replica(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Given a replica whose round trip exceeds the grace period. Expect its answers all the same,
-    once the round trip is known: without them repair never ends."""
-    monkeypatch.setattr(replica_set, "GRACE_SECONDS", 0.0)
-    settings = config.load(cluster.node("h1").config_path)
-    own, other, _ = settings.replicas
-    with closing(RespProxy(other.port)) as link:
-        link.rule = lambda _: time.sleep(0.2)
-        addresses = own, replace(other, host="127.0.0.1", port=link.port)
-        with closing(
-            replica_set.ReplicaSet(replace(settings, replicas=addresses), "driver")
-        ) as replicas:
-            eventually(
-                lambda: len(replicas.ask_all(lambda replica: replica.client.ping())) == 2,
-                "both replicas answer in time",
-            )
+def test_a_driver_learns_to_wait_for_a_distant_replica(stepped, monkeypatch):
+    """If it always gave up after the default grace period, that replica would never be repaired."""
+    execute, responders = redis.Redis.execute_command, []
+
+    def execute_with_latency(client, *args, **options):
+        if client.connection_pool.connection_kwargs["port"] == stepped.node("h3").port:
+            time.sleep(2 * GRACE_SECONDS)
+        return execute(client, *args, **options)
+
+    def ping_twice(config):
+        replicas = ReplicaSet(config, "driver")
+        replicas.watch("driver")  # this measures the round-trip times
+        for _ in range(2):
+            responders.append(sorted(replicas.ask_all(lambda replica: replica.client.ping())))
+            time.sleep(5 * WATCH_SECONDS)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(redis.Redis, "execute_command", execute_with_latency)
+        stepped.call("h1", ping_twice)
+        stepped.wait_until(lambda: len(responders) == 2, "both pings finish")
+    assert responders == [["h1", "h2"], ["h1", "h2", "h3"]]

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import ssl
 import threading
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime
-from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -29,22 +30,51 @@ def issue(address: str = "127.0.0.1", authority: bytes = OURS, expires: datetime
     return certificates.for_host("h1", address, KEY, authority, expires).pem
 
 
+FILES = {
+    "ca": certificates.for_authority(OURS, FUTURE).pem,
+    "system": certificates.for_authority(FOREIGN, FUTURE).pem,
+    "key": KEY,
+    "client": issue(),
+    "server": issue(),
+}
+
+
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """A plaintext server and valid certificates, on a machine that trusts a foreign authority."""
-    for name, authority in (("ca", OURS), ("system", FOREIGN)):
-        (tmp_path / name).write_bytes(certificates.for_authority(authority, FUTURE).pem)
-    for name, content in (("key", KEY), ("client", issue()), ("server", issue())):
-        (tmp_path / name).write_bytes(content)
-    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system"))
-    with Cluster(tmp_path, nodes=1) as started:
-        yield started
+def cluster(one_host: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    """A host with valid certificates, on a machine that also trusts a foreign authority."""
+    folder, path = one_host.folder, one_host.nodes[0].config_path
+    for name, content in FILES.items():
+        (folder / name).write_bytes(content)
+    monkeypatch.setenv("SSL_CERT_FILE", str(folder / "system"))
+    original = path.read_text()
+    yield one_host
+    path.write_text(original)
+
+
+@contextmanager
+def short_handshake_timeout() -> Iterator[None]:
+    """Shorten the wait for a plaintext server, which never replies to a TLS handshake."""
+    handshake = ssl.SSLSocket.do_handshake
+
+    def impatient_handshake(connection: ssl.SSLSocket) -> None:
+        connection.settimeout(0.05)
+        handshake(connection)
+
+    with mock.patch.object(ssl.SSLSocket, "do_handshake", impatient_handshake):
+        yield
+
+
+def restart(cluster: Cluster, *options: str) -> None:
+    node = cluster.nodes[0]
+    if node.server is not None:
+        node.kill_redis()
+    node.start_redis(*options)
 
 
 def restart_with_tls(cluster: Cluster) -> None:
     node, folder = cluster.nodes[0], cluster.folder
-    node.kill_redis()
-    node.start_redis(
+    restart(
+        cluster,
         *("--port", "0", "--tls-port", str(node.port), "--tls-ca-cert-file", f"{folder}/ca"),
         *("--tls-cert-file", f"{folder}/server", "--tls-key-file", f"{folder}/key"),
     )
@@ -57,7 +87,7 @@ def connect(cluster: Cluster, **settings: object) -> closing[Replica]:
     return closing(open_replicas(config.load(path), "driver")[0])
 
 
-BAD = {
+BAD_CERTIFICATES = {
     "verify.*expired": ("server", issue(expires=PAST)),
     "verify.*issuer": ("server", issue(authority=FOREIGN)),
     "verify.*address": ("server", issue(address="127.0.0.2")),
@@ -67,13 +97,13 @@ BAD = {
 }
 
 
-@pytest.mark.parametrize("cause", BAD)
+@pytest.mark.parametrize("cause", BAD_CERTIFICATES)
 def test_a_bad_certificate_is_explained(cluster: Cluster, cause: str) -> None:
-    # Given a bad certificate on one side
-    side, content = BAD[cause]
+    side, content = BAD_CERTIFICATES[cause]
     (cluster.folder / side).write_bytes(content)
     restart_with_tls(cluster)
-    # Expect the cause and the remedy, whether the client asks a Redis or a Sentinel
+
+    # In "wait" mode, the client connects to a Sentinel first.
     for mode in ("crdt", "wait"):
         with (
             connect(cluster, replication=mode, sentinels=cluster.addresses()) as replica,
@@ -82,45 +112,43 @@ def test_a_bad_certificate_is_explained(cluster: Cluster, cause: str) -> None:
             replica.client.ping()
 
 
-def test_a_client_waits_for_its_server_to_switch(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("wc.backends.redis.replica.ANSWER_SECONDS", 1.0)
-    # Given a client on a host with simulated partitions, and a server that has not switched yet
+def test_a_client_waits_for_its_server_to_switch_to_tls(cluster: Cluster) -> None:
+    restart(cluster)
     with connect(cluster, cuts=str(cluster.folder / "cuts")) as replica:
-        # Expect no fallback to plaintext
-        with pytest.raises(Unavailable, match="TLS"):
+        with short_handshake_timeout(), pytest.raises(Unavailable, match="TLS"):
             replica.client.ping()
-        # If the server switches, expect the client to recover
         restart_with_tls(cluster)
         eventually(replica.available, "the client reconnects")
-        # If the server dies, expect an ordinary connection error
+
+        # A dead server causes an ordinary connection error, as it does without TLS.
         cluster.nodes[0].kill_redis()
         with pytest.raises(Unavailable):
             replica.client.ping()
         assert list(replica.errors.kinds()) == ["no answer"]
 
 
-def test_data_is_saved_from_a_plaintext_server_that_has_no_socket(cluster: Cluster) -> None:
+def test_enabling_tls_saves_the_data_of_a_plaintext_server_without_a_unix_socket(
+    cluster: Cluster,
+) -> None:
     node = cluster.nodes[0]
-    (node.folder / "dump.rdb").unlink()
-    with connect(cluster):  # turns on TLS in the configuration
+    (node.folder / "dump.rdb").unlink(missing_ok=True)
+    restart(cluster)
+    with connect(cluster), short_handshake_timeout():  # connect() enables TLS in the configuration
         assert redis_admin.keep(config.load(node.config_path), "none", 60) == {"kept": True}
     assert (node.folder / "dump.rdb").exists()
 
 
-def test_waiting_for_redis_leaves_no_probes_behind(cluster: Cluster) -> None:
-    # If provisioning has to retry many times
+def test_waiting_for_redis_leaves_no_probe_threads_behind(cluster: Cluster) -> None:
+    """Their TLS handshakes would overwhelm a server that has just started."""
     node, before = cluster.nodes[0], set(threading.enumerate())
-    node.kill_redis()
+    if node.server is not None:
+        node.kill_redis()
     with pytest.raises(Unavailable):
-        redis_admin.load(config.load(node.config_path), 0.3)
-    # Expect no leftover threads, whose handshakes would overwhelm a server that has just started
-    eventually(lambda: set(threading.enumerate()) <= before, "the probes end")
+        redis_admin.load(config.load(node.config_path), 0.1)
+    eventually(lambda: set(threading.enumerate()) <= before, "the probe threads exit")
 
 
 def test_the_raft_client_uses_tls(cluster: Cluster) -> None:
-    # Given one server that stands in for the leader, expect a connection
     restart_with_tls(cluster)
     servers = json.loads(cluster.nodes[0].config_path.read_text())["replicas"]
     with connect(cluster, replication="raft", servers=servers) as replica:

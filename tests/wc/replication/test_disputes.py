@@ -1,150 +1,136 @@
-"""Replicas with the same dots and different counts of them: named, and counted again."""
+"""Replicas that list the same splits, but have different counts for them or have lost them."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from pathlib import Path
+from contextlib import closing
 
 import pytest
 
 from faultline.replicas.read_repair import repair_lines
-from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.replicated_job import HOSTS, JOB, packed
 from tests.wc.support.texts import write_files
 from wc.backends.redis.result_store import ResultStore
-from wc.core import config
 from wc.counts import delta
-from wc.jobs.spec import JobSpec
-from wc.replication.anti_entropy import AntiEntropy
 from wc.replication.read_repair import Repair
 from wc.replication.repair_jobs import repair_jobs
 
 pytestmark = pytest.mark.cluster
 
-ORIGINS = ("h1", "h2", "h3")
+
+def store_first_split(cluster, **counts_by_host):
+    """Store different counts for split h1/1 on each of the given hosts."""
+    for host, counts in counts_by_host.items():
+        ResultStore(cluster.client(host), JOB).apply("h1", [(1, delta.pack(counts))])
 
 
-def store(cluster: Cluster, name: str, job: str) -> ResultStore:
-    return ResultStore(cluster.client(name), job)
+def repair(job, *, check=False):
+    """Run read repair, and return its report and the text that `fab read-repair` prints."""
+    report = repair_jobs(job.replicas, JOB, check=check)
+    return report, "\n".join(repair_lines(report, check=check))
 
 
-def put(cluster: Cluster, job: str, contents: Mapping[str, Mapping[str, int]]) -> None:
-    """Give h1's first dot to replicas, with these counts."""
-    for name, counts in contents.items():
-        store(cluster, name, job).apply("h1", [(1, delta.pack(counts))])
+def test_a_running_job_recounts_a_disputed_split(stepped, tmp_path):
+    expected = write_files(tmp_path / "in", files=3, repeat=3)
+    store_first_split(stepped, h1={"a": 1}, h2={"a": 2}, h3={"a": 2, "b": 1})
+    stepped.start()
+    stepped.submit(JOB, f"{tmp_path}/in/*.txt")
+    stepped.wait(JOB)
+    assert stepped.counts(JOB) == [expected] * 3
+    assert "differ between replicas: h1/1\n" in stepped.node("h1").log()
 
 
-def test_splits_that_replicas_disagree_about_are_counted_again(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    # Given a job in which a split was counted in three ways, all of them wrong
-    expected = write_files(tmp_path / "in", 6, 100)
-    put(cluster, "odd", {"h1": {"a": 1}, "h2": {"a": 2}, "h3": {"a": 2, "b": 1}})
-    # If it runs; expect the right counts everywhere in the end, and to be told of it
-    cluster.start()
-    cluster.submit("odd", f"{tmp_path}/in/*.txt")
-    cluster.wait("odd")
-    assert cluster.counts("odd") == [expected] * 3
-    assert "differ between replicas: h1/1\n" in cluster.node("h1").log()
+def test_background_repair_reopens_a_finished_job_to_recount_a_disputed_split(stepped, tmp_path):
+    expected = write_files(tmp_path / "in", files=3, repeat=3)
+    stepped.start()
+    stepped.submit(JOB, f"{tmp_path}/in/*.txt")
+    stepped.wait(JOB)
+    assert ResultStore(stepped.client("h3"), JOB).unapply("h1", [1]) == 1
+    store_first_split(stepped, h3={"other": 7})
+    with closing(stepped.replicas("h2")) as replicas:
+        report = Repair(replicas, JOB, HOSTS).run()
+    assert (report.missing, report.disputed) == (0, ["h1/1"])
 
-    # Given an ended job, and a replica that has come back with other counts of one of its splits
-    assert store(cluster, "h3", "odd").unapply("h1", [1]) == 1
-    put(cluster, "odd", {"h3": {"other": 7}})
-    replicas = cluster.replicas("h2")
-    found = Repair(replicas, "odd", ORIGINS).run()
-    replicas.close()
-    assert (found.missing, found.disputed) == (0, ["h1/1"])
-    # If the origin's background repair finds that; expect the same again
-    loop = AntiEntropy(config.load(cluster.node("h1").config_path))
-    loop.round()
-    loop.replicas.close()
-
-    def right() -> bool:
-        digests = {store(cluster, name, "odd").status(ORIGINS).digest for name in ORIGINS}
-        return len(digests) == 1 and cluster.counts("odd") == [expected] * 3
-
-    eventually(right, "all have the right counts again")
+    stepped.repair_daemon("h1").run()
+    assert stepped.outcome(stepped.node("h1"), JOB) is None
+    stepped.wait(JOB)
+    assert len({status.digest for status in stepped.statuses(JOB)}) == 1
+    assert stepped.counts(JOB) == [expected] * 3
 
 
-def test_a_dispute_inside_a_base_is_told_with_what_to_do(servers: Cluster) -> None:
-    # Given replicas with different counts of a split, which two of them have folded
-    spec = JobSpec("odd", "/in/*", "whitespace", "strict", 9, 1, ORIGINS, True, 1.0)
-    put(servers, "odd", {"h1": {"a": 1}, "h2": {"a": 2}, "h3": {"a": 2}})
-    for name in ("h2", "h3"):
-        base = delta.pack({"a": 2})
-        assert store(servers, name, "odd").rebase("h1", base, 1, b"", "0" * 40)
-    replicas = servers.replicas("h1")
-    replicas.by_name["h1"].registry.open(spec)
-    # If they are compared; expect the origin to be named, and no dot
-    answer = repair_jobs(replicas, "", check=True)
-    assert answer["disputed"] == []
-    assert answer["disputed_bases"] == [{"job": "odd", "origin": "h1", "input": "/in/*"}]
-    told = "\n".join(repair_lines(answer, check=True))
-    assert "from h1 that were already compacted" in told
-    assert "fab start-job --replace --name odd --input '/in/*'" in told
-    # If one lacks a split besides; expect nothing to be said of counts before it has that
-    store(servers, "h2", "odd").apply("h1", [(2, delta.pack({"b": 1}))])
-    assert repair_jobs(replicas, "", check=True)["disputed_bases"] == []
-    replicas.close()
+def test_a_dispute_about_compacted_splits_is_reported_with_advice(job):
+    store_first_split(job.cluster, h1={"a": 1}, h2={"a": 2}, h3={"a": 2})
+    for host in ("h2", "h3"):
+        assert job.store(host).rebase("h1", delta.pack({"a": 2}), 1, b"", "0" * 40)
+    report, text = repair(job, check=True)
+    assert report["disputed"] == []
+    assert report["disputed_bases"] == [{"job": JOB, "origin": "h1", "input": "/x"}]
+    assert "from h1 that were already compacted" in text
+    assert f"fab start-job --replace --name {JOB} --input /x" in text
+
+    # Counts can only be compared when all replicas have the same splits.
+    job.apply([2], "h2")
+    assert repair(job, check=True)[0]["disputed_bases"] == []
 
 
-def test_what_was_forgotten_is_as_if_it_had_never_been(servers: Cluster) -> None:
-    # Given a replica with two dots, one of them retracted; if one more is applied, and forgotten
-    one = store(servers, "h1", "forget")
-    deltas = {seq: delta.pack({"w": seq}) for seq in (1, 2, 3)}
-    one.apply("h1", [(1, deltas[1]), (2, deltas[2])])
-    one.retract("h1", [(2, b"")])
-    before = one.status(["h1"])
-    one.apply("h1", [(3, deltas[3])])
-    assert one.checksums("h1", [1, 3, 4]) == [deltas[1][4:20], deltas[3][4:20], b""]
-    assert [one.unapply("h1", [3, 4]), one.unapply("h1", [3])] == [1, 0]
-    # Expect all to be as before, and the reader to be told
-    assert one.status(["h1"]).origins == before.origins
-    assert one.status(["h1"]).stats == before.stats | {"recounted": 1}
-    # If a retracted one is forgotten, and one inside the base; expect it to be void, and to stay
-    assert one.unapply("h1", [2]) == 1
-    assert one.status(["h1"]).origins["h1"].retracted_unapplied == 1
-    digest = one.status(["h1"]).origins["h1"].digest
-    one.rebase("h1", deltas[1], 1, b"", "0" * 40)
-    assert one.unapply("h1", [1]) == 0
-    assert one.status(["h1"]).origins["h1"].digest == digest
+def test_unapply_restores_the_previous_status(job):
+    store = job.store("h1")
+    job.apply([1, 2])
+    job.retract([2])
+    before = store.status(["h1"])
+    job.apply([3])
+    assert store.checksums("h1", [1, 3, 4]) == [packed(1)[4:20], packed(3)[4:20], b""]
+    assert [store.unapply("h1", [3, 4]), store.unapply("h1", [3])] == [1, 0]
+    assert store.status(["h1"]).origins == before.origins
+    assert store.status(["h1"]).stats == before.stats | {"recounted": 1}
 
 
-def test_lost_counts_are_told(servers: Cluster) -> None:
-    # Given three replicas with all ten splits of a job, one of which loses their counts
-    spec = JobSpec("lossy", "/in/*", "whitespace", "strict", 9, 1, ORIGINS, True, 1.0)
-    stores = [store(servers, name, "lossy") for name in ORIGINS]
-    for one in stores:
-        one.apply("h1", [(seq, delta.pack({"w": seq})) for seq in range(1, 11)])
-        for origin, total in zip(ORIGINS, (10, 0, 0), strict=True):
-            one.seal(origin, 0, total, 0)
-    replicas = servers.replicas("h1")
-    replicas.by_name["h1"].registry.open(spec)
-    deltas = stores[0].keys.deltas("h1")
-    servers.client("h2").unlink(deltas)
+def test_unapply_keeps_retractions_and_compacted_splits(job):
+    store = job.store("h1")
+    job.apply([1, 2])
+    job.retract([2])
+    assert store.unapply("h1", [2]) == 1
+    origin = store.status(["h1"]).origins["h1"]
+    assert origin.retracted_unapplied == 1
 
-    def repair(*, check: bool) -> tuple[bool, str]:
-        answer = repair_jobs(replicas, "lossy", check=check)
-        return answer["converged"], "\n".join(repair_lines(answer, check=check))
+    store.rebase("h1", packed(1), 1, b"", "0" * 40)
+    assert store.unapply("h1", [1]) == 0
+    assert store.status(["h1"]).origins["h1"].digest == origin.digest
 
-    # Expect a comparison to say so, and a repair to copy them
-    converged, told = repair(check=True)
-    assert not converged
-    assert "lost the counts for 10 splits" in told
-    assert "replicas differ" in told
-    converged, told = repair(check=False)
-    assert converged
-    assert "10 missing, copied 10" in told
-    # If all replicas lose the same two; expect nobody to say that all is well
-    for name in ORIGINS:
-        servers.client(name).hdel(deltas, "3", "4")
+
+@pytest.fixture
+def deltas_key(job):
+    """Finish the job with ten splits, and return the name of the key that holds their counts."""
+    job.apply(range(1, 11))
+    for host in HOSTS:
+        job.store(host).seal("h1", 0, 10, 0)
+        job.store(host).seal("h2", 0, 0, 0)
+    return job.store("h1").keys.deltas("h1")
+
+
+def test_counts_that_one_replica_lost_are_reported_and_copied(job, deltas_key):
+    job.cluster.client("h2").unlink(deltas_key)
+    report, text = repair(job, check=True)
+    assert not report["converged"]
+    assert "lost the counts for 10 splits" in text
+    assert "replicas differ" in text
+
+    report, text = repair(job)
+    assert report["converged"]
+    assert "10 missing, copied 10" in text
+
+
+def test_counts_that_every_replica_lost_are_reported(job, deltas_key):
+    for host in HOSTS:
+        job.cluster.client(host).hdel(deltas_key, "3", "4")
     for check in (True, False):
-        converged, told = repair(check=check)
-        assert not converged
-        assert "No reachable replica has the counts for 2 splits" in told
-    # If a key has a wrong type; expect to be told which, and what to do
-    servers.client("h3").unlink(deltas)
-    servers.client("h3").sadd(deltas, "odd")
-    converged, told = repair(check=False)
-    assert not converged
-    assert "replica h3: WRONGTYPE {lossy}:deltas:h1 is a set, not a hash. Delete this key" in told
-    replicas.close()
+        report, text = repair(job, check=check)
+        assert not report["converged"]
+        assert "No reachable replica has the counts for 2 splits" in text
+
+
+def test_a_key_of_the_wrong_type_is_reported_with_advice(job, deltas_key):
+    job.cluster.client("h3").unlink(deltas_key)
+    job.cluster.client("h3").sadd(deltas_key, "member")
+    report, text = repair(job)
+    assert not report["converged"]
+    assert f"replica h3: WRONGTYPE {deltas_key} is a set, not a hash. Delete this key" in text

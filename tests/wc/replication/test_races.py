@@ -1,29 +1,26 @@
-"""Two at once: what a process reads in several round trips may change between them."""
+"""Races in which a replica changes between two round trips of another operation."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.cluster import Cluster
 from tests.wc.support.lockstep import Lockstep
 from tests.wc.support.steps import Died
+from tests.wc.support.texts import write_files
 from tests.wc.support.twin import NAMES, dots
-from wc.backends.redis.replica import Replica
-from wc.core import config
+from wc.core import hold_points
 from wc.crdt.pn_counter import Dot
-from wc.crdt.status import JobStatus
-from wc.driver.job_loop import JobRun
+from wc.driver.progress_report import ProgressReport
 from wc.jobs.folder import JobFolder
 
 pytestmark = pytest.mark.cluster
 
 
-def run(first: int, last: int) -> list[Dot]:
+def splits(first: int, last: int) -> list[Dot]:
     return dots("h1", range(first, last + 1))
 
 
@@ -34,74 +31,69 @@ def job(servers: Cluster, tmp_path: Path) -> Iterator[Lockstep]:
     made.close()
 
 
-def test_a_base_that_moves_while_a_view_begins(job: Lockstep) -> None:
-    # Given a replica with a base and dots above it
-    job.apply(NAMES, run(1, 10))
+def test_a_view_counts_each_split_once_if_compaction_overtakes_it(job: Lockstep) -> None:
+    job.apply(NAMES, splits(1, 10))
     job.compact("h1")
-    job.apply(NAMES, run(11, 20))
+    job.apply(NAMES, splits(11, 20))
     twin = job.twins["h1"]
-    # If a view that has seen how far the base goes is about to read it, when the driver folds
-    # the dots above, and dies before it forgets their deltas
 
-    def fold() -> None:
+    # The driver writes a longer base, and crashes before it deletes the deltas.
+    def compact_and_crash() -> None:
         steps = job.driver("h1").steps
         with steps.interrupted(0, steps.die, "wc_trim"), pytest.raises(Died):
             job.try_compact("h1")
         assert twin.look().memory.through["h1"] == 20
 
-    with twin.steps.interrupted(1, fold) as steps:
+    # This happens after the view has read the bitmaps, but before it reads the base.
+    with twin.steps.interrupted(1, compact_and_crash) as steps:
         twin.view.refresh(twin.store)
     assert steps.happened
-    # Expect no dot to have been added twice
     assert dict(twin.view.tally.items()) == twin.model.counts.value()
 
 
-def test_a_retraction_that_is_folded_away_while_a_view_subtracts_it(job: Lockstep) -> None:
-    # Given a view of a base, and a dot inside it that is retracted
-    job.apply(NAMES, run(1, 10))
+def test_a_view_restarts_if_a_retraction_is_compacted_before_it_is_subtracted(
+    job: Lockstep,
+) -> None:
+    job.apply(NAMES, splits(1, 10))
     job.compact("h1")
     twin = job.twins["h1"]
     twin.watch()
-    job.retract(NAMES, run(4, 4), run(4, 4))
-    # If the driver folds it away between the view's look at the bitmaps and its look for the
-    # counts to subtract
+    job.retract(NAMES, splits(4, 4), splits(4, 4))
+
+    # Compaction runs after the view has seen the retraction, but before it fetches the counts.
     with twin.steps.interrupted(1, lambda: job.compact("h1")) as steps:
         twin.view.refresh(twin.store)
     assert steps.happened
-    # Expect the view to have begun again, not to go on with the dot in it
     assert dict(twin.view.tally.items()) == twin.model.counts.value()
 
 
 @pytest.mark.parametrize("at", range(2, 8))
-def test_a_replica_rolled_back_while_it_is_compacted(job: Lockstep, at: int) -> None:
-    # Given a checkpoint with a short base and all dots, and a longer base since
-    job.apply(NAMES, run(1, 5))
+def test_a_rollback_during_compaction_leaves_a_complete_base(job: Lockstep, at: int) -> None:
+    """The replica rolls back to a checkpoint with a shorter base, after ``at`` round trips."""
+    job.apply(NAMES, splits(1, 5))
     job.compact("h1")
-    job.apply(["h1"], run(6, 15))
+    job.apply(["h1"], splits(6, 15))
     job.twins["h1"].checkpoint()
-    job.apply(NAMES, run(6, 10))
+    job.apply(NAMES, splits(6, 10))
     job.compact("h1")
-    job.apply(NAMES, run(11, 15))
-    # If the replica goes back while more is folded into what was the longer base
+    job.apply(NAMES, splits(11, 15))
     driver = job.driver("h1")
     with driver.steps.interrupted(at, job.twins["h1"].crash) as steps:
         job.try_compact("h1")
     assert steps.happened
-    # Expect the base to contain all that it covers
     job.absorb(job.twins["h2"].model.counts)
     job.converge()
 
 
-def test_two_hosts_that_give_a_base_to_one_replica(job: Lockstep) -> None:
-    # Given bases that go differently far, and a replica that lost everything
-    job.apply(NAMES, run(1, 5))
+def test_two_repairs_that_copy_different_bases_do_not_mix_them_up(job: Lockstep) -> None:
+    job.apply(NAMES, splits(1, 5))
     job.compact("h1")
-    job.apply(NAMES, run(6, 10))
+    job.apply(NAMES, splits(6, 10))
     job.compact("h2")
     job.twins["h3"].lose()
     one, two = job.driver("h1"), job.driver("h2")
 
-    # If two hosts give it one each, and the second dies in between
+    # Just before h1 installs its base, h2 uploads a longer one and crashes.
     def second() -> None:
         with two.steps.interrupted(0, two.steps.die, "wc_rebase") as steps:
             job.try_repair("h2", ["h2"], ["h3"])
@@ -110,84 +102,55 @@ def test_two_hosts_that_give_a_base_to_one_replica(job: Lockstep) -> None:
     with one.steps.interrupted(0, second, "wc_rebase") as steps:
         job.try_repair("h1", ["h1"], ["h3"])
     assert steps.happened
-    # Expect the base in place to be the one that was meant
     job.absorb(job.twins["h1"].model.counts, ["h3"])
     job.converge()
 
 
-def test_the_last_split_is_applied_while_a_driver_looks_whether_all_is_there(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    # Given a job of two hosts' files, and one driver that has seen its own splits settled only
-    cluster = make_cluster(nodes=2)
-    for number in range(2):
-        (tmp_path / f"{number}.txt").write_text("a b " * (number + 1))
-    spec = cluster.submit("last", f"{tmp_path}/*.txt")
-    for node in cluster.nodes:
-        cluster.spawn(node, "worker", "--index", "0")
-    known = config.load(cluster.node("h1").config_path)
-    with closing(cluster.replicas()) as replicas:
-        run = JobRun(JobFolder(known.jobs / spec.name), replicas, known)
-        read_status, write_progress = run._status, run._report.write
-        seen: list[JobStatus] = []
-        happened = []
+def test_a_driver_publishes_a_split_that_arrives_after_it_has_read_the_status(
+    stepped, tmp_path, monkeypatch
+):
+    write = ProgressReport.write
 
-        def status_of(replica: Replica) -> JobStatus:
-            return replica.job(spec.name).status(spec.origins)
+    def write_and_hold(report, **changes):
+        write(report, **changes)
+        hold_points.at("after-progress")
 
-        def all_settled() -> bool:
-            return all(s.settled for s in replicas.ask_all(status_of).values())
+    monkeypatch.setattr(ProgressReport, "write", write_and_hold)
+    expected = write_files(tmp_path / "in", files=2, repeat=3)
+    stepped.submit("job", f"{tmp_path}/in/*.txt")
+    driver = stepped.driver("h1")
+    driver.turn()
+    stepped.worker("h1").drain()
 
-        def remember() -> JobStatus:
-            seen.append(read_status())
-            return seen[-1]
+    # The driver has seen only its own split, and is about to compare the replicas.
+    driver.run_to("after-progress")
+    stepped.driver("h2")
+    stepped.driver("h3")
+    stepped.wait_until(lambda: all(s.settled for s in stepped.statuses("job")), "both splits count")
+    driver.resume()
 
-        def pause(**changes: str) -> None:
-            write_progress(**changes)
-            # If all else is counted before it asks the replicas whether they agree
-            if not happened and seen[-1].origins["h1"].settled:
-                happened.append(seen[-1].settled)
-                cluster.spawn(cluster.node("h2"), "driver")
-                eventually(all_settled, "all is counted")
-
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(run, "_status", remember)
-            patch.setattr(run._report, "write", pause)
-            run.run(lambda: False)
-        status = status_of(replicas.by_name["h1"])
-    assert happened == [False]
-    # Expect all of it published, under the name of what there is
-    outcome = cluster.outcome(cluster.node("h1"), spec.name)
-    assert outcome is not None
+    outcome, status = stepped.wait("job")[0], stepped.statuses("job")[0]
     assert outcome["state"] == status.published == status.digest
-    assert cluster.counts_of(spec.name, ["h1"]) == [{"a": 3, "b": 3}]
+    assert stepped.counts("job") == [expected] * 3
+    assert stepped.node("h1").log().count("job: published") == 1
 
 
-def test_a_redis_is_killed_while_a_driver_ends_a_job(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    # Given a job whose outcome is on disk, when its Redis is killed
-    cluster = make_cluster(nodes=1)
-    (tmp_path / "a.txt").write_text("a b")
-    spec = cluster.submit("ends", f"{tmp_path}/a.txt")
-    (node,) = cluster.nodes
-    cluster.spawn(node, "worker", "--index", "0")
-    known = config.load(node.config_path)
-    ended: list[bool] = []
+def test_a_job_finishes_only_once_if_redis_dies_right_after_the_outcome_is_written(
+    stepped, tmp_path, monkeypatch
+):
+    """A second outcome would overwrite the time at which the job finished."""
+    node, write = stepped.node("h1"), JobFolder.write_outcome
 
-    def stopping() -> bool:
-        ended.append(cluster.outcome(node, spec.name) is not None)
-        return ended[-1]
-
-    write = JobFolder.write_outcome
-
-    def write_and_kill(folder: JobFolder, outcome: dict[str, Any]) -> None:
+    def write_and_kill(folder, outcome):
         write(folder, outcome)
-        node.kill_redis()
+        if folder.path.is_relative_to(node.folder):
+            node.kill_redis()
 
-    with closing(cluster.replicas()) as replicas, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(JobFolder, "write_outcome", write_and_kill)
-        JobRun(JobFolder(known.jobs / spec.name), replicas, known).run(stopping)
-    # Expect no further turn, which would write another outcome, with another time of the first end
-    assert not any(ended)
-    assert cluster.outcome(node, spec.name) is not None
+    monkeypatch.setattr(JobFolder, "write_outcome", write_and_kill)
+    write_files(tmp_path / "in", files=1, repeat=3)
+    stepped.start()
+    stepped.submit("job", f"{tmp_path}/in/*.txt")
+    outcome = stepped.wait_until(lambda: stepped.outcome(node, "job"), "the job finishes on h1")
+    assert "job: finished" in node.log()
+    stepped.run(1)
+    assert stepped.outcome(node, "job") == outcome

@@ -1,178 +1,102 @@
-"""Read repair between real Redis servers: only what is missing, and nothing twice."""
+"""Read repair copies the splits that a replica is missing, and nothing else."""
 
 from __future__ import annotations
 
-import threading
-from pathlib import Path
-from typing import Any
+from contextlib import closing
 
 import pytest
 
-from tests.wc.support.cluster import Cluster
 from tests.wc.support.lockstep import Lockstep
-from tests.wc.support.texts import write_files
+from tests.wc.support.replicated_job import JOB, packed, total
 from tests.wc.support.twin import NAMES, dots
-from wc.backends.api import Claim, Commit
-from wc.backends.redis.job_registry import JobRegistry
-from wc.backends.redis.keys import JobKeys
-from wc.backends.redis.result_store import ResultStore
-from wc.backends.redis.work_queue import WorkQueue
-from wc.counts import kernel
+from wc.backends.replica_set import ReplicaSet
 from wc.crdt.pn_counter import Dot
 from wc.replication.repair_jobs import repair_jobs
 
 pytestmark = pytest.mark.cluster
 
-ORIGIN = "h1"
 
+def test_each_missing_split_is_fetched_once(job):
+    job.apply(range(1, 301), "h1")
+    job.apply(range(201, 501), "h2")
+    job.apply(range(100, 110), "h3")
+    missing = 200 + 200 + 490
 
-def delta(seq: int) -> bytes:
-    return kernel.count([f"word common w{seq}".encode() * (1 + seq % 3)], "whitespace")
+    checked = repair_jobs(job.replicas, JOB, check=True)
+    assert (checked["missing"], checked["copied"], checked["converged"]) == (missing, 0, False)
+    assert len(job.digests()) == 3
 
+    repaired = repair_jobs(job.replicas, JOB)
+    assert (repaired["copied"], repaired["converged"]) == (missing, True)
+    assert repaired["bytes"] == sum(len(packed(seq)) for seq in range(1, 501))
+    assert len(job.digests()) == 1
 
-@pytest.fixture
-def job(cluster: Cluster) -> str:
-    """A job known to all replicas, of 500 splits of h1, none of them applied yet."""
-    cluster.submit("mend", _one_file(cluster), origins=("h1", "h2", "h3"))
-    spec = cluster.spec("mend")
-    for node in cluster.nodes:
-        JobRegistry(cluster.client(node.name)).open(spec)
-    return "mend"
-
-
-def _one_file(cluster: Cluster) -> str:
-    path = cluster.folder / "any.txt"
-    path.write_text("any")
-    return str(path)
-
-
-def commit(cluster: Cluster, job: str, replica: str, seqs: range) -> None:
-    commits = [Commit(seq, "", delta(seq)) for seq in seqs]
-    ResultStore(cluster.client(replica), job).commit(ORIGIN, commits, settle=False)
-
-
-def digests(cluster: Cluster, job: str) -> set[str]:
-    stores = [ResultStore(cluster.client(node.name), job) for node in cluster.nodes]
-    return {store.status(["h1", "h2", "h3"]).digest for store in stores}
-
-
-def test_only_what_is_missing_is_copied(cluster: Cluster, job: str) -> None:
-    # Given replicas that have different, overlapping dots
-    commit(cluster, job, "h1", range(1, 301))
-    commit(cluster, job, "h2", range(201, 501))
-    commit(cluster, job, "h3", range(100, 110))
-    replicas = cluster.replicas()
-    # If they are compared only; expect to be told, and nothing to change
-    told = repair_jobs(replicas, job, check=True)
-    assert (told["missing"], told["copied"], told["converged"]) == (200 + 200 + 490, 0, False)
-    assert len(digests(cluster, job)) == 3
-    # If they are repaired
-    done = repair_jobs(replicas, job)
-    # Expect each missing delta to be fetched once, and copied to those that lacked it
-    assert done["copied"] == 890
-    assert done["bytes"] == sum(len(delta(seq)) for seq in range(1, 501))
-    assert done["converged"]
-    assert len(digests(cluster, job)) == 1
-    # If it is done again; expect nothing to do
-    again = repair_jobs(replicas, job)
+    again = repair_jobs(job.replicas, JOB)
     assert (again["missing"], again["copied"], again["bytes"]) == (0, 0, 0)
-    replicas.close()
 
 
-def test_chosen_sources_and_targets(cluster: Cluster, job: str) -> None:
-    # Given dots on two replicas
-    commit(cluster, job, "h1", range(1, 11))
-    commit(cluster, job, "h2", range(11, 21))
-    replicas = cluster.replicas()
-    # If only h3 is filled, and only from h1
-    done = repair_jobs(replicas, job, sources=["h1"], targets=["h3"])
-    # Expect that, and nothing else
-    assert done["copied"] == 10
-    have = [
-        ResultStore(cluster.client(n.name), job).dot_sets(ORIGIN).applied for n in cluster.nodes
-    ]
-    assert have[0] == have[2] != have[1]
-    replicas.close()
+def test_repair_can_be_limited_to_some_sources_and_targets(job):
+    first, second = range(1, 11), range(11, 21)
+    job.apply(first, "h1")
+    job.apply(second, "h2")
+    assert repair_jobs(job.replicas, JOB, sources=["h1"], targets=["h3"])["copied"] == 10
+    assert job.all_counts() == [total(first), total(second), total(first)]
 
 
-def test_two_repairs_at_once_copy_what_one_would(cluster: Cluster, job: str) -> None:
-    # Given a replica that lacks everything
-    commit(cluster, job, "h1", range(1, 501))
-    found: list[dict[str, Any]] = []
+def test_concurrent_repairs_apply_each_split_once(job):
+    job.apply(range(1, 11), "h1")
+    copied = []
 
-    def mend() -> None:
-        replicas = cluster.replicas()
-        found.append(repair_jobs(replicas, job))
-        replicas.close()
+    def repair(config):
+        copied.append(repair_jobs(ReplicaSet(config, "driver"), JOB)["copied"])
 
-    # If two repairs run at once
-    threads = [threading.Thread(target=mend) for _ in range(2)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    # Expect every dot to have been new once on each of the two other replicas
-    assert sum(report["copied"] for report in found) == 1000
-    assert len(digests(cluster, job)) == 1
+    commands = [job.cluster.call(host, repair) for host in ("h1", "h2")]
+    for command in commands:
+        command.run_to("before-apply")
+    for command in commands:
+        command.resume()
+    job.cluster.wait_until(lambda: len(copied) == 2, "both repairs finish")
+    assert sorted(copied) == [0, 20]
+    assert job.all_counts() == [total(range(1, 11))] * 3
 
 
-def test_an_unreachable_replica_is_named(cluster: Cluster, job: str) -> None:
-    # Given a replica that is down
-    commit(cluster, job, "h1", range(1, 11))
-    cluster.node("h3").kill_redis()
-    replicas = cluster.replicas()
-    # If the others are repaired
-    done = repair_jobs(replicas, job)
-    # Expect those to be equal, and the missing one to be named
-    assert done["copied"] == 10
-    assert done["unreachable"] == ["h3"]
-    assert not done["converged"]
-    # Without a job on the others, expect nobody to say that all hold the same
-    none = repair_jobs(replicas, "unheard-of")
-    assert (none["jobs"], none["unreachable"], none["converged"]) == ([], ["h3"], False)
-    replicas.close()
+def test_repair_reports_an_unreachable_replica(job):
+    job.apply(range(1, 11), "h1")
+    job.cluster.node("h3").kill_redis()
+    report = repair_jobs(job.replicas, JOB)
+    assert (report["copied"], report["unreachable"], report["converged"]) == (10, ["h3"], False)
+
+    # The unreachable replica might have a job that the other two have never seen.
+    report = repair_jobs(job.replicas, "unknown-job")
+    assert (report["jobs"], report["unreachable"], report["converged"]) == ([], ["h3"], False)
 
 
-def test_a_wiped_replica_is_filled_by_the_command(cluster: Cluster, tmp_path: Path) -> None:
-    # Given a finished job, and a replica that loses it while no driver runs
-    write_files(tmp_path / "in", 6, 200)
-    cluster.start()
-    cluster.submit("gone", f"{tmp_path}/in/*.txt", split_bytes=5_000)
-    cluster.wait("gone")
-    for node in cluster.nodes:
-        for process in node.processes:
-            process.kill()
-            process.wait()
-    client = cluster.client("h2")
-    client.flushall()
-    # If it is repaired by the command
-    done = cluster.ask(cluster.node("h2"), "repair")
-    # Expect all dots of all origins back
-    assert done["converged"]
-    assert done["jobs"] == ["gone"]
-    assert client.exists(JobKeys("gone").applied("h3"))
+def test_the_repair_command_refills_a_wiped_replica(job):
+    job.apply(range(1, 11))
+    job.apply(range(1, 6), origin="h2")
+    job.wipe("h2")
+    report = job.cluster.ask(job.cluster.node("h2"), "repair")
+    assert (report["jobs"], report["copied"], report["converged"]) == ([JOB], 15, True)
+    assert job.counts("h2") == job.counts("h1")
 
 
-def die(queue: WorkQueue, claim: Claim) -> None:
-    assert queue.fail(claim, {"error": "no"}, final=True, max_deliveries=10)
+def test_old_failures_do_not_come_back_after_a_retry(servers, tmp_path):
+    def fail(queue, claim):
+        assert queue.fail(claim, {"error": "no"}, final=True, max_deliveries=10)
 
+    with closing(Lockstep(servers, tmp_path)) as job:
+        job.mark_dead(NAMES, dots("h1", [1, 2]), late=False)
+        job.twins["h3"].checkpoint()
+        job.retry_dead(NAMES, "h1")
 
-def test_splits_put_back_are_not_given_up_again(servers: Cluster, tmp_path: Path) -> None:
-    # Given two dead splits, of which a replica has a checkpoint
-    job = Lockstep(servers, tmp_path)
-    job.mark_dead(NAMES, dots("h1", [1, 2]), late=False)
-    job.twins["h3"].checkpoint()
-    # If they are put back, and then come up again: a repair had read of them before, and the
-    # replica is back with its checkpoint
-    job.retry_dead(NAMES, "h1")
-    job.mark_dead(["h2"], dots("h1", [1]), late=True)
-    job.twins["h3"].crash()
-    job.check()
-    # Expect repair to put them back there as well
-    job.repair("h1")
-    assert not any(twin.store.dead() for twin in job.twins.values())
-    # If one is given up again; expect all to learn of it
-    job.give_up([], Dot("h1", 1), die)
-    job.repair("h3")
-    assert [list(twin.store.dead()) for twin in job.twins.values()] == [["h1/1"]] * 3
-    job.close()
+        # The old failures reappear: on h2 through a slow repair, and on h3 through a rollback.
+        job.mark_dead(["h2"], dots("h1", [1]), late=True)
+        job.twins["h3"].crash()
+        job.check()
+        job.repair("h1")
+        assert not any(twin.store.dead() for twin in job.twins.values())
+
+        # A new failure of the same split still reaches every replica.
+        job.give_up([], Dot("h1", 1), fail)
+        job.repair("h3")
+        assert [list(twin.store.dead()) for twin in job.twins.values()] == [["h1/1"]] * 3

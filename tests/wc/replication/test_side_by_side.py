@@ -1,4 +1,4 @@
-"""Figures that are shown together describe the same splits, however busy the workers are."""
+"""Figures that are shown together must describe the same splits, even while workers commit."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from wc.replication.repair_jobs import repair_jobs
 pytestmark = pytest.mark.cluster
 
 HOSTS = ("h1", "h2", "h3")
-#: Every split has "the" this many times, so a count reveals how many splits it covers.
+#: Every split contains "the" this many times, so a count reveals how many splits it covers.
 PER_SPLIT = 7
 SPLIT = delta.pack({"the": PER_SPLIT, "end": 1})
 _numbers = itertools.count()
 
 
 class Job:
-    """A job whose commits the test makes. ``replicas`` is the connection of a command on h1."""
+    """A job that the test commits splits to. ``replicas`` holds a command's connections from h1."""
 
     def __init__(self, servers, commit="delta"):
         name = f"side-{next(_numbers)}"
@@ -93,7 +93,7 @@ def test_each_row_counts_exactly_the_splits_that_it_lists(make_job, check):
 
 
 @pytest.mark.parametrize("check", [False, True])
-def test_commits_that_never_pause_do_not_make_the_replicas_differ(make_job, check):
+def test_replicas_are_reported_as_identical_despite_constant_commits(make_job, check):
     job = make_job()
     job.keep_committing()
     answer, lines = job.repair(check=check)
@@ -159,7 +159,7 @@ def test_top_and_count_refuse_to_add_up_lost_counts(make_job, servers):
         count(job.store, job.spec, ["the"])
 
 
-def test_a_sum_survives_compaction_only_if_the_base_has_no_later_splits(make_job):
+def test_an_earlier_state_can_be_summed_until_later_splits_are_compacted(make_job):
     job = make_job()
     job.commit("h1")
     dots = job.store.read(HOSTS).dots
@@ -178,7 +178,7 @@ def test_a_sum_survives_compaction_only_if_the_base_has_no_later_splits(make_job
     assert not View(HOSTS).refresh_to(job.store, dots)
 
 
-def test_a_full_replica_still_reports_its_splits(make_job, servers):
+def test_a_replica_that_is_out_of_memory_still_reports_its_splits(make_job, servers):
     job, client = make_job(), servers.client("h1")
     host = config.load(servers.node("h1").config_path)
     client.config_set("maxmemory", 1)

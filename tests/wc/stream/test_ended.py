@@ -1,4 +1,4 @@
-"""The files of a stream that has ended, as revisions see them."""
+"""Converting a finished stream's manifest so that its files can be updated or retracted."""
 
 from __future__ import annotations
 
@@ -21,33 +21,34 @@ SPEC = JobSpec(
 )
 
 
-def ended(path: Path, spec: JobSpec, manifest: StreamManifest) -> JobFolder:
+def finished_job(path: Path, spec: JobSpec, manifest: StreamManifest) -> JobFolder:
     folder = JobFolder(path / "clicks")
     folder.prepare(spec, manifest, activate=True)
     folder.write_outcome({"revision": manifest.revision})
     return folder
 
 
-def test_its_splits_keep_their_numbers(tmp_path: Path) -> None:
-    # Given files that share splits, and two that do not
+def test_splits_keep_their_numbers(tmp_path: Path) -> None:
+    # The small files share splits. The large file and the compressed file each get their own.
     inputs = [FileSplit(f"/in/{name}", 0, 100, 100, 7, "none") for name in range(20)]
     inputs[3] = FileSplit("/in/large", 0, 1 << 20, 1 << 20, 7, "none")
     inputs[15] = FileSplit("/in/packed", 0, 100, 100, 7, "gzip")
     stream = StreamManifest(SCHEDULE, inputs, 0, 1)
-    files = revisable(ended(tmp_path, SPEC, stream))
+    files = revisable(finished_job(tmp_path, SPEC, stream))
     assert list(files.splits(1, files.total)) == list(stream.splits(1, stream.total))
     assert [file.path for file in files.live] == [file.path for file in inputs]
-    # If one is retracted, expect the others to keep their numbers or to get new ones
+
+    # Retracting one file keeps the other files that shared its split.
     revised = files.revise(1, ["/in/0"], [])
     assert revised.retracted() == [1]
     assert {file.path for file in revised.live} == {file.path for file in inputs} - {"/in/0"}
 
 
-def test_a_file_that_came_twice_counts_once(tmp_path: Path) -> None:
+def test_only_the_last_version_of_a_rewritten_file_is_kept(tmp_path: Path) -> None:
     stream = StreamManifest(SCHEDULE, (), 0, 1)
     for size in (10, 20):
         stream.append(FileSplit("/in/a", 0, size, size, 7, "none"), 1.0)
-    files = revisable(ended(tmp_path, SPEC, stream))
+    files = revisable(finished_job(tmp_path, SPEC, stream))
     assert [file.size for file in files.live] == [20]
     assert files.retracted() == [1]
 
@@ -59,13 +60,15 @@ def test_a_file_that_came_twice_counts_once(tmp_path: Path) -> None:
         (Stream(SCHEDULE, policy="shed"), "--policy shed may have dropped"),
     ],
 )
-def test_a_stream_that_cannot_be_revised(tmp_path: Path, stream: Stream, reason: str) -> None:
+def test_looping_and_shedding_streams_cannot_be_revised(
+    tmp_path: Path, stream: Stream, reason: str
+) -> None:
     manifest = StreamManifest(stream.schedule, (), 0, 1)
     with pytest.raises(ValueError, match=f"clicks cannot be changed .*{reason}"):
-        revisable(ended(tmp_path, replace(SPEC, stream=stream), manifest))
+        revisable(finished_job(tmp_path, replace(SPEC, stream=stream), manifest))
 
 
-def test_a_stream_that_has_not_ended(tmp_path: Path) -> None:
+def test_a_running_stream_cannot_be_revised(tmp_path: Path) -> None:
     folder = JobFolder(tmp_path / "clicks")
     folder.prepare(SPEC, StreamManifest(SCHEDULE, (), 0, 1), activate=True)
     with pytest.raises(ValueError, match=r"clicks is still running.*fab end-stream --job clicks"):

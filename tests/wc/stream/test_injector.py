@@ -1,90 +1,63 @@
-"""The injection of a stream whose Redis loses answers or splits. No worker runs."""
+"""The injector sends each split exactly once, even if Redis loses replies or data."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
-
 import pytest
-from msgspec.structs import replace
 
-from tests.wc.support.cluster import Cluster, eventually
-from tests.wc.support.resp_proxy import RespProxy
+from wc.backends.redis.keys import JobKeys
+from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap, config
+from wc.core import bitmap
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.stream import Stream
-from wc.stream import injector
-from wc.stream.injector import Injector
+from wc.stream.injector import LOSS_SECONDS, Injector
 
 pytestmark = pytest.mark.cluster
 
 FILE = FileSplit("/in/a.txt", 0, 5, 5, 7, "none")
 
 
-@contextmanager
-def injecting(
-    cluster: Cluster, schedule: Schedule, stream: Stream, port: int
-) -> Iterator[Injector]:
-    """Inject one file again and again on h1, whose Redis is asked on this port."""
-    settings = config.load(cluster.nodes[0].config_path)
-    addresses = tuple(replace(address, port=port) for address in settings.replicas)
-    with closing(ReplicaSet(replace(settings, replicas=addresses), "driver")) as replicas:
-        home = replicas.by_name["h1"]
+def start_injector(cluster, stream):
+    """Send FILE repeatedly from h1, where no worker runs. Return the process and its injector."""
+    injectors = []
 
-        def settled() -> bytes:
-            dots = home.job("clicks").dot_sets("h1")
+    def inject(config):
+        replicas = ReplicaSet(config, "driver")
+        home, manifest = replicas.by_name["h1"], StreamManifest(stream.schedule, [FILE], 0, 1)
+
+        def settled():
+            dots = home.job("job").dot_sets("h1")
             return bitmap.union([dots.applied, dots.retracted])
 
-        thread = Injector(
-            replicas, home, "clicks", "h1", StreamManifest(schedule, [FILE], 0, 1), stream, settled,
-            drops_when_full=stream.policy == "shed",
-        )  # fmt: skip
-        thread.start()
-        try:
-            yield thread
-        finally:
-            thread.end()
+        arguments = replicas, home, "job", "h1", manifest, stream, settled
+        injectors.append(Injector(*arguments, drops_when_full=stream.policy == "shed"))
+        injectors[0].run()
+
+    process = cluster.call("h1", inject)
+    process.run()
+    return process, injectors[0]
 
 
-def test_a_dropped_file_is_dropped_once(make_cluster: Callable[..., Cluster]) -> None:
-    """Given room for one file of 50. If the answer to a drop is lost, expect 49 to be dropped, and
-    Redis to know it."""
-    cluster = make_cluster(nodes=1)
-    schedule = Schedule(time.time(), 1, 50, loop=True)
-    stream = Stream(schedule, "shed", most_inputs=1)
-    with closing(RespProxy(cluster.nodes[0].port)) as proxy:
-        drops = []
+def test_a_dropped_file_is_reported_once_if_the_reply_is_lost(stepped):
+    schedule = Schedule(stepped.now(), seconds=1, rate=10, loop=True)
+    process, injector = start_injector(stepped, Stream(schedule, "shed", most_inputs=1))
+    stepped.wait_until(lambda: injector.shed, "a file is dropped")
+    stepped.network.lose_reply(process, "wc_retract")
+    stepped.wait_until(lambda: injector.finished, "every file is sent or dropped")
 
-        def lost(words: list[bytes]) -> str:
-            if words[1:2] == [b"wc_retract"]:
-                drops.append(words)
-            return "breaks" if len(drops) == 2 and words is drops[-1] else ""
-
-        proxy.lost = lost
-        with injecting(cluster, schedule, stream, proxy.port) as thread:
-            eventually(lambda: thread.finished, "all files are sent or dropped")
-            assert thread.shed == 49
-    with closing(cluster.replicas()) as replicas:
-        origin = replicas.all[0].job("clicks").status(["h1"]).origins["h1"]
-        assert (origin.high, origin.retracted) == (1, 49)
+    assert injector.waited > 0, "the injector did not notice the lost reply"
+    assert injector.shed == 9
+    origin = ResultStore(stepped.client("h1"), "job").status(["h1"]).origins["h1"]
+    assert (origin.high, origin.retracted) == (1, 9)
 
 
-def test_a_redis_that_restarts_between_two_files(
-    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Given a file in the queue, and the next one due in minutes. If Redis comes back empty, expect
-    the file to be sent again."""
-    monkeypatch.setattr(injector, "LOSS_SECONDS", 0.01)
-    cluster = make_cluster(nodes=1)
-    schedule = Schedule(time.time(), 600, 0.01, loop=True)
-    with injecting(cluster, schedule, Stream(schedule), cluster.nodes[0].port) as thread:
-        eventually(lambda: thread.high == 1, "the file is sent")
-        cluster.nodes[0].kill_redis()
-        cluster.nodes[0].start_redis()
-        with closing(cluster.replicas()) as replicas:
-            queue = replicas.all[0].queue("clicks")
-            eventually(lambda: queue.backlog("h1") == 1, "the file is sent again")
+def test_an_idle_injector_resends_a_split_that_redis_lost(stepped):
+    schedule = Schedule(stepped.now(), seconds=20, rate=0.1, loop=True)
+    _, injector = start_injector(stepped, Stream(schedule))
+    assert injector.high == 1
+    stepped.node("h1").kill_redis()
+    stepped.node("h1").start_redis()
+    stepped.run(2 * LOSS_SECONDS)  # the second split is not due for 10 seconds
+    assert stepped.client("h1").xlen(JobKeys("job").tasks("h1")) == 1

@@ -1,4 +1,4 @@
-"""The recording of a stream that runs for days."""
+"""Downsampling the metrics of a stream that runs for days."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ from pathlib import Path
 from wc.stream.recorder import halve
 
 
-def test_a_halved_recording_has_the_whole_stream(tmp_path: Path) -> None:
-    """Given seven lines, one of them without an answer of Redis, and half a line that a power cut
-    left. Expect half of them, the last one among them, and each latency."""
+def test_halving_a_recording_keeps_the_last_sample_and_all_latencies(tmp_path: Path) -> None:
+    """The last sample has no latencies as Redis was down, and a power cut left a partial line."""
     path = tmp_path / "samples.jsonl"
     rows = [{"at": at, "latency": {"total": {"250": 2, str(at): 1}}} for at in range(6)]
     path.write_text("".join(json.dumps(row) + "\n" for row in [*rows, {"at": 6}]) + '{"at')

@@ -1,337 +1,305 @@
-"""Streams on three hosts with a Redis, a driver and a worker each."""
+"""Streams on three stepped hosts."""
 
 from __future__ import annotations
 
 import json
 import random
-import signal
-import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
-from itertools import chain, count, cycle, islice
+from contextlib import closing
+from itertools import cycle, islice
 from pathlib import Path
-from typing import Any
+from unittest import mock
 
 import pytest
+from watchdog.events import FileClosedEvent
 
-from tests.wc.support.cluster import Cluster, eventually, kill
 from wc.backends.redis.keys import JobKeys
 from wc.core.files import json_lines
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.stream import Stream
 from wc.replication.bases.compaction import compact
 from wc.replication.bases.delta_archive import Archive
-from wc.stream import recorder
-from wc.stream.arrivals import NAME
+from wc.stream import arrivals, recorder
 
 pytestmark = pytest.mark.cluster
 
 HOSTS = 3
-#: Until the first input is due, seconds.
-SHORT_POLL_SECONDS = 1.0
-
-
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("streams")) as cluster:
-        cluster.start()
-        yield cluster
+JOB = "clicks"
 
 
 @pytest.fixture
-def files(tmp_path: Path) -> list[Path]:
-    """Ten files, each with a word of its own and one that all have."""
-    (tmp_path / "in").mkdir()
-    found = [tmp_path / f"in/{number}.txt" for number in range(10)]
-    for number, path in enumerate(found):
+def files(tmp_path):
+    """Four files, each with one unique word and one word that they all share."""
+    paths = [tmp_path / f"{number}.txt" for number in range(4)]
+    for number, path in enumerate(paths):
         path.write_text(f"all w{number}\n" * (number + 1))
-    return found
+    return paths
 
 
-def start(cluster: Cluster, name: str, pattern: object, stream: Stream, **options: Any) -> None:
-    begins = time.time() + SHORT_POLL_SECONDS
-    schedule = {**{n: getattr(stream.schedule, n) for n in Schedule.__struct_fields__}}
-    soon = Schedule(**schedule | {"begins": begins})
-    given = {n: getattr(stream, n) for n in Stream.__struct_fields__} | {"schedule": soon}
-    cluster.submit(name, str(pattern), batch=8, stream=Stream(**given), **options)
+def start_stream(cluster, files, seconds, rate, *, batch=1, shared=True, **options):
+    """Submit a stream that sends the files in a loop, starting immediately."""
+    stream = Stream(Schedule(cluster.now(), seconds, rate, batch=batch, loop=True), **options)
+    cluster.submit(JOB, f"{files[0].parent}/*.txt", batch=8, shared=shared, stream=stream)
 
 
-def expected(files: list[Path], inputs: int) -> Counter[str]:
-    """The words of so many inputs: hosts take the files in turn, each sends its own in a loop."""
-    times: Counter[Path] = Counter()
-    for number in range(inputs):
-        mine = files[number % HOSTS :: HOSTS]
-        times[mine[number // HOSTS % len(mine)]] += 1
-    return words_of(times)
+def end_stream(cluster, job=JOB):
+    for node in cluster.nodes:
+        cluster.ask(node, "end-stream", "--job", job)
 
 
-def words_of(times: Mapping[Path, int]) -> Counter[str]:
-    """The words of files that each count so many times."""
-    counts: Counter[str] = Counter()
-    for path, number in times.items():
-        words = Counter(path.read_text().split())
-        counts.update({word: number * count for word, count in words.items()})
+def expected_counts(files, inputs_per_host):
+    """Return the word counts after each host has sent this many inputs from its own files."""
+    sent = Counter()
+    for host, inputs in enumerate(inputs_per_host):
+        sent.update(islice(cycle(files[host::HOSTS]), inputs))
+    return count_words(sent)
+
+
+def count_words(repetitions):
+    """Count the words in a mapping of {file: how many times it was sent}."""
+    counts = Counter()
+    for path, times in repetitions.items():
+        counts.update({word: times * n for word, n in Counter(path.read_text().split()).items()})
     return counts
 
 
-def ended(cluster: Cluster, name: str) -> list[dict[str, int]]:
-    """The counts of every replica, once all have published; and nobody had to give up a split."""
-    assert not any(outcome["dead"] for outcome in cluster.wait(name))
-    return eventually(lambda: _equal(cluster.counts(name)), "all replicas publish the same")
+def final_counts(cluster, job=JOB):
+    """Wait for a stream to finish without failures. Return the counts, which must be identical."""
+    assert not any(outcome["dead"] for outcome in cluster.wait(job))
+    first, *others = cluster.counts(job)
+    assert others == [first, first]
+    return first
 
 
-def _equal(found: list[dict[str, int]]) -> list[dict[str, int]]:
-    return found if found[0] and all(counts == found[0] for counts in found) else []
+def samples(node, job=JOB):
+    return list(json_lines.read(node.folder / "jobs" / job / recorder.NAME))
 
 
-def rows(cluster: Cluster, name: str) -> list[dict[str, Any]]:
-    """The last line that each host has recorded, if there is one yet."""
-    found = [node.folder / "jobs" / name / recorder.NAME for node in cluster.nodes]
-    texts = [path.read_text().rpartition("\n")[0] for path in found if path.exists()]
-    return [json.loads(text.splitlines()[-1]) for text in texts if text]  # one may be being written
+def latest(cluster, metric, job=JOB):
+    """Return the last recorded value of a metric on each host that has taken a sample."""
+    return [row[metric] for node in cluster.nodes for row in samples(node, job)[-1:]]
 
 
-def windows(cluster: Cluster, name: str) -> list[list[dict[str, Any]]]:
-    """The windows that each replica has."""
-    return [list(cluster.ask(n, "windows", "--job", name)["windows"]) for n in cluster.nodes]
+def windows(cluster, node, job=JOB):
+    return cluster.ask(node, "windows", "--job", job)["windows"]
 
 
-def committed(cluster: Cluster, name: str) -> int:
-    return sum(row["committed"] for row in rows(cluster, name))
+def window_totals(cluster, field, job=JOB):
+    """Add up a field over all windows, separately for each replica."""
+    return [sum(window[field] for window in windows(cluster, node, job)) for node in cluster.nodes]
 
 
-@contextmanager
-def standing_still(cluster: Cluster) -> Iterator[None]:
-    """No worker does anything: what is in flight stays there, on however fast a machine."""
-    workers = [node.processes[1] for node in cluster.nodes]
-    for worker in workers:
-        worker.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for worker in workers:
-            worker.send_signal(signal.SIGCONT)
+def test_every_input_is_counted_once_despite_crashes(stepped, files):
+    _, driver, _ = stepped.drivers()
+    stepped.workers()
+    start_stream(stepped, files, seconds=3, rate=12)
+    stepped.run(1)
+    with stepped.hold("h1", "before-commit") as held:
+        held.wait()[0].kill()
+    stepped.worker("h1", index=1)
+    driver.kill()
+    stepped.driver("h2")
+    stepped.node("h3").kill_redis()
+    stepped.node("h3").start_redis()
+    assert final_counts(stepped) == expected_counts(files, [12, 12, 12])
 
 
-def test_every_input_counts_once_whoever_dies(cluster: Cluster, files: list[Path]) -> None:
-    """Given a stream in its middle. If a worker, a driver and a Redis are killed, which come back,
-    expect each input to count once, as often as it was due."""
-    cluster.start()
-    start(cluster, "deaths", files[0].parent / "*.txt", Stream(Schedule(0, 3, 100, loop=True)))
-    eventually(lambda: committed(cluster, "deaths"), "the stream runs")
-    h1, h2, h3 = cluster.nodes
-    kill(h1.processes[1])
-    cluster.spawn(h1, "worker", "--index", "1")
-    kill(h2.processes[0])
-    cluster.spawn(h2, "driver")
-    h3.kill_redis()
-    h3.start_redis()
-    assert ended(cluster, "deaths") == [expected(files, 300)] * HOSTS
+def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
+    stepped.drivers()
+    start_stream(stepped, files, 2, 24, batch=2, policy="shed", most_inputs=12, window=0.5)
+    stepped.wait_until(lambda: any(latest(stepped, "shed")), "inputs are dropped")
+    stepped.workers()
+    counts = final_counts(stepped)
 
-
-def test_what_there_is_no_room_for_is_dropped_and_listed(
-    running: Cluster, files: list[Path]
-) -> None:
-    """Given more than may be in flight. Expect the rest to be dropped, named, and not counted; and
-    nothing else to be missing."""
-    stream = Stream(Schedule(0, 1, 3000, loop=True), policy="shed", most_inputs=60, window=0.5)
-    with standing_still(running):
-        start(running, "shed", files[0].parent / "*.txt", stream)
-        eventually(lambda: any(row["shed"] for row in rows(running, "shed")), "some are dropped")
-    (found, *_) = ended(running, "shed")
-    dropped = [running.ask(node, "dropped", "--job", "shed")["dropped"] for node in running.nodes]
-    lost = words_of({Path(path): times for one in dropped for path, _, times in one})
-    assert lost
-    assert Counter(found) + lost == expected(files, 3000)
-    last = rows(running, "shed")
-    assert sum(row["shed"] + row["committed"] for row in last) == 3000
-    outcomes = running.wait("shed")
-    assert sum(outcome["shed"] for outcome in outcomes) == sum(row["shed"] for row in last)
+    dropped = Counter()
+    for node in stepped.nodes:
+        for path, _, times in stepped.ask(node, "dropped", "--job", JOB)["dropped"]:
+            dropped[Path(path)] += times
+    shed = dropped.total()
+    assert shed > 0
+    assert Counter(counts) + count_words(dropped) == expected_counts(files, [16, 16, 16])
+    assert (sum(latest(stepped, "shed")), sum(latest(stepped, "committed"))) == (shed, 48 - shed)
+    assert window_totals(stepped, "missing") == [shed] * HOSTS
+    outcomes = stepped.wait(JOB)
+    assert sum(outcome["shed"] for outcome in outcomes) == shed
     assert not all(outcome["complete"] for outcome in outcomes)
-    for found_on in windows(running, "shed"):
-        assert sum(window["missing"] for window in found_on) == sum(row["shed"] for row in last)
-    # If it is compacted, expect nothing that was dropped to be in the way, and the same counts
-    with closing(running.replicas()) as replicas:
-        spec, own = running.spec("shed"), replicas.by_name["h2"]
-        archive = Archive(running.nodes[1].folder / "jobs" / "shed")
-        compact(replicas, own, "shed", spec.origins, archive, drops_when_full=True)
-        for origin in own.job("shed").status(spec.origins).origins.values():
-            assert origin.through == origin.total
-    assert ended(running, "shed")[0] == found
+
+    # The gaps that dropped splits leave must not block compaction.
+    with closing(stepped.replicas()) as replicas:
+        origins, own = stepped.spec(JOB).origins, replicas.by_name["h2"]
+        archive = Archive(stepped.node("h2").folder / "jobs" / JOB)
+        compact(replicas, own, JOB, origins, archive, drops_when_full=True)
+    assert all(
+        origin.through == origin.total for origin in stepped.statuses(JOB)[1].origins.values()
+    )
+    stepped.run(1)
+    assert final_counts(stepped) == counts
 
 
-def test_a_stream_that_waits_loses_nothing(running: Cluster, files: list[Path]) -> None:
-    """Given hosts that do not know each other's files. Expect windows of all."""
-    stream = Stream(Schedule(0, 1, 3000, loop=True), most_inputs=60, window=0.5)
-    with standing_still(running):
-        start(running, "blocked", files[0].parent / "*.txt", stream, shared=False)
-        eventually(lambda: any(row["waited"] for row in rows(running, "blocked")), "it waits")
-    assert ended(running, "blocked") == [expected(files, 3000)] * HOSTS
-    for found in windows(running, "blocked"):
-        assert sum(window["inputs"] for window in found) == 3000
+def test_the_block_policy_waits_and_loses_nothing(stepped, files):
+    """The files are not shared, so the windows need manifests that come from other hosts."""
+    stepped.drivers()
+    start_stream(stepped, files, 1, 48, batch=2, shared=False, most_inputs=12, window=0.5)
+    stepped.wait_until(lambda: any(latest(stepped, "waited")), "the stream is blocked")
+    stepped.workers()
+    assert final_counts(stepped) == expected_counts(files, [16, 16, 16])
+    assert window_totals(stepped, "inputs") == [48] * HOSTS
 
 
-def test_a_flood_does_not_fill_redis(cluster: Cluster, tmp_path: Path) -> None:
-    """Given a Redis with little memory, and a stream whose counts would fill it several times, more
-    than is counted in time. Expect injection to wait, nothing to be refused or lost, and that
-    memory to suffice."""
-    cluster.start()
-    most = 16 << 20
-    for node in cluster.nodes:
-        cluster.client(node.name).config_set("maxmemory", most)
-    files = [tmp_path / f"{number}.txt" for number in range(3)]
-    chance = random.Random(7)
+@pytest.fixture
+def maxmemory(stepped):
+    """Limit each Redis to 4 MiB more than it is using, and return the limit."""
+    clients = [stepped.client(node.name) for node in stepped.nodes]
+    limit = max(client.info("memory")["used_memory"] for client in clients) + (4 << 20)
+    for client in clients:
+        client.config_set("maxmemory", limit)
+    yield limit
+    for client in clients:
+        client.config_set("maxmemory", 0)
+
+
+def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
+    """The counts of 120 inputs of 100 kB each would fill Redis three times."""
+    files = [tmp_path / f"{number}.txt" for number in range(HOSTS)]
+    rng = random.Random(7)
     for path in files:
-        path.write_text(" ".join(f"{chance.randrange(60_000):x}" for _ in range(5_000)))
-    stream = Stream(Schedule(0, 1, 900, loop=True), most_bytes=1 << 30)
-    with standing_still(cluster):
-        start(cluster, "flood", tmp_path / "*.txt", stream)
-
-        def is_full() -> bool:
-            return any("is using" in row["trouble"] for row in rows(cluster, "flood"))
-
-        eventually(is_full, "it waits for memory")
-    assert ended(cluster, "flood") == [expected(files, 900)] * HOSTS
-    found = [
-        json.loads(line)
-        for node in cluster.nodes
-        for line in (node.folder / "jobs/flood" / recorder.NAME).read_text().splitlines()
-    ]
-    assert max(row["redis"]["memory"] for row in found) < most
+        path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(200)))
+    stepped.drivers()
+    start_stream(stepped, files, seconds=1, rate=120, most_bytes=1 << 30)
+    stepped.wait_until(
+        lambda: any("is using" in trouble for trouble in latest(stepped, "trouble")),
+        "the stream waits for memory",
+    )
+    stepped.workers()
+    assert final_counts(stepped) == expected_counts(files, [40, 40, 40])
+    used = [row["redis"]["memory"] for node in stepped.nodes for row in samples(node)]
+    assert max(used) < maxmemory
 
 
-def test_a_stream_is_ended_early(running: Cluster, files: list[Path]) -> None:
-    """Given a stream of ten minutes with windows. If it is ended, expect what was sent to count,
-    the windows to be closed, and their files to be all there are."""
-    stream = Stream(Schedule(0, 600, 50, loop=True), window=0.5)
-    start(running, "early", files[0].parent / "*.txt", stream)
-    eventually(lambda: committed(running, "early"), "the stream runs")
+def test_ending_a_stream_early_counts_exactly_the_inputs_that_were_sent(stepped, files, tmp_path):
+    stepped.start()
+    start_stream(stepped, files, seconds=20, rate=12, window=0.5)
+    stepped.run(2.2)
+    # Each replica lacks a different window, as if it had been unreachable when that one closed.
+    for number, node in enumerate(stepped.nodes):
+        assert stepped.client(node.name).hdel(JobKeys(JOB).windows, str(number))
+    end_stream(stepped)
+    counts = final_counts(stepped)
 
-    eventually(lambda: len(windows(running, "early")[0]) >= HOSTS, "three windows")
-    # Each host lacks one, as if it had been away when that was closed
-    for number, node in enumerate(running.nodes):
-        assert running.client(node.name).hdel(JobKeys("early").windows, str(number))
-    for node in running.nodes:
-        running.ask(node, "end-stream", "--job", "early")
-    (found, *_) = ended(running, "early")
-    sent = committed(running, "early")
-    assert 0 < sent < 600 * 50
-    for found_on in windows(running, "early"):
-        assert sum(window["inputs"] for window in found_on) == sent
-        words: Counter[str] = Counter()
-        for window in found_on:
-            words.update(dict(window["words"]))
-        assert words == found
-    out = running.folder / "recounted.json"
-    again: Counter[str] = Counter()
-    for node in running.nodes:
-        running.ask(node, "recount", "--job", "early", "--origin", node.name, "--out", str(out))
-        again.update(json.loads(out.read_text()))
-    assert again == found
+    sent = latest(stepped, "committed")
+    assert 24 <= sum(sent) <= 30
+    assert counts == expected_counts(files, sent)
+    assert window_totals(stepped, "inputs") == [sum(sent)] * HOSTS
+    recounted, out = Counter(), tmp_path / "recounted.json"
+    for node in stepped.nodes:
+        in_windows = (Counter(dict(window["words"])) for window in windows(stepped, node))
+        assert sum(in_windows, Counter()) == counts
+        stepped.ask(node, "recount", "--job", JOB, "--origin", node.name, "--out", str(out))
+        recounted.update(json.loads(out.read_text()))
+    assert recounted == counts
 
 
-def test_a_stream_is_ended_while_an_origin_is_adopted(cluster: Cluster, files: list[Path]) -> None:
-    """Given an origin that stands still, and an adopter that is ahead of it. If the stream is
-    ended, on one host twice, expect all counts to be of files in the manifests."""
-    cluster.start()
-    start(cluster, "cut", files[0].parent / "*.txt", Stream(Schedule(0, 600, 30, loop=True)))
-    eventually(lambda: committed(cluster, "cut"), "the stream runs")
-    away, client = cluster.node("h3"), cluster.client("h1")
-    for process in (*away.processes, away.server):
-        process.send_signal(signal.SIGSTOP)
-    eventually(lambda: client.hget("{cut}:manifest", "h3/high"), "h1 sends the splits of h3")
-    away.processes[0].kill()  # its driver, which would catch up
-    for node in cluster.nodes:
-        cluster.ask(node, "end-stream", "--job", "cut")
-    for process in (*away.processes[1:], away.server):
-        process.send_signal(signal.SIGCONT)
-    cluster.spawn(away, "driver")
-    eventually(lambda: client.hget("{cut}:manifest", "h1/revision"), "h1 has cut its manifest")
-    cluster.ask(cluster.node("h1"), "end-stream", "--job", "cut")
-    sent = [outcome["files"] for outcome in cluster.wait("cut")]
-    loops = (islice(cycle(files[n::HOSTS]), sent[n]) for n in range(HOSTS))
-    assert cluster.counts("cut") == [words_of(Counter(chain(*loops)))] * HOSTS
+def test_ending_a_stream_keeps_the_inputs_that_were_sent_for_an_unreachable_host(stepped, files):
+    """h1 adopts h3's inputs and gets ahead of it, so h3's final manifest must include them."""
+    client, manifests = stepped.client("h1"), JobKeys(JOB).manifest
+    *_, driver = stepped.drivers()
+    stepped.worker("h1")
+    start_stream(stepped, files, seconds=20, rate=3)
+    stepped.run(1)
+    stepped.network.partition("h3")
+    driver.kill()
+    stepped.wait_until(lambda: client.hget(manifests, "h3/high"), "h1 sends h3's inputs", tick=0.25)
+    end_stream(stepped)
+    stepped.network.heal()
+    stepped.driver("h3")
+
+    # Ending the stream again must not truncate a manifest for a second time.
+    stepped.wait_until(lambda: client.hget(manifests, "h1/revision"), "h1's manifest is final")
+    stepped.ask(stepped.node("h1"), "end-stream", "--job", JOB)
+    sent = [outcome["files"] for outcome in stepped.wait(JOB)]
+    assert sent[2] > 1
+    assert stepped.counts(JOB) == [expected_counts(files, sent)] * HOSTS
 
 
-def test_batches_of_tweets(running: Cluster, tmp_path: Path) -> None:
-    """Given tweets with quoted newlines. Expect batches of seven to count as the file does."""
-    tweets = [f'{n},"w{n % 5} ""a""\nb, c",x\n' for n in range(100)]
+def test_tweets_give_the_same_counts_in_batches_as_in_one_file(stepped, tmp_path):
+    tweets = [f'{n},"w{n % 5} ""a""\nb, c",x\n' for n in range(30)]  # each has a quoted newline
     (tmp_path / "tweets.csv").write_text("id,text,more\n" + "".join(tweets))
-    whole = running.submit("whole", f"{tmp_path}/*.csv", tokenizer="tweets-csv")
-    start(running, "batches", f"{tmp_path}/*.csv", Stream(Schedule(0, 0, 50)),
-          tokenizer=whole.tokenizer, records=7)  # fmt: skip
-    assert ended(running, "batches") == ended(running, "whole")
-    assert committed(running, "batches") == 15
+    pattern, stream = f"{tmp_path}/*.csv", Stream(Schedule(stepped.now(), seconds=0, rate=50))
+    stepped.start()
+    stepped.submit("whole", pattern, tokenizer="tweets-csv")
+    stepped.submit(JOB, pattern, tokenizer="tweets-csv", records=7, stream=stream)
+    assert final_counts(stepped) == final_counts(stepped, "whole") != {}
+    assert sum(latest(stepped, "committed")) == 5
 
 
-def test_the_windows_of_a_watched_folder(running: Cluster, tmp_path: Path) -> None:
-    """Given windows of a folder in which files come one after the other. Expect windows while it is
-    watched, whichever driver leads, and each file in one of them at the end."""
-    names = [f"windows{number}" for number in range(3)]  # each has a leader by its name
-    for name in names:
-        (tmp_path / name).mkdir()
-        stream = Stream(Schedule(0, 0, 1), watch=str(tmp_path / name), window=0.5)
-        start(running, name, f"{tmp_path}/{name}/nothing*", stream, none_ok=True)
+class WatchedFolder:
+    """A watched folder whose events come from the test, because inotify cannot be stepped.
 
-    def inputs(name: str) -> int:
-        found = running.ask(running.nodes[2], "windows", "--job", name)["windows"]
-        return sum(window["inputs"] for window in found)
+    test_arrivals.py covers the real inotify events.
+    """
 
-    written = count(1)
+    def __init__(self, cluster, path):
+        self.cluster, self.path, self.handler = cluster, path, None
+        path.mkdir()
 
-    def has_windows() -> bool:
-        number = next(written)
-        for name in names:
-            (tmp_path / name / f"{number}.txt").write_text("word")
-        return all(map(inputs, names))
+    def watch(self, _, handler):
+        self.handler = handler
+        return mock.Mock(emitters=[mock.Mock()])
 
-    eventually(has_windows, "each stream has a window while it runs")
-    files = next(written) - 1
-    eventually(lambda: all(committed(running, n) == files for n in names), "all are counted")
-    for name in names:
-        for node in running.nodes:
-            running.ask(node, "end-stream", "--job", name)
-        assert ended(running, name) == [{"word": files}] * HOSTS
-        assert inputs(name) == files
+    def start_stream(self, job, **options):
+        stream = Stream(Schedule(self.cluster.now(), 0, 1), watch=str(self.path), **options)
+        # Files have real timestamps, so the job must be older than the simulated date.
+        self.cluster.submit(job, f"{self.path}/*", none_ok=True, stream=stream, created=1.0)
+        self.cluster.wait_until(lambda: self.handler, "the folder is being watched")
+
+    def write(self, name, text):
+        (self.path / name).write_text(text)
+        event = FileClosedEvent(str(self.path / name))
+        self.cluster.call("h1", lambda _: self.handler.on_any_event(event)).run()
 
 
-def test_new_files_of_a_folder(cluster: Cluster, tmp_path: Path) -> None:
-    """Given a folder that is watched. If files are copied, renamed into place and written slowly,
-    one is written again, and the driver is killed meanwhile, expect each to count once, as it is
-    when it is complete."""
-    cluster.start()
-    folder, arrived = tmp_path / "new", cluster.nodes[0].folder / "jobs/watch" / NAME
-    folder.mkdir()
-    (folder / "before.txt").write_text("before")
-    start(cluster, "watch", f"{folder}/nothing*", Stream(Schedule(0, 0, 1), watch=str(folder)),
-          none_ok=True)  # fmt: skip
-    with (folder / "slow.txt").open("w", buffering=1) as slow:
-        slow.write("slow\n")
-        for number in range(50):
-            (folder / f"{number}.txt").write_text(f"copied w{number}")
-        (folder / "moved.tmp").write_text("moved")
-        (folder / "moved.tmp").rename(folder / "moved.txt")
-        (folder / ".hidden").write_text("hidden")
-        eventually(lambda: committed(cluster, "watch") > 50, "they are counted")
-        kill(cluster.nodes[0].processes[0])
-        with arrived.open("a") as lines:
-            lines.write("[17.3, ")  # what it was writing
-        (folder / "away.txt").write_text("away")
-        cluster.spawn(cluster.nodes[0], "driver")
-        eventually(lambda: "away.txt" in arrived.read_text(), "what came meanwhile is found")
-        slow.write("writer")
-    (folder / "7.txt").write_text("written again")
-    there = {str(path): path.stat().st_size for path in folder.glob("[!.b]*")}
+@pytest.fixture
+def folder(stepped, tmp_path, monkeypatch):
+    folder = WatchedFolder(stepped, tmp_path / "in")
+    monkeypatch.setattr(arrivals, "watch", folder.watch)
+    return folder
 
-    def known() -> dict[str, int]:
-        return {path: size for _, path, _, size, *_ in json_lines.read(arrived)}
 
-    eventually(lambda: known() == there, "all have arrived as they are now")
-    for node in cluster.nodes:
-        cluster.ask(node, "end-stream", "--job", "watch")
-    words = Counter({"copied": 49} | {f"w{number}": 1 for number in range(50) if number != 7})
-    words.update(["slow", "writer", "moved", "away", "written", "again"])
-    assert ended(cluster, "watch") == [words] * HOSTS
-    # What was replaced was not dropped
-    assert [row["shed"] for row in rows(cluster, "watch")] == [0] * HOSTS
+# The job's name determines which driver leads, and these three names select different drivers.
+@pytest.mark.parametrize("job", ["windows0", "windows1", "windows2"])
+def test_windows_close_while_a_folder_is_being_watched(stepped, folder, job):
+    stepped.drivers()
+    stepped.worker("h1")
+    folder.start_stream(job, window=0.5)
+    folder.write("first.txt", "word")
+    stepped.run(1.5, tick=0.25)
+    assert window_totals(stepped, "inputs", job) == [1] * HOSTS
+
+    folder.write("last.txt", "word")
+    end_stream(stepped, job)
+    assert final_counts(stepped, job) == {"word": 2}
+    assert window_totals(stepped, "inputs", job) == [2] * HOSTS
+
+
+def test_a_restarted_driver_counts_each_file_in_a_watched_folder_once(stepped, folder):
+    log = stepped.node("h1").folder / "jobs" / JOB / arrivals.NAME
+    driver, *_ = stepped.drivers()
+    stepped.worker("h1")
+    folder.start_stream(JOB)
+    folder.write("kept.txt", "kept")
+    folder.write("rewritten.txt", "old")
+    stepped.wait_until(lambda: sum(latest(stepped, "committed")) == 2, "both files are counted")
+
+    # The driver dies while it is logging an arrival, and another file arrives while it is down.
+    driver.kill()
+    with log.open("a") as lines:
+        lines.write("[17.3, ")
+    (folder.path / "missed.txt").write_text("missed")
+    stepped.driver("h1")
+    stepped.wait_until(lambda: "missed.txt" in log.read_text(), "the new driver finds the file")
+
+    folder.write("rewritten.txt", "new text")
+    stepped.run(0.5)
+    end_stream(stepped)
+    assert final_counts(stepped) == {"kept": 1, "missed": 1, "new": 1, "text": 1}
+    assert latest(stepped, "shed") == [0] * HOSTS, "a replaced file was reported as dropped"

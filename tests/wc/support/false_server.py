@@ -1,4 +1,4 @@
-"""A server on a Redis' port that answers everything with the same bytes."""
+"""A fake server that takes over a Redis port and answers every request with the same bytes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from types import TracebackType
 
 
 class FalseServer:
-    """``reply`` to each request; ``closes``: and ends the connection. ``reply`` may be changed."""
+    """Sends ``reply`` for each request, and then closes the connection if ``closes`` is set."""
 
     def __init__(self, port: int, reply: bytes = b"", *, closes: bool = False) -> None:
         self.reply, self.closes = reply, closes
@@ -34,7 +34,7 @@ class FalseServer:
         while True:
             try:
                 connection, _ = self._listener.accept()
-            except OSError:  # closed
+            except OSError:  # the listener was closed
                 return
             self._open.append(connection)
             threading.Thread(target=self._answer, args=(connection,), daemon=True).start()

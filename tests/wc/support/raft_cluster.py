@@ -1,4 +1,4 @@
-"""A Raft cluster: of real nodes, or one plain Redis with what they have, for what needs no Raft."""
+"""Clusters for testing Raft mode, with real RedisRaft nodes or with plain Redis in their place."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SERVER, MODULE = "FAULTLINE_RAFT_SERVER", "FAULTLINE_RAFT_MODULE"
 
 
 class SortedSets(Cluster):
-    """Three Redis by themselves, with the library for Raft."""
+    """Three independent Redis servers that use Raft mode's function library."""
 
     library = functions.SORTED_SETS
 
@@ -38,12 +38,12 @@ class SortedSets(Cluster):
 
 
 def plain_rules(user: str) -> str:
-    """A plain Redis has no commands of the module, and so does not start with them."""
+    """Return Raft mode's ACL rules without the module's commands, which plain Redis rejects."""
     return " ".join(rule for rule in rules(user, "raft").split() if not rule.startswith("+raft"))
 
 
 class PlainRaft(Cluster):
-    """One Redis that leads because it is alone."""
+    """A single plain Redis server, which the Raft client treats as the leader."""
 
     def __init__(self, folder: Path, nodes: int = 1, **options: Any) -> None:
         super().__init__(folder, nodes, **options)
@@ -79,11 +79,11 @@ class PlainRaft(Cluster):
 
 
 class RaftCluster(PlainRaft):
-    """Three nodes, if the environment names a server and a module; else the test is skipped."""
+    """Three RedisRaft nodes. The test is skipped unless the environment says where RedisRaft is."""
 
     def __init__(self, folder: Path, nodes: int = 3, **options: Any) -> None:
         if not {SERVER, MODULE} <= os.environ.keys():
-            pytest.skip(f"{SERVER} and {MODULE} do not name a Redis and RedisRaft's module")
+            pytest.skip(f"needs RedisRaft: set {SERVER} and {MODULE}")
         self.password = os.urandom(12).hex()
         super().__init__(folder, nodes, **options)
         for node in self.nodes:

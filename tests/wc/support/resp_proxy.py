@@ -1,4 +1,4 @@
-"""A proxy in front of a real Redis that answers in its place, or lets an answer be lost."""
+"""A proxy for a real Redis server that can fake replies or lose them."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import BinaryIO, cast
 
-#: What to do with a request: its words, upper-case command first. None: as Redis does. b"": the
-#: connection breaks before Redis has it. Else: the answer.
+#: A function that receives a request's words, with the command in upper case. It returns a fake
+#: reply, None to forward the request, or b"" to close the connection without forwarding it.
 Rule = Callable[[list[bytes]], bytes | None]
 
 
 class RespProxy:
-    """Listens on ``port``. ``rule`` decides; ``lost`` of a request: Redis carries it out, and the
-    connection breaks ("breaks") or stays silent ("silent") instead of an answer."""
+    """Listens on ``port``, and handles each request as ``rule`` says.
+
+    To lose a reply after Redis has carried out the request, make ``lost`` return "breaks" (close
+    the connection) or "silent" (keep it open).
+    """
 
     def __init__(self, upstream: int) -> None:
         self._upstream = upstream
@@ -31,26 +34,26 @@ class RespProxy:
         while True:
             try:
                 client, _ = self._server.accept()
-            except OSError:  # closed
+            except OSError:  # the listener was closed
                 return
             server = socket.create_connection(("127.0.0.1", self._upstream))
             self._sockets += [client, server]
             threading.Thread(target=self._serve, args=(client, server), daemon=True).start()
 
     def _serve(self, client: socket.socket, server: socket.socket) -> None:
-        asks = cast(BinaryIO, client.makefile("rb"))
-        answers = cast(BinaryIO, server.makefile("rb"))
+        requests_in = cast(BinaryIO, client.makefile("rb"))
+        replies_in = cast(BinaryIO, server.makefile("rb"))
         try:
-            while words := self._request(asks):
+            while words := self._request(requests_in):
                 self.requests.append(words)
                 if (answer := self.rule(words)) is None:
                     packed = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
                     server.sendall(b"*%d\r\n%s" % (len(words), packed))
-                    answer = _reply(answers)
-                    what = self.lost(words)
-                    if what == "silent":
+                    answer = _reply(replies_in)
+                    failure = self.lost(words)
+                    if failure == "silent":
                         continue
-                    answer = b"" if what else answer
+                    answer = b"" if failure else answer
                 if not answer:
                     return
                 client.sendall(answer)
@@ -71,7 +74,7 @@ class RespProxy:
 
     def close(self) -> None:
         with suppress(OSError):
-            self._server.shutdown(socket.SHUT_RDWR)  # or the thread would accept one more
+            self._server.shutdown(socket.SHUT_RDWR)  # this interrupts accept()
         self._server.close()
         for one in self._sockets:
             one.close()

@@ -1,80 +1,88 @@
-"""Three servers and three Sentinels on loopback, started as provisioning has them started."""
+"""Three Redis servers and three Sentinels on loopback, with the provisioned configuration."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import os
-import re
 import secrets
 import shutil
-import signal
 import subprocess
-import sys
-import threading
+from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import redis
 
 from provision.host import redis_users, templates
-from tests.wc.support.cluster import REPOSITORY, SECONDS, Cluster, Node, Port, eventually
+from tests import forked
+from tests.wc.support.cluster import REPOSITORY, Cluster, Node, Port, eventually
 
 SERVICE = "test"
+#: A timeout that never expires during a test, in seconds.
+NEVER = 600.0
+#: How long a server must be silent before `fail_over` treats it as down, in seconds.
+DOWN_AFTER = 0.3
 
 
 class SentinelCluster(Cluster):
-    """Hosts h1, h2, h3 with a server and a Sentinel each: one replica, by the name of h1. What was
-    killed is started again, as by supervisord. A server that is silent for ``down_after`` seconds
-    is taken for gone, and all waits are in proportion."""
+    """Hosts h1, h2 and h3, whose servers together form a single replica named h1.
 
-    def __init__(self, folder: Path, down_after: float = 2.0, **options: Any) -> None:
-        self.down_after = down_after
-        self.peer = secrets.token_hex(12)
-        self.sentinel_ports = [Port() for _ in range(3)]
-        self.sentinels: list[subprocess.Popen[bytes]] = []
-        self._supervised = threading.Event()
-        #: Who is not started again.
-        self.held: set[Node] = set()
+    The Sentinels only start a failover inside `fail_over`, so a busy machine cannot cause one.
+    A server that has been killed stays down until the test restarts it.
+    """
+
+    def __init__(self, folder: Path, **options: Any) -> None:
+        self.peer_password = secrets.token_hex(12)
+        self._ports = [Port() for _ in range(3)]
+        self._sentinel_processes: list[forked.Daemon] = []
         super().__init__(folder, 3, write_quorum=2, replication="wait", **options)
+        login = {"username": "peer", "password": self.peer_password, "driver_info": None}
+        self.sentinels = [
+            redis.Redis("127.0.0.1", p.number, protocol=2, **login) for p in self._ports
+        ]
 
     def _write(self, node: Node) -> None:
         super()._write(node)
-        place = node.folder
-        (place / "sentinel").mkdir(mode=0o700)
-        (place / "peer.secret").write_text(self.peer)
-        hashes = {u: hashlib.sha256(w.encode()).hexdigest() for u, w in self.passwords.items()}
-        hashes["peer"] = hashlib.sha256(self.peer.encode()).hexdigest()
-        said = subprocess.check_output(["redis-server", "--version"], text=True)
-        match = re.search(r"v=(\d+)\.(\d+)\.(\d+)", said)
-        assert match
-        version = tuple(int(part) for part in match.groups())
+        folder = node.folder
+        (folder / "sentinel").mkdir(mode=0o700)
+        (folder / "peer.secret").write_text(self.peer_password)
+        passwords = self.passwords | {"peer": self.peer_password}
+        hashes = {
+            user: hashlib.sha256(text.encode()).hexdigest() for user, text in passwords.items()
+        }
         users = ("driver", "worker", "reader", "peer")
-        number = self.nodes.index(node)
+        sentinel_port = self._ports[self.nodes.index(node)].number
         values = {
-            "cluster": SERVICE, "host": node.name, "address": "127.0.0.1", "folder": str(place),
-            "port": node.port, "sentinel_port": self.sentinel_ports[number].number, "servers": 3,
+            "cluster": SERVICE, "host": node.name, "address": "127.0.0.1", "folder": str(folder),
+            "port": node.port, "sentinel_port": sentinel_port, "servers": 3,
             "durability": "aof", "aof_fsync": "everysec", "max_memory": 0, "replication": "wait",
-            "down_after": self.down_after, "tls": False,
+            "down_after": NEVER, "tls": False,
             "hashes": hashes | {"reader": hashes["admin"]},
-            "commands": {u: redis_users.commands(u, version, "wait") for u in users},
+            "commands": {u: redis_users.commands(u, _redis_version(), "wait") for u in users},
         }  # fmt: skip
-        (place / "etc").mkdir()
-        (place / "redis").mkdir()
+        (folder / "etc").mkdir()
+        (folder / "redis").mkdir()
         for name in ("redis.conf", "users.acl", "sentinel.conf", "sentinel.acl"):
-            (place / "etc" / name).write_bytes(templates.render(name, values))
+            (folder / "etc" / name).write_bytes(templates.render(name, values))
+        self.write_setup(node)
+
+    def write_setup(self, node: Node, down_after: float = NEVER) -> Path:
+        """Write a host's servers.json. Our own programs scale their waits by ``down_after``."""
+        folder, members = node.folder, self.members()
         setup = {
-            "service": SERVICE, "host": node.name, "etc": str(place / "etc"), "quorum": 2,
-            "work": str(place / "sentinel"), "data": str(place / "redis"),
-            "secret": str(place / "peer.secret"), "down_after": self.down_after,
+            "service": SERVICE, "host": node.name, "etc": str(folder / "etc"), "quorum": 2,
+            "work": str(folder / "sentinel"), "data": str(folder / "redis"),
+            "secret": str(folder / "peer.secret"), "down_after": down_after,
+            "servers": members["servers"], "sentinels": members["sentinels"],
         }  # fmt: skip
-        members = self.members()
-        setup |= {key: members[key] for key in ("servers", "sentinels")}
-        (place / "servers.json").write_text(json.dumps(setup))
+        (folder / "servers.json").write_text(json.dumps(setup))
+        return folder / "servers.json"
 
     def members(self) -> dict[str, Any]:
         servers = self.addresses()
-        ports = zip(servers, self.sentinel_ports, strict=True)
+        ports = zip(servers, self._ports, strict=True)
         sentinels = [server | {"port": port.number} for server, port in ports]
         return {
             "replicas": servers[:1],
@@ -87,116 +95,106 @@ class SentinelCluster(Cluster):
     def origins(self) -> list[Node]:
         return self.nodes[:1]
 
-    def begin(self, node: Node, program: str) -> subprocess.Popen[bytes]:
-        module = "wc.backends.sentinel.start"
-        with (node.folder / f"{program}.log").open("ab") as log:
-            return subprocess.Popen(
-                [sys.executable, "-m", module, program, "--config", f"{node.folder}/servers.json"],
-                cwd=REPOSITORY,
-                # The Sentinel runs a program of ours from another folder.
-                env=os.environ | {"PYTHONPATH": str(REPOSITORY)},
-                stdout=log,
-                stderr=subprocess.STDOUT,
-            )
-
     def __enter__(self) -> SentinelCluster:
-        for node in self.nodes:
-            self.sentinels.append(self.begin(node, "sentinel"))
-            node.server = self.begin(node, "redis")
-        self._thread = threading.Thread(target=self._supervise, daemon=True)
-        self._thread.start()
-        for node in self.nodes:
-            self.load(node)
+        try:
+            self._sentinel_processes = [self._start(node, "sentinel") for node in self.nodes]
+            self.restart(*self.nodes)
+            primary, *replicas = self.wait_until_healthy()
+            for node in (*replicas, primary):
+                self.load(node)
+            # By default, a Sentinel takes up to 10 s to notice a change in a replica's state.
+            self.sentinels[0].execute_command("SENTINEL", "DEBUG", "info-period", 1000)
+        except BaseException:
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._supervised.set()
-        self._thread.join()
-        for process in self.sentinels:
+        for process in self._sentinel_processes:
             process.kill()
             process.wait()
-        for node in self.nodes:
-            for process in (*node.processes, *([node.server] if node.server else [])):
-                process.kill()
-                process.wait()
-            node.reserved.release()
-        for port in self.sentinel_ports:
+        for client, port in zip(self.sentinels, self._ports, strict=True):
+            client.close()
             port.release()
+        super().__exit__()
 
-    def _supervise(self) -> None:
-        while not self._supervised.wait(0.1):
-            for node in self.nodes:
-                dead = node.server is not None and node.server.poll() is not None
-                if dead and node not in self.held:
-                    node.server = self.begin(node, "redis")
+    def _start(self, node: Node, program: str) -> Any:
+        arguments = [program, "--config", f"{node.folder}/servers.json"]
+        log = node.folder / f"{program}.log"
+        log.write_text("")
+        # Sentinel runs our notification script from another directory.
+        with mock.patch.dict(os.environ, PYTHONPATH=str(REPOSITORY)):
+            return forked.Daemon("wc.backends.sentinel.start", arguments, log)
 
-    def sentinel_views(self) -> list[dict[str, Any]]:
-        """Return what each Sentinel reports about the primary."""
-        views = []
-        for port in self.sentinel_ports:
-            with redis.Redis(
-                port=port.number, username="peer", password=self.peer, protocol=2
-            ) as client:
-                views.append(client.sentinel_masters()[SERVICE])
-        return views
+    def restart(self, *nodes: Node, down_after: float = NEVER) -> None:
+        """Start these servers as supervisord would, each with an empty log."""
+        for node in nodes:
+            self.write_setup(node, down_after)
+            node.server = self._start(node, "redis")
 
-    def primary(self) -> Node:
-        """Return the server that most Sentinels consider the primary."""
-        named = [view["port"] for view in self.sentinel_views()]
-        return next(n for n in self.nodes if n.port == max(set(named), key=named.count))
-
-    def others(self, primary: Node) -> list[Node]:
-        return [node for node in self.nodes if node is not primary]
-
-    def settled(self, seconds: float = SECONDS) -> Node:
-        """Return the primary, once both replicas follow it and all Sentinels consider it healthy.
-
-        Sentinels reconnect only once per second, so they may still mark a server as down, or
-        replace it, after its replicas have synchronized.
-        """
-
-        def check() -> Node | None:
-            try:
-                primary = self.primary()
-                info: Any = self.client(primary.name).info("replication")
-                views = {(view["port"], view["flags"]) for view in self.sentinel_views()}
-            except redis.RedisError:
-                return None
-            online = sum(info.get(f"slave{i}", {}).get("state") == "online" for i in range(2))
-            is_healthy = views == {(primary.port, "master")}
-            return primary if info["role"] == "master" and online == 2 and is_healthy else None
-
-        found: Node = eventually(check, "a primary with two replicas", seconds)
-        return found
-
-    def delete_files(self, node: Node) -> None:
-        """Of a server that was killed, and is not started again before. One that still lives could
-        begin to write its log anew, with half of its files, which none can read."""
-        assert node.server is not None
-        node.server.wait()
+    def wipe(self, node: Node) -> None:
+        """Delete the data of a server that has been killed."""
+        assert node.server is None
         shutil.rmtree(node.folder / "redis/appendonlydir")
 
-    def wait_for_counts(self, job: str, expected: dict[str, int]) -> None:
-        """Until the primary has these counts of a job that has ended. On a busy machine Sentinels
-        may replace a primary just then, and with it go its last writes: the driver, which must
-        live, publishes them again."""
+    def wait_for_log(self, node: Node, text: str) -> None:
+        """Wait until a server has logged this text since it was last started."""
+        log = node.folder / "redis.log"
+        eventually(lambda: text in log.read_text(), f"{node.name} logs {text!r}")
 
-        def published() -> bool:
-            try:
-                return self.counts_of(job, [self.settled().name]) == [expected]
-            except redis.RedisError:
-                return False
+    def primary(self) -> Node:
+        """Return the primary, according to h1's Sentinel."""
+        port = self.sentinels[0].sentinel_master(SERVICE)["port"]
+        return next(node for node in self.nodes if node.port == port)
 
-        eventually(published, f"the right counts of {job}")
+    def wait_until_healthy(self) -> list[Node]:
+        """Wait until every server has saved the primary's data and every Sentinel is connected.
 
-    def keys(self, node: Node) -> int:
-        """How many keys a server has; -1 while it does not answer."""
+        Returns the primary, followed by the two replicas.
+        """
+
+        return eventually(self._healthy_nodes, "there is a primary with two replicas")
+
+    def _healthy_nodes(self) -> list[Node]:
         try:
-            return int(self.client(node.name).dbsize())  # type: ignore[arg-type]
+            primary = self.primary()
+            replicas = [node for node in self.nodes if node is not primary]
+            views = [sentinel.sentinel_master(SERVICE) for sentinel in self.sentinels]
+            infos = [self.client(node.name).info() for node in (primary, *replicas)]
         except redis.RedisError:
-            return -1
+            return []
+        unsaved = ("aof_buffer_length", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
+        is_healthy = (
+            all((view["port"], view["flags"]) == (primary.port, "master") for view in views)
+            and infos[0].get("min_slaves_good_slaves") == 2
+            and all(info.get("master_link_status") == "up" for info in infos[1:])
+            and all(info["master_repl_offset"] >= infos[0]["master_repl_offset"] for info in infos)
+            and not any(info.get(field) for info in infos for field in unsaved)
+        )
+        return [primary, *replicas] if is_healthy else []
+
+    def fail_over(self) -> Node:
+        """Let h1's Sentinel replace the dead primary, and return the new one.
+
+        The other Sentinels only vote, so the election cannot end in a tie.
+        """
+        old = self.primary()
+        self._configure_sentinel(DOWN_AFTER, failover_timeout=1.5, quorum=1)
+        try:
+            eventually(lambda: self.primary() is not old, "a replica is promoted")
+        finally:
+            self._configure_sentinel(NEVER, failover_timeout=NEVER, quorum=2)
+        return self.primary()
+
+    def _configure_sentinel(self, down_after: float, failover_timeout: float, quorum: int) -> None:
+        self.sentinels[0].execute_command(
+            *("SENTINEL", "SET", SERVICE, "quorum", quorum),
+            *("failover-timeout", int(1000 * failover_timeout)),
+            *("down-after-milliseconds", int(1000 * down_after)),
+        )
 
 
-def signal_server(node: Node, number: signal.Signals) -> None:
-    assert node.server is not None
-    node.server.send_signal(number)
+@cache
+def _redis_version() -> tuple[int, ...]:
+    text = subprocess.check_output(["redis-server", "--version"], text=True)
+    return tuple(map(int, text.partition(" v=")[2].split()[0].split(".")))

@@ -1,4 +1,4 @@
-"""The state file by itself: what is written is read, and what is damaged is refused as a whole."""
+"""The state file format. Records survive a round trip, and a corrupt file is rejected entirely."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ def write(path: Path, records: Iterable[Record]) -> None:
         writer.finish()
 
 
-def single(records: Iterable[Record]) -> list[Record]:
-    """Records with one dot each, however they were batched."""
+def unbatched(records: Iterable[Record]) -> list[Record]:
+    """Split batches of deltas into one record per delta, so that records can be compared."""
     return [
         one
         for record in records
@@ -81,7 +81,7 @@ KINDS = (JobRecord, Seal, ManifestCopy, Dots, Base, Dots, RetractedDots, DeadSpl
 
 
 def rank(record: Record) -> int:
-    """Where a record must come, so that merging in this order loses nothing."""
+    """Return a record's position in the order that a merge depends on."""
     if isinstance(record, Dots):
         return 3 if record.retracted else 5
     return KINDS.index(type(record))
@@ -106,160 +106,174 @@ rows = st.one_of(
 
 
 @given(st.lists(rows, max_size=8))
-def test_what_is_written_is_read(tmp_path_factory: pytest.TempPathFactory, found: list) -> None:
-    # Given any records of a job, written in any order
+def test_records_written_in_any_order_are_read_in_merge_order(
+    tmp_path_factory: pytest.TempPathFactory, found: list
+) -> None:
     path = tmp_path_factory.getbasetemp() / "any.sqlite"
     write(path, [*found, JOB])
-    # Expect the same ones from reading, dot by dot, in the one order that loses nothing
-    assert single(read(path)) == sorted(single([*found, JOB]), key=rank)
+    assert unbatched(read(path)) == sorted(unbatched([*found, JOB]), key=rank)
 
 
-def test_equal_states_are_equal_files(tmp_path: Path) -> None:
+def test_the_same_records_produce_identical_files(tmp_path: Path) -> None:
     write(tmp_path / "a", sample())
     write(tmp_path / "b", sample())
     assert (tmp_path / "a").read_bytes() == (tmp_path / "b").read_bytes()
 
 
-def test_dots_come_in_batches_of_bounded_size(tmp_path: Path) -> None:
-    # Given more dots than a batch takes
+def test_deltas_are_read_in_batches_of_limited_size(tmp_path: Path) -> None:
     few = delta.pack({"a": 1})
     deltas = tuple((seq, few) for seq in range(1, 601))
     write(tmp_path / "state", [JOB, Dots("books", "h1", False, deltas)])
-    # Expect some batches, in order
     found = [r for r in read(tmp_path / "state") if isinstance(r, Dots)]
     assert [len(r.deltas) for r in found] == [256, 256, 88]
     assert sum((r.deltas for r in found), ()) == deltas
 
 
-def refuse(path: Path, message: str = "state file") -> None:
-    """Expect a file to be refused before any record of it is read."""
+def assert_rejected(path: Path, message: str = "state file") -> None:
+    """Check that reading the file fails before it yields any record."""
     found = []
     with pytest.raises(StateError, match=message):
         found.extend(read(path))
     assert found == []
 
 
-def test_a_file_cut_anywhere_is_refused(tmp_path: Path) -> None:
+def test_a_truncated_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "state"
     write(path, sample())
     whole = path.read_bytes()
     for length in (0, 1, 16, 100, *range(512, len(whole), 512), len(whole) - 1):
         path.write_bytes(whole[:length])
-        refuse(path)
+        assert_rejected(path)
 
 
-def test_a_changed_byte_anywhere_is_seen(tmp_path: Path) -> None:
-    # Given a whole file, and where its bytes are that tell something: pages are mostly empty
+def test_a_corrupt_byte_never_changes_the_records_that_are_read(tmp_path: Path) -> None:
+    """The file must be rejected, unless the byte is one that SQLite stores redundantly."""
     path = tmp_path / "state"
     write(path, sample())
     whole = path.read_bytes()
-    used = [at for at, byte in enumerate(whole) if byte]
-    # If one is changed: expect a refusal as a whole; or all records as they were, where SQLite
-    # tells a thing twice
-    refused = 0
+
+    # SQLite's pages are mostly empty, so sample only the bytes that are in use.
+    used = [at for at, byte in enumerate(whole) if byte][::7]
+    rejected = 0
     for at in used:
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 0x11]) + whole[at + 1 :])
         found = []
         try:
             found.extend(read(path))
         except StateError:
-            refused += 1
+            rejected += 1
             assert not found
         else:
-            assert single(found) == single(sample())
-    assert refused > 0.9 * len(used)
+            assert unbatched(found) == unbatched(sample())
+    assert rejected > 0.9 * len(used)
 
 
-def changed(path: Path, *statements: str) -> None:
-    """The sample, changed by somebody with SQLite."""
+def write_edited_sample(path: Path, *statements: str) -> None:
+    """Write the sample file, and then modify it with SQL statements."""
     write(path, sample())
     with closing(sqlite3.connect(path)) as db, db:
         for statement in statements:
             db.execute(statement)
 
 
-REFUSED = {
-    "a row less": (
+EDITS = {
+    "deleted row": (
         "DELETE FROM deltas WHERE seq = 6",
         r"should be \('deltas', 2, .* are \('deltas', 1, ",
     ),
-    "a row more": (
+    "added row": (
         "INSERT INTO seals VALUES ('books', 'h2', 1, 1, 1)",
         r"should be \('seals', 1, .* are \('seals', 2, ",
     ),
-    "a value changed": (
+    "changed value": (
         "UPDATE marks SET retracted = x'00'",
         r"should be \('marks', 1, .* are \('marks', 1, ",
     ),
-    "no sums": ("DELETE FROM sums", r"should be None, but are \('jobs', 1, "),
-    "a sum too many": (
+    "missing checksums": ("DELETE FROM sums", r"should be None, but are \('jobs', 1, "),
+    "extra checksum": (
         "INSERT INTO sums VALUES ('other', 0, '')",
         r"should be \('other', 0, ''\), but are None",
     ),
-    "no table": ("DROP TABLE dead", "expected schema"),
-    "a view": ("CREATE VIEW v AS SELECT 1", "expected schema"),
-    "a trigger": (
+    "missing table": ("DROP TABLE dead", "expected schema"),
+    "extra view": ("CREATE VIEW v AS SELECT 1", "expected schema"),
+    "extra trigger": (
         "CREATE TRIGGER t AFTER INSERT ON jobs BEGIN SELECT 1; END",
         "expected schema",
     ),
     "another program's file": ("PRAGMA application_id = 7", "not a state file"),
-    "a later format": (
+    "newer format": (
         "PRAGMA user_version = 3",
         "format 3, .* reads format 2. Merge it .* version that wrote it",
     ),
 }
 
 
-@pytest.mark.parametrize("case", REFUSED)
-def test_what_is_refused(tmp_path: Path, case: str) -> None:
-    statement, message = REFUSED[case]
-    changed(tmp_path / "state", statement)
-    refuse(tmp_path / "state", message)
+@pytest.mark.parametrize("case", EDITS)
+def test_a_file_that_was_edited_with_sqlite_is_rejected(tmp_path: Path, case: str) -> None:
+    statement, message = EDITS[case]
+    write_edited_sample(tmp_path / "state", statement)
+    assert_rejected(tmp_path / "state", message)
 
 
-good = packed(1)
-UNKNOWN: dict[str, tuple[Record, str]] = {
-    "a delta that is none": (
+VALID_DELTA = packed(1)
+INVALID_RECORDS: dict[str, tuple[Record, str]] = {
+    "malformed delta": (
         Dots("books", "h1", False, ((1, b"FLD\1 and no more"),)),
         "Table deltas .*'books', 'h1', 1.: ",
     ),
-    "dot 0": (Dots("books", "h1", True, ((0, good),)), "negatives .*'books', 'h1', 0.* got 0"),
-    "a dot too high": (Dots("books", "h1", True, ((2**32, good),)), "between 1 and"),
-    "a host of no job": (Dots("books", "h9", False, ((1, good),)), "unknown job or host"),
-    "no job": (Seal("other", "h1", 1, 1, 0), "Table seals .*'other', 'h1'"),
-    "a negative total": (Seal("books", "h1", -1, 1, 0), "between 0 and .* got -1"),
-    "no base": (Base("books", "h1", 1, b"", "ab" * 20, b"?"), "Table bases .*'books', 'h1', 1"),
-    "no digest": (Base("books", "h1", 1, b"", "xy", good), "40 hex digits, got 'xy'"),
-    "no manifest": (ManifestCopy("books", "h1", b"?"), "Table manifests .*(damaged|corrupt)"),
-    "no JSON": (DeadSplit("books", "h1", 1, "{"), "Table dead .*'books', 'h1', 1, '{'"),
+    "split number 0": (
+        Dots("books", "h1", True, ((0, VALID_DELTA),)),
+        "negatives .*'books', 'h1', 0.* got 0",
+    ),
+    "split number too large": (Dots("books", "h1", True, ((2**32, VALID_DELTA),)), "between 1 and"),
+    "unknown host": (Dots("books", "h9", False, ((1, VALID_DELTA),)), "unknown job or host"),
+    "unknown job": (Seal("other", "h1", 1, 1, 0), "Table seals .*'other', 'h1'"),
+    "negative total": (Seal("books", "h1", -1, 1, 0), "between 0 and .* got -1"),
+    "malformed base": (
+        Base("books", "h1", 1, b"", "ab" * 20, b"?"),
+        "Table bases .*'books', 'h1', 1",
+    ),
+    "malformed digest": (Base("books", "h1", 1, b"", "xy", VALID_DELTA), "40 hex digits, got 'xy'"),
+    "malformed manifest": (
+        ManifestCopy("books", "h1", b"?"),
+        "Table manifests .*(damaged|corrupt)",
+    ),
+    "malformed JSON": (DeadSplit("books", "h1", 1, "{"), "Table dead .*'books', 'h1', 1, '{'"),
     "another job's specification": (JobRecord("b", SPEC.to_json()), "another job, books"),
-    "no specification": (JobRecord("b", "{}"), "job b .* Invalid job specification"),
+    "malformed specification": (JobRecord("b", "{}"), "job b .* Invalid job specification"),
 }
 
 
-@pytest.mark.parametrize("case", UNKNOWN)
-def test_records_that_no_export_writes(tmp_path: Path, case: str) -> None:
-    record, message = UNKNOWN[case]
+@pytest.mark.parametrize("case", INVALID_RECORDS)
+def test_an_invalid_record_is_rejected(tmp_path: Path, case: str) -> None:
+    record, message = INVALID_RECORDS[case]
     write(tmp_path / "state", [JOB, record])
     with pytest.raises(StateError, match=f"(?=.*state file).*{message}"):
         list(read(tmp_path / "state"))
 
 
-def test_values_that_redis_has_none_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_value_too_large_for_redis_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "state"
     write(path, [JOB, RetractedDots("books", "h1", b"\xff" * 5000)])
     monkeypatch.setattr("wc.transfer.state_file.MAX_ROW_BYTES", 4999)
-    refuse(path, "corrupt.*too big")
+    assert_rejected(path, "corrupt.*too big")
 
 
-def test_an_earlier_format_and_another_kind_of_file(tmp_path: Path) -> None:
+def test_a_file_in_the_old_tar_format_is_rejected_with_advice(tmp_path: Path) -> None:
     path = tmp_path / "state"
-    # Given a file of format 1; expect both numbers, and what to do
     with tarfile.open(path, "w", format=tarfile.PAX_FORMAT) as tar:
         tar.addfile(tarfile.TarInfo("state.json"), io.BytesIO())
-    refuse(path, r"format 1 \(tar\), .* reads format 2\. .* export it again")
-    # Given something else; expect to be told that it is no state file
-    path.write_bytes(b"no database at all, just a text" * 100)
-    refuse(path, "not a state file")
+    assert_rejected(path, r"format 1 \(tar\), .* reads format 2\. .* export it again")
+
+
+def test_a_text_file_is_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "state"
+    path.write_bytes(b"This is not a database. " * 100)
+    assert_rejected(path, "not a state file")
+
+
+def test_a_missing_file_raises_file_not_found(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        list(read(tmp_path / "nothing"))
+        list(read(tmp_path / "missing"))

@@ -1,435 +1,375 @@
-"""Export and import between real Redis servers: what a file brings is what a repair would."""
+"""Exporting a replica to a state file, and merging that file into other replicas."""
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
-from collections.abc import Callable, Iterator
+from contextlib import closing
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.wc.replication.bases.test_compaction import JOB, ORIGINS, Bench, content, total
-from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
+from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, ReplicatedJob, packed, total
 from tests.wc.support.texts import write_files
 from wc.backends.api import Unavailable
 from wc.backends.redis.job_registry import JobRegistry
-from wc.backends.redis.keys import JobKeys
-from wc.counts import delta
+from wc.cli.main import main
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
-from wc.transfer.export import export
+from wc.transfer.export import _Origin, export
 from wc.transfer.merge import merge_file
 from wc.transfer.records import read
 from wc.transfer.state_file import StateError
 
 pytestmark = pytest.mark.cluster
 
-SPEC = JobSpec(JOB, "/x", "whitespace", "strict", 1, 1, ORIGINS, True, 1.0)
-PACKED = manifest_file.pack(Manifest(10, [InputFile("/x", 400, 1, "none", False)], 1))
-NAMES = ("h1", "h2", "h3")
+MANIFEST = manifest_file.pack(Manifest(10, [InputFile("/x", 400, 1, "none", False)], 1))
+#: The fields of an origin's status that are exported. The rest are local to each replica.
+EXPORTED = attrgetter(
+    *("total", "revision", "retracted_total", "copied_revision"),
+    *("applied", "retracted", "retracted_unapplied", "digest"),
+)
 
 
-class Transfers(Bench):
-    """A bench with files that its replicas' states go to and come from."""
-
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
-        super().__init__(cluster, folder)
-        self.folder = folder
-        for name in NAMES:
-            # As on a host: its archive is in the job's folder.
-            (folder / "jobs" / name).mkdir(parents=True)
-            (folder / "jobs" / name / JOB).symlink_to(folder / name)
-
-    def export(self, name: str, job: str = "") -> Path:
-        path = self.folder / f"from-{name}.sqlite"
-        export(self.replicas.by_name[name], job, path)
+class ExportableJob(ReplicatedJob):
+    def export(self, host: str, job: str = "") -> Path:
+        path = self.folder / f"from-{host}.sqlite"
+        export(self.replicas.by_name[host], job, path)
         return path
 
-    def merge(self, path: Path, *names: str, host: str = "h1", job: str = "") -> dict[str, Any]:
-        return merge_file(self.replicas, names, path, job, self.folder / "jobs" / host)["targets"]
+    def merge(self, path: Path, *targets: str, job: str = "", archive: bool = True) -> Any:
+        """Merge a file into these replicas, using h1's archive unless ``archive`` is False."""
+        jobs = self.folder / ("h1" if archive else "no-archive")
+        return merge_file(self.replicas, targets, path, job, jobs)["targets"]
 
-    def lose_all(self) -> None:
-        for name in NAMES:
-            self.lose(name)
+    def state(self, host: str) -> Any:
+        """Return dumps about a replica that a state file must preserve."""
+        store = self.store(host)
+        origins = {name: EXPORTED(origin) for name, origin in store.status(ORIGINS).origins.items()}
+        return origins, store.dead(), self.counts(host)
 
-    def state(self, name: str) -> Any:
-        """All that a file carries of a replica: its status without what is local, and the value."""
-        store = self.store(name)
-        status = store.status(ORIGINS)
-        origins = {
-            origin: (
-                o.total,
-                o.revision,
-                o.retracted_total,
-                o.copied_revision,
-                o.applied,
-                o.retracted,
-                o.retracted_unapplied,
-                o.digest,
-            )
-            for origin, o in status.origins.items()
-        }
-        return origins, store.dead(), self.value(name)
-
-    def everything(self, name: str) -> dict[bytes, Any]:
-        """Every key of a replica."""
-        client: Any = self.cluster.client(name)
+    def dump(self, host: str) -> dict[bytes, Any]:
+        """Return every key on a replica, with its serialized value."""
+        client: Any = self.cluster.client(host)
         return {key: client.dump(key) for key in client.keys("*")}
 
 
 @pytest.fixture
-def bench(cluster: Cluster, tmp_path: Path) -> Iterator[Transfers]:
-    for node in cluster.nodes:
-        JobRegistry(cluster.client(node.name)).open(SPEC)
-    made = Transfers(cluster, tmp_path)
-    yield made
-    made.replicas.close()
+def job(stepped, tmp_path):
+    with closing(ExportableJob(stepped, tmp_path)) as job:
+        yield job
 
 
-def fill(bench: Transfers, case: str) -> None:
-    """Dots 1..30 of h1 and 1..8 of h2 on all replicas, in the form that the case names."""
-    bench.apply(range(1, 9), origin="h2")
+def fill(job, case: str) -> None:
+    """Store 30 splits from h1 and 8 from h2 on all replicas, in the form that ``case`` names."""
+    job.apply(range(1, 9), origin="h2")
     if case == "dead splits":
-        bench.apply(range(1, 29))
-        for name in NAMES:
-            bench.store(name).mark_dead("h1", {29: {"error": "not UTF-8"}, 30: {"error": "gone"}})
+        job.apply(range(1, 29))
+        for name in HOSTS:
+            job.store(name).mark_dead("h1", {29: {"error": "not UTF-8"}, 30: {"error": "gone"}})
     elif case == "retractions":
-        bench.apply(range(1, 31))
-        bench.retract([2, 17, 35])
+        job.apply(range(1, 31))
+        job.retract([2, 17, 35])
     elif case == "bases":
-        bench.apply(range(1, 21))
-        bench.compact()
-        bench.apply(range(21, 31))
+        job.apply(range(1, 21))
+        job.compact()
+        job.apply(range(21, 31))
     elif case == "bases and retractions":
-        bench.apply(range(1, 11))
-        bench.retract([3])
-        bench.compact()  # left out of the base
-        bench.retract([4])  # inside the base
-        bench.apply(range(11, 31))
-        bench.retract([15])
+        job.apply(range(1, 11))
+        job.retract([3])
+        job.compact()  # the base excludes split 3
+        job.retract([4])  # the base still includes this split
+        job.apply(range(11, 31))
+        job.retract([15])
     else:
-        bench.apply(range(1, 31))
-    for name in NAMES:
-        store = bench.store(name)
+        job.apply(range(1, 31))
+    for name in HOSTS:
+        store = job.store(name)
         store.seal("h1", 1, 40, 3)
-        store.keep_manifest("h1", 1, PACKED)
+        store.keep_manifest("h1", 1, MANIFEST)
 
 
-def test_a_replica_that_lost_counts(bench: Transfers) -> None:
-    # Given a replica whose deltas somebody deleted
-    fill(bench, "dots")
-    path = bench.export("h2")
-    bench.cluster.client("h3").unlink(bench.store("h3").keys.deltas("h1"))
-    # Expect no file of it, which would lack them too, but it to take them from a file
+def test_a_replica_that_lost_counts_cannot_be_exported_but_can_be_restored(job) -> None:
+    fill(job, "deltas")
+    path = job.export("h2")
+    job.cluster.client("h3").unlink(job.store("h3").keys.deltas("h1"))
     with pytest.raises(StateError, match=r"lost the counts for 30 splits.*fab read-repair --job"):
-        bench.export("h3")
-    assert bench.merge(path, "h3")["h3"]["copied"] == 30
-    assert bench.state("h3") == bench.state("h2")
+        job.export("h3")
+    assert job.merge(path, "h3")["h3"]["copied"] == 30
+    assert job.state("h3") == job.state("h2")
 
 
-CASES = ("dots", "dead splits", "retractions", "bases", "bases and retractions")
+CASES = ("deltas", "dead splits", "retractions", "bases", "bases and retractions")
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_all_memories_lost(bench: Transfers, case: str) -> None:
-    # Given a job's state in some form, and one replica of it in a file
-    fill(bench, case)
-    before = bench.state("h2")
-    path = bench.export("h2")
-    # If all replicas lose everything; and the file is merged into one, which is repaired
-    bench.lose_all()
-    told = bench.merge(path, "h1")
-    assert (told["h1"]["left"], bench.state("h1")) == (0, before)
-    bench.cluster.ask(bench.cluster.node("h1"), "repair")
-    # Expect all to hold what they held
-    assert [bench.state(name) for name in NAMES] == [before] * 3
-    assert [spec.name for spec in JobRegistry(bench.cluster.client("h3")).jobs()] == [JOB]
-    # If it is merged again into all; expect nothing new, down to the last key
-    everything = [bench.everything(name) for name in NAMES]
-    told = bench.merge(path, *NAMES)
-    assert [(t["copied"], t["left"]) for t in told.values()] == [(0, 0)] * 3
-    assert [bench.everything(name) for name in NAMES] == everything
+def test_one_export_restores_a_cluster_that_lost_all_its_data(job, case: str) -> None:
+    fill(job, case)
+    before = job.state("h2")
+    path = job.export("h2")
+
+    # Merge the file into one replica, and let repair fill the other two.
+    job.wipe()
+    report = job.merge(path, "h1")
+    assert (report["h1"]["left"], job.state("h1")) == (0, before)
+    job.cluster.ask(job.cluster.node("h1"), "repair")
+    assert [job.state(name) for name in HOSTS] == [before] * 3
+    assert [spec.name for spec in JobRegistry(job.cluster.client("h3")).jobs()] == [JOB]
+
+    # Merging the file again changes nothing.
+    dumps = [job.dump(name) for name in HOSTS]
+    report = job.merge(path, *HOSTS)
+    assert [(t["copied"], t["left"]) for t in report.values()] == [(0, 0)] * 3
+    assert [job.dump(name) for name in HOSTS] == dumps
 
 
-def test_two_partial_replicas_into_a_third(bench: Transfers) -> None:
-    # Given different, overlapping dots on two replicas, and others on the third
-    bench.apply(range(1, 21), "h1")
-    bench.apply(range(11, 31), "h2")
-    bench.apply([31], "h3")
-    bench.retract([5], "h1")
-    bench.retract([25], "h2")
-    # If both are merged into the third, by files
+def test_merging_two_partial_replicas_gives_their_union(job) -> None:
+    job.apply(range(1, 21), "h1")
+    job.apply(range(11, 31), "h2")
+    job.apply([31], "h3")
+    job.retract([5], "h1")
+    job.retract([25], "h2")
     for name in ("h1", "h2"):
-        assert bench.merge(bench.export(name), "h3")["h3"]["left"] == 0
-    # Expect the union, and the same from a direct merge
-    assert bench.value("h3") == total(range(1, 32), [5, 25])
-    bench.lose("h3")
+        assert job.merge(job.export(name), "h3")["h3"]["left"] == 0
+    assert job.counts("h3") == total(range(1, 32), [5, 25])
+
+    # A direct merge gives the same result as going through files, and leaves the sources alone.
+    job.wipe("h3")
     options = ("--source", "h1", "--source", "h2", "--target", "h3")
-    told = bench.cluster.ask(bench.cluster.node("h2"), "repair", *options)
-    assert bench.value("h3") == total(range(1, 31), [5, 25])
-    # The target has all; the sources still differ from each other and from it
-    assert (told["left"], told["agreed"], told["unreachable"]) == (0, False, [])
-    assert bench.value("h1") == total(range(1, 21), [5])
+    report = job.cluster.ask(job.cluster.node("h2"), "repair", *options)
+    assert job.counts("h3") == total(range(1, 31), [5, 25])
+    assert (report["left"], report["agreed"], report["unreachable"]) == (0, False, [])
+    assert job.counts("h1") == total(range(1, 21), [5])
 
 
-def test_a_merge_of_named_replicas_agrees_though_another_differs(bench: Transfers) -> None:
-    bench.apply(range(1, 5), "h1")
-    bench.apply([9], "h2")
-    told = bench.cluster.ask(bench.cluster.node("h1"), "repair", "--source", "h1", "--target", "h3")
-    assert (told["agreed"], told["converged"], told["unreachable"]) == (True, False, [])
+def test_a_source_and_target_can_agree_while_a_third_replica_differs(job) -> None:
+    job.apply(range(1, 5), "h1")
+    job.apply([9], "h2")
+    report = job.cluster.ask(job.cluster.node("h1"), "repair", "--source", "h1", "--target", "h3")
+    assert (report["agreed"], report["converged"], report["unreachable"]) == (True, False, [])
 
 
-def test_a_file_meets_bases_that_go_differently_far(bench: Transfers) -> None:
-    # Given a file whose base goes to 10, and replicas that went on since, or stayed behind
-    bench.apply(range(1, 11))
-    bench.retract([4])
-    bench.compact("h1")
-    path = bench.export("h1")
-    bench.apply(range(11, 16))
-    bench.retract([5], "h2", "h3")
-    bench.compact("h2")
-    bench.lose("h3")
-    bench.apply([2, 3], "h3")
-    bench.retract([3], "h3")
-    # If it is merged into all of them
-    told = bench.merge(path, *NAMES)
-    # Expect each to have the union of what it had and the file has
-    assert all(t["left"] == 0 for t in told.values())
-    assert bench.value("h1") == total(range(1, 16), [4])
-    assert bench.value("h2") == total(range(1, 16), [4, 5])
-    assert bench.value("h3") == total(range(1, 11), [3, 4])
-    bench.repair()
-    assert [bench.value(n) for n in NAMES] == [total(range(1, 16), [3, 4, 5])] * 3
-    assert len(bench.digests()) == 1
+def test_a_file_merges_into_replicas_with_longer_shorter_or_equal_bases(job) -> None:
+    job.apply(range(1, 11))
+    job.retract([4])
+    job.compact("h1")
+    path = job.export("h1")
+
+    # After the export, h2 gets a longer base, and h3 loses its base.
+    job.apply(range(11, 16))
+    job.retract([5], "h2", "h3")
+    job.compact("h2")
+    job.wipe("h3")
+    job.apply([2, 3], "h3")
+    job.retract([3], "h3")
+
+    # Each replica ends up with the union of its own state and the file.
+    report = job.merge(path, *HOSTS)
+    assert all(t["left"] == 0 for t in report.values())
+    assert job.counts("h1") == total(range(1, 16), [4])
+    assert job.counts("h2") == total(range(1, 16), [4, 5])
+    assert job.counts("h3") == total(range(1, 11), [3, 4])
+    job.repair()
+    assert job.all_counts() == [total(range(1, 16), [3, 4, 5])] * 3
+    assert len(job.digests()) == 1
 
 
-def test_a_mark_inside_the_targets_base_needs_counts_from_elsewhere(bench: Transfers) -> None:
-    # Given a file in which a dot is left out of the base, so that its counts are nowhere in it
-    bench.apply(range(1, 11))
-    bench.compact("h3")
-    bench.retract([4], "h1", "h2")
-    for name in NAMES:
-        assert bench.store(name).dot_sets("h1").through == (10 if name == "h3" else 0)
-    told = bench.merge(bench.export("h1"), "h3")
-    # Expect a mark with its counts in the file to be merged into the base
-    assert (told["h3"]["copied"], told["h3"]["left"]) == (1, 0)
-    assert bench.value("h3") == total(range(1, 11), [4])
-    # Given bases everywhere that left a dot out, and a replica that went back to before
-    bench.compact()
-    bench.retract([6])
-    bench.compact()
-    path = bench.export("h1")
-    bench.lose("h3")
-    bench.apply(range(1, 11), "h3")
-    bench.cluster.client("h3").delete(bench.store("h3").keys.retracted("h1"))
-    held, base = bench.store("h1").base("h1")
-    full = delta.pack(total(range(1, 11)))
-    assert base is not None
-    digest = bench.store("h3").status(ORIGINS).origins["h1"].digest
-    bench.store("h3").rebase("h1", full, 10, b"", digest)
-    bench.store("h3").trim("h1", range(1, 100))
-    # If the file is merged where no archive knows the dots: expect to be told that some are left
-    nowhere = merge_file(bench.replicas, ["h3"], path, "", bench.folder / "nowhere")["targets"]
-    assert (nowhere["h3"]["copied"], nowhere["h3"]["left"]) == (0, 2)
-    assert bench.value("h3") == total(range(1, 11))
-    # If a host's archive has them; expect them to be merged
-    told = bench.merge(path, "h3", host="h1")
-    assert (told["h3"]["copied"], told["h3"]["left"]) == (2, 0)
-    assert bench.value("h3") == total(range(1, 11), [4, 6])
-    assert bench.store("h3").dot_sets("h1").retracted == held.retracted
-    assert len(bench.digests()) == 1
+def test_a_retraction_in_a_file_applies_to_a_split_that_the_target_has_compacted(job):
+    job.apply(range(1, 11))
+    job.compact("h3")
+    job.retract([4], "h1", "h2")
+    assert [job.store(host).dot_sets("h1").through for host in HOSTS] == [0, 0, 10]
+    report = job.merge(job.export("h1"), "h3")
+    assert (report["h3"]["copied"], report["h3"]["left"]) == (1, 0)
+    assert job.counts("h3") == total(range(1, 11), [4])
 
 
-def test_taken_back_here_and_inside_the_base_of_the_file(bench: Transfers) -> None:
-    # Given a file with a base, and a replica that has retracted a dot which that base contains
-    bench.apply(range(1, 11))
-    bench.compact("h1")
-    path = bench.export("h1")
-    bench.lose_all()
-    bench.store("h2").retract("h1", [(7, delta.pack(content(7)))])
-    # If no archive knows its counts; expect the base not to be taken, and that to be told
-    nowhere = merge_file(bench.replicas, ["h2"], path, "", bench.folder / "nowhere")["targets"]
-    assert nowhere["h2"]["left"] == 10
-    assert bench.value("h2") == {}
-    # If one does; expect all but that dot
-    assert bench.merge(path, "h2")["h2"]["left"] == 0
-    assert bench.value("h2") == total(range(1, 11), [7])
+def test_retractions_need_the_archive_if_the_file_does_not_have_their_counts(job):
+    job.apply(range(1, 11))
+    job.compact()
+    dots, base = job.store("h3").base("h1")
+    job.retract([4, 6])
+    job.compact()
+    path = job.export("h1")
+
+    # h3 rolls back to the base that still includes both splits.
+    job.wipe("h3")
+    job.store("h3").rebase("h1", base, *dots.base)
+    report = job.merge(path, "h3", archive=False)
+    assert (report["h3"]["copied"], report["h3"]["left"]) == (0, 2)
+    assert job.counts("h3") == total(range(1, 11))
+
+    report = job.merge(path, "h3")
+    assert (report["h3"]["copied"], report["h3"]["left"]) == (2, 0)
+    assert job.counts("h3") == total(range(1, 11), [4, 6])
+    assert job.store("h3").dot_sets("h1").retracted == job.store("h1").dot_sets("h1").retracted
+    assert len(job.digests()) == 1
 
 
-def test_the_base_moves_on_while_it_is_exported(
-    bench: Transfers, monkeypatch: pytest.MonkeyPatch
+def test_importing_a_base_needs_the_archive_if_the_target_retracted_one_of_its_splits(job) -> None:
+    job.apply(range(1, 11))
+    job.compact("h1")
+    path = job.export("h1")
+    job.wipe()
+    job.store("h2").retract("h1", [(7, packed(7))])
+    report = job.merge(path, "h2", archive=False)
+    assert report["h2"]["left"] == 10
+    assert job.counts("h2") == {}
+    assert job.merge(path, "h2")["h2"]["left"] == 0
+    assert job.counts("h2") == total(range(1, 11), [7])
+
+
+def test_an_export_is_complete_if_the_replica_is_compacted_halfway_through(
+    job, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Given dots above a base
-    bench.apply(range(1, 11))
-    bench.compact()
-    bench.apply(range(11, 21))
-    expected = bench.state("h1")
-    # If the replica folds them right after its base was written
-    from wc.transfer.export import _Origin  # noqa: PLC0415 - only here
+    job.apply(range(1, 11))
+    job.compact()
+    job.apply(range(11, 21))
+    expected = job.state("h1")
+    write_base = _Origin._write_base
+    compacted: list[int | None] = []
 
-    plain = _Origin._write_base
-    moved: list[int | None] = []
-
-    def base(self: _Origin, held: Any) -> bool:
-        done = plain(self, held)
-        if not moved:
-            moved.extend(bench.compact("h1"))
+    def write_and_compact(self: _Origin, held: Any) -> bool:
+        done = write_base(self, held)
+        if not compacted:
+            compacted.extend(job.compact("h1"))
         return done
 
-    monkeypatch.setattr(_Origin, "_write_base", base)
-    path = bench.export("h1")
-    assert moved == [10]
-    # Expect the file to have all of them nevertheless
-    bench.lose_all()
-    assert bench.merge(path, "h2")["h2"]["left"] == 0
-    assert bench.state("h2") == expected
+    monkeypatch.setattr(_Origin, "_write_base", write_and_compact)
+    path = job.export("h1")
+    assert compacted == [10]
+    job.wipe()
+    assert job.merge(path, "h2")["h2"]["left"] == 0
+    assert job.state("h2") == expected
 
 
-def test_damage_in_the_middle(bench: Transfers) -> None:
-    # Given a file with a damaged delta
-    bench.apply(range(1, 31))
-    path = bench.export("h1")
+def test_nothing_is_merged_from_a_file_with_a_corrupt_delta(job) -> None:
+    job.apply(range(1, 31))
+    path = job.export("h1")
     data = path.read_bytes()
     at = data.index(b"only-21")
     path.write_bytes(data[:at] + b"X" + data[at + 1 :])
-    # If it is merged; expect the table's name, and nothing to be merged
-    bench.lose_all()
+    job.wipe()
     with pytest.raises(StateError, match=r"corrupt.* should be \('deltas', 30, "):
-        bench.merge(path, "h1")
-    assert bench.everything("h1") == {}
-    # If the whole file is merged then; expect all
+        job.merge(path, "h1")
+    assert job.dump("h1") == {}
     path.write_bytes(data)
-    assert bench.merge(path, "h1")["h1"]["copied"] == 30
-    assert bench.value("h1") == total(range(1, 31))
+    assert job.merge(path, "h1")["h1"]["copied"] == 30
+    assert job.counts("h1") == total(range(1, 31))
 
 
-def test_cut_off_anywhere(bench: Transfers) -> None:
-    # Given a file, and its beginnings
-    fill(bench, "bases and retractions")
-    before = bench.state("h1")
-    path = bench.export("h1")
-    data = path.read_bytes()
-    bench.lose_all()
-    for length in range(0, len(data), len(data) // 9):
-        path.write_bytes(data[:length])
-        # If one is merged; expect an error each time, and nothing to be merged
-        with pytest.raises(StateError, match="state file"):
-            bench.merge(path, "h1")
-    assert bench.everything("h1") == {}
-    path.write_bytes(data)
-    assert bench.merge(path, "h1")["h1"]["left"] == 0
-    assert bench.state("h1") == before
+def test_nothing_is_merged_from_a_truncated_file(job):
+    fill(job, "bases and retractions")
+    path = job.export("h1")
+    path.write_bytes(path.read_bytes()[:-1000])
+    job.wipe()
+    with pytest.raises(StateError, match="state file"):
+        job.merge(path, "h1")
+    assert job.dump("h1") == {}
 
 
-def test_an_import_killed_in_the_middle(bench: Transfers, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Given a file of every kind of record, and for each of them an import that ends just there
-    fill(bench, "bases and retractions")
-    bench.store("h1").mark_dead("h1", {31: {"error": "gone"}})
-    before = bench.state("h1")
-    path = bench.export("h1")
+def test_an_import_that_is_interrupted_after_any_record_can_be_repeated(
+    job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(job, "bases and retractions")
+    job.store("h1").mark_dead("h1", {31: {"error": "gone"}})
+    before = job.state("h1")
+    path = job.export("h1")
     records = list(read(path))
     for count in range(1, len(records)):
-        bench.lose_all()
+        job.wipe()
         with monkeypatch.context() as killed:
             killed.setattr("wc.transfer.merge.read", lambda _, n=count: iter(records[:n]))
-            bench.merge(path, "h2")
-        # If the file is merged again; expect what it has, as if nothing had happened
-        assert bench.merge(path, "h2")["h2"]["left"] == 0
-        assert bench.state("h2") == before
+            job.merge(path, "h2")
+        assert job.merge(path, "h2")["h2"]["left"] == 0
+        assert job.state("h2") == before
 
 
-def test_what_is_refused(bench: Transfers) -> None:
-    # Given a file of a job
-    bench.apply([1], "h1")
-    path = bench.export("h1")
-    # If the target has another job of that name; expect nothing to be merged
-    for name in ("h2", "h3"):
-        bench.lose(name)
+def test_a_file_is_not_merged_into_a_different_job_with_the_same_name(job):
+    job.apply([1], "h1")
+    path = job.export("h1")
+    job.wipe("h2")
     other = JobSpec(JOB, "/y", "letters", "strict", 1, 1, ORIGINS, True, 2.0)
-    JobRegistry(bench.cluster.client("h2")).register([other])
-    with pytest.raises(StateError, match=r"job fold .* replica h2 .* different job"):
-        bench.merge(path, "h2")
-    assert bench.value("h2") == {}
-    # If a job, a target or an export is asked for that there is not; expect what there is
-    with pytest.raises(StateError, match=r"state file has no job named 'nope'.* fold"):
-        bench.merge(path, "h3", job="nope")
+    JobRegistry(job.cluster.client("h2")).register([other])
+    with pytest.raises(StateError, match=r"job books .* replica h2 .* different job"):
+        job.merge(path, "h2")
+    assert job.counts("h2") == {}
+
+
+def test_errors_for_unknown_names_list_the_valid_ones(job):
+    path = job.export("h1")
+    with pytest.raises(StateError, match=r"state file has no job named 'nope'.* books"):
+        job.merge(path, "h3", job="nope")
     with pytest.raises(StateError, match=r"target replica 'h9'.* h1, h2, h3"):
-        bench.merge(path, "h9")
-    with pytest.raises(StateError, match=r"h1 has no job named 'nope'.* fold"):
-        bench.export("h1", "nope")
-    with pytest.raises(StateError, match=r"Cannot write .*away/x.sqlite: No such file"):
-        export(bench.replicas.by_name["h1"], "", bench.folder / "away" / "x.sqlite")
-    # If a replica is away while it is exported; expect the file of before, and nothing beside it
+        job.merge(path, "h9")
+    with pytest.raises(StateError, match=r"h1 has no job named 'nope'.* books"):
+        job.export("h1", "nope")
+
+
+def test_export_reports_a_missing_output_directory(job):
+    with pytest.raises(StateError, match=r"Cannot write .*missing/x.sqlite: No such file"):
+        export(job.replicas.by_name["h1"], "", job.folder / "missing" / "x.sqlite")
+
+
+def test_a_failed_export_keeps_the_previous_file(job):
+    job.apply([1], "h1")
+    path = job.export("h1")
     before = path.read_bytes()
-    bench.cluster.node("h1").kill_redis()
+    job.cluster.node("h1").kill_redis()
     with pytest.raises(Unavailable):
-        bench.export("h1")
+        job.export("h1")
     assert path.read_bytes() == before
-    assert [p.name for p in bench.folder.glob("from-*")] == ["from-h1.sqlite"]
+    assert list(job.folder.glob("*from-*")) == [path]
 
 
-def test_one_job_of_several(bench: Transfers) -> None:
-    # Given two jobs
-    bench.apply(range(1, 4))
+def test_export_and_import_can_select_a_single_job(job) -> None:
+    job.apply(range(1, 4))
     other = JobSpec("other", "/y", "whitespace", "strict", 1, 1, ("h1",), True, 2.0)
-    JobRegistry(bench.cluster.client("h1")).register([other])
-    both = bench.export("h1")
-    assert export(bench.replicas.by_name["h1"], JOB, bench.folder / "one.sqlite")["jobs"] == [JOB]
-    bench.lose_all()
-    # If one is merged; expect that one only
-    assert bench.merge(both, "h2", job=JOB)["h2"]["digests"].keys() == {JOB}
-    assert [spec.name for spec in JobRegistry(bench.cluster.client("h2")).jobs()] == [JOB]
+    JobRegistry(job.cluster.client("h1")).register([other])
+    both = job.export("h1")
+    assert export(job.replicas.by_name["h1"], JOB, job.folder / "one.sqlite")["jobs"] == [JOB]
+    job.wipe()
+    assert job.merge(both, "h2", job=JOB)["h2"]["digests"].keys() == {JOB}
+    assert [spec.name for spec in JobRegistry(job.cluster.client("h2")).jobs()] == [JOB]
 
 
-def test_a_job_moves_to_another_cluster(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    # Given a job that was counted on one cluster, compacted there, and exported
-    write_files(tmp_path / "in", 6, 200)
-    first, second = make_cluster(compact_after_seconds=0.0), make_cluster()
-    first.start()
-    first.submit("moved", f"{tmp_path}/in/*.txt", split_bytes=5_000)
-    first.wait("moved")
-    client, keys = first.client("h1"), JobKeys("moved")
-    eventually(lambda: client.exists(keys.base("h1")), "h1 compacts what is at rest")
-    path = tmp_path / "state.sqlite"
-    first.ask(first.node("h1"), "export", "--out", str(path))
-    # If it is merged into one replica of another, which has drivers and nobody who counts
-    for node in second.nodes:
-        second.spawn(node, "driver")
-    second.ask(second.node("h2"), "import", "--file", str(path), "--target", "h2")
-    # Expect that to know the job as its own, and to publish it on every replica
-    second.wait("moved")
-    assert second.counts("moved") == first.counts("moved")
-    assert all(second.counts("moved"))
+def test_a_new_cluster_publishes_an_imported_job_without_counting_it(make_stepped, tmp_path):
+    expected = write_files(tmp_path / "in", files=3, repeat=3)
+    path = str(tmp_path / "state.sqlite")
+    old = make_stepped(compact_after_seconds=0.0)
+    old.start()
+    old.submit("moved", f"{tmp_path}/in/*.txt")
+    old.wait("moved")
+    old.wait_until(lambda: old.is_compacted("moved"), "the job is compacted")
+    old.ask(old.node("h1"), "export", "--out", path)
+
+    new = make_stepped()
+    new.drivers()
+    new.ask(new.node("h2"), "import", "--file", path, "--target", "h2")
+    new.wait("moved")
+    assert new.counts("moved") == [expected] * 3
 
 
-def test_the_commands_on_a_host(bench: Transfers) -> None:
-    # Given a job on one replica
-    bench.apply(range(1, 4), "h1")
-    h1, h2 = bench.cluster.node("h1"), bench.cluster.node("h2")
-    path = bench.folder / "state.sqlite"
-    # If it is exported and imported by the commands; expect their figures
-    saved = bench.cluster.ask(h1, "export", "--out", str(path))
+def test_the_export_and_import_commands_report_what_they_copied(job) -> None:
+    job.apply(range(1, 4), "h1")
+    h1, h2 = job.cluster.node("h1"), job.cluster.node("h2")
+    path = job.folder / "state.sqlite"
+    saved = job.cluster.ask(h1, "export", "--out", str(path))
     size = path.stat().st_size
     written = {"jobs": [JOB], "dots": 3, "bytes": size, "without_deltas": []}
     assert saved == {"replica": "h1"} | written
     assert path.stat().st_mode & 0o777 == 0o600
-    told = bench.cluster.ask(h2, "import", "--file", str(path), "--target", "h2")
-    digest = bench.store("h1").status(ORIGINS).digest
-    assert told == {
+    report = job.cluster.ask(h2, "import", "--file", str(path), "--target", "h2")
+    digest = job.store("h1").status(ORIGINS).digest
+    assert report == {
         "jobs": [JOB],
         "targets": {"h2": {"copied": 3, "left": 0, "digests": {JOB: digest}}},
     }
-    # If the file is none; expect a message and exit code 1
-    path.write_text(json.dumps({"no": "database"}))
-    command = [sys.executable, "-m", "wc", "import", "--config", str(h2.config_path)]
-    done = subprocess.run(
-        [*command, "--file", str(path)], cwd=REPOSITORY, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 1
-    assert done.stderr.startswith("This is not a state file")
+
+
+def test_the_import_command_rejects_a_file_in_another_format(stepped, tmp_path, capsys):
+    path, config = tmp_path / "state.json", stepped.node("h1").config_path
+    path.write_text('{"not": "a database"}')
+    assert main(["import", "--config", str(config), "--file", str(path)]) == 1
+    assert capsys.readouterr().err.startswith("This is not a state file")

@@ -1,212 +1,214 @@
-"""A primary with replicas and Sentinels, of real processes: acknowledged commits and failovers."""
+"""Write quorums, failover and recovery in `wait` mode, with real servers and Sentinels."""
 
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
-from typing import Any
+from contextlib import closing
 
 import pytest
 
-from tests.wc.support.cluster import Node, Process, eventually
-from tests.wc.support.sentinel_cluster import SentinelCluster, signal_server
+from tests.wc.support.cluster import eventually
+from tests.wc.support.sentinel_cluster import DOWN_AFTER, SERVICE, SentinelCluster
 from tests.wc.support.texts import write_files
 from wc.backends.api import Commit, Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
-from wc.backends.replica_set import ReplicaSet
-from wc.counts.delta import pack
+from wc.backends.sentinel import candidates, result_store
+from wc.backends.sentinel.setup import Setup
+from wc.counts import delta
 
 pytestmark = pytest.mark.cluster
 
+#: A value for ``down_after`` that makes our own programs stop waiting almost at once.
+IMPATIENT = 0.001
+
 
 @pytest.fixture(scope="module")
-def trio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SentinelCluster]:
-    """Three servers and three Sentinels for all tests of this module, in their order."""
-    with SentinelCluster(tmp_path_factory.mktemp("trio"), down_after=1.0) as cluster:
-        cluster.settled()
+def shared_cluster(tmp_path_factory):
+    with SentinelCluster(tmp_path_factory.mktemp("sentinel")) as cluster:
         yield cluster
 
 
-def delta(word: str) -> bytes:
-    return pack({word: 1})
+@pytest.fixture
+def cluster(shared_cluster, monkeypatch):
+    monkeypatch.setattr(result_store, "WAIT_SECONDS", 50.0)  # the machine may be busy
+    yield shared_cluster
+    for process in shared_cluster.node("h1").processes:
+        process.kill()
+        process.wait()
+    shared_cluster.node("h1").processes.clear()
+    shared_cluster.restart(*(node for node in shared_cluster.nodes if node.server is None))
 
 
-def opened(trio: SentinelCluster) -> ReplicaSet:
-    return trio.replicas("h2", "worker")
+def connect(cluster):
+    """Open a worker's connection to whichever server is the primary."""
+    return closing(cluster.replicas("h2", "worker").all[0])
 
 
-def test_the_replica_says_what_it_is_made_of(trio: SentinelCluster) -> None:
-    primary = trio.settled()
-    rows = {row["host"]: row for row in trio.replicas("h1").all[0].servers()}
-    assert [name for name, row in rows.items() if row["role"] == "primary"] == [primary.name]
-    assert {rows[node.name]["role"] for node in trio.others(primary)} == {"replica"}
-    assert all(rows[node.name]["lag"] >= 0 for node in trio.others(primary))
+def commit(replica, job, *seqs):
+    commits = [Commit(seq, "", delta.pack({f"word{seq}": 1})) for seq in seqs]
+    return replica.job(job).commit("h1", commits, settle=False)
+
+
+def applied(cluster, job, *nodes):
+    """Return how many of a job's splits each of these servers has."""
+    return [cluster.client(node.name).bitcount(JobKeys(job).applied("h1")) for node in nodes]
+
+
+def test_the_client_reports_the_role_of_each_server(cluster):
+    primary, *replicas = cluster.wait_until_healthy()
+    with connect(cluster) as replica:
+        rows = {row["host"]: row for row in replica.servers()}
+    assert rows[primary.name]["role"] == "primary"
+    assert [rows[node.name]["role"] for node in replicas] == ["replica", "replica"]
+    assert all(rows[node.name]["lag"] >= 0 for node in replicas)
     assert all(row["sentinel"] for row in rows.values())
 
 
-def test_a_commit_that_too_few_servers_have_is_not_acknowledged(trio: SentinelCluster) -> None:
-    # Given one commit that all have, and both replicas stopped; and a primary that takes writes
-    primary = trio.settled()
-    replica = opened(trio).all[0]
-    one = [Commit(1, "", delta("one"))]
-    assert replica.job("quorum").commit("h1", one, settle=False) == [True]
-    trio.client(primary.name).config_set("min-replicas-to-write", 0)
-    for node in trio.others(primary):
-        signal_server(node, signal.SIGSTOP)
-    try:
-        # Expect a second commit to be refused
-        with pytest.raises(Rejected, match=r"1 of 3 servers .* 2 s.* quorum is 2"):
-            replica.job("quorum").commit("h1", [Commit(2, "", delta("two"))], settle=False)
-        # And the first one too, which writes nothing, on a connection that has written nothing
-        with pytest.raises(Rejected, match="1 of 3 servers"):
-            opened(trio).all[0].job("quorum").commit("h1", one, settle=False)
-    finally:
-        for node in trio.others(primary):
-            signal_server(node, signal.SIGCONT)
-        trio.client(primary.name).config_set("min-replicas-to-write", 1)
-    # If they go on, expect both to be acknowledged, as what is there
-    store = opened(trio).all[0].job("quorum")
-    two = [*one, Commit(2, "", delta("two"))]
-
-    def sent_again() -> list[bool]:
+def test_a_commit_is_rejected_until_it_reaches_the_write_quorum(cluster, monkeypatch):
+    primary, *replicas = cluster.wait_until_healthy()
+    with connect(cluster) as first, connect(cluster) as second:
+        assert commit(first, "quorum", 1) == [True]
+        cluster.client(primary.name).config_set("min-replicas-to-write", 0)
         try:
-            return store.commit("h1", two, settle=False)
-        except Unavailable:
-            return []
-
-    assert eventually(sent_again, "the commits are acknowledged") == [False, False]
-
-
-def test_the_client_follows_a_failover_and_the_old_primary_joins(trio: SentinelCluster) -> None:
-    # Given a connection to the primary
-    old = trio.settled()
-    replica = opened(trio).all[0]
-    replica.job("follow").commit("h1", [Commit(1, "", delta("one"))], settle=False)
-    # If it is killed, expect it not to be shown as the primary, whatever the Sentinels know yet
-    trio.held.add(old)
-    signal_server(old, signal.SIGKILL)
-    roles = {server["host"]: server["role"] for server in opened(trio).all[0].servers()}
-    assert roles[old.name] != "primary"
-    # And the same replica to take writes again, at another server
-
-    def committed() -> bool:
-        try:
-            replica.job("follow").commit("h1", [Commit(2, "", delta("two"))], settle=False)
-        except Unavailable:
-            return False
-        return True
-
-    try:
-        eventually(committed, "a commit after the failover")
-    finally:
-        trio.held.clear()
-    assert trio.settled() is not old
-    # And all that was acknowledged to be there, also on the one that was killed
-    for node in trio.nodes:
-        key = JobKeys("follow").applied("h1")
-        eventually(lambda n=node, k=key: trio.client(n.name).bitcount(k) == 2, f"both: {node.name}")
-
-
-def test_a_primary_that_has_no_job_waits_for_the_sentinels_too(trio: SentinelCluster) -> None:
-    """Else it leads again at once, while they may be replacing it: what is written then is lost."""
-
-    def replaced() -> bool:
-        old = trio.settled()
-        assert old.server is not None
-        trio.client(old.name).flushall()
-        server = old.server
-        server.kill()
-        server.wait()
-        return trio.settled() is not old
-
-    # Sentinels whose votes are split choose no other in time. Then the old one leads again.
-    eventually(replaced, "a failover")
-
-
-def test_all_servers_killed_at_once_come_back_with_what_was_acknowledged(
-    trio: SentinelCluster,
-) -> None:
-    trio.settled()
-    store = opened(trio).all[0].job("all")
-    store.commit("h1", [Commit(seq, "", delta(f"word{seq}")) for seq in (1, 2, 3)], settle=False)
-    # ... which all have: after such an end the Sentinels cannot tell who had the most
-    applied = JobKeys("all").applied("h1")
-
-    def saved(node: Node) -> bool:
-        """Whether a server has it, and not only in memory: on a busy disk Redis writes later."""
-        client = trio.client(node.name)
-        state: Any = client.info("persistence")
-        written = not (state["aof_buffer_length"] or state["aof_rewrite_in_progress"])
-        return client.bitcount(applied) == 3 and written
-
-    for node in trio.nodes:
-        eventually(lambda n=node: saved(n), f"{node.name} has all")  # type: ignore[misc]
-    for node in trio.nodes:
-        signal_server(node, signal.SIGKILL)
-    primary = trio.settled()
-    assert trio.client(primary.name).bitcount(applied) == 3
-    # And the same if one of them comes back with nothing
-    empty = trio.others(primary)[0]
-    for node in trio.nodes:
-        eventually(lambda n=node: saved(n), f"{node.name} has all")  # type: ignore[misc]
-    trio.held.add(empty)
-    for node in trio.nodes:
-        signal_server(node, signal.SIGKILL)
-    trio.delete_files(empty)
-    trio.held.clear()
-    assert trio.client(trio.settled().name).bitcount(applied) == 3
-    for node in trio.nodes:
-        eventually(lambda n=node: saved(n), f"{node.name} has all")  # type: ignore[misc]
-
-
-@contextmanager
-def running(trio: SentinelCluster, job: str, folder: Path) -> Iterator[list[Process]]:
-    """A driver, two slow workers, which it yields, and the job."""
-    trio.count_slowly()
-    driver = trio.spawn(trio.nodes[0], "driver")
-    workers = [trio.spawn(node, "worker") for node in trio.nodes[:2]]
-    try:
-        trio.submit(job, f"{folder}/*.txt", split_bytes=40_000)
-        yield workers
-    finally:
-        for process in (driver, *workers):
-            process.kill()
-            process.wait()
-
-
-def applied(trio: SentinelCluster, job: str) -> int:
-    return int(trio.client(trio.primary().name).bitcount(JobKeys(job).applied("h1")))  # type: ignore[arg-type]
-
-
-def test_acknowledged_splits_that_a_failover_lost_are_counted_again(
-    trio: SentinelCluster, tmp_path: Path
-) -> None:
-    # Given a job, and one of the two replicas stopped, so that the other acknowledges
-    expected = write_files(tmp_path / "in", 6, 8000)
-    primary = trio.settled()
-    late, current = trio.others(primary)
-    with running(trio, "lost", tmp_path / "in"):
-        eventually(lambda: applied(trio, "lost") >= 3, "some splits are counted")
-        signal_server(late, signal.SIGSTOP)
-        # The connection has a buffer that it would read later. The other one connects again.
-        trio.client(primary.name).client_kill_filter(_type="replica")
-        before = applied(trio, "lost")
-        eventually(lambda: applied(trio, "lost") >= before + 4, "more splits are counted")
-        acknowledged = applied(trio, "lost")
-        # If that one is stopped too, the primary killed for a while, and the late one goes on
-        signal_server(current, signal.SIGSTOP)
-        trio.held.add(primary)
-        signal_server(primary, signal.SIGKILL)
-        signal_server(late, signal.SIGCONT)
-        try:
-            eventually(lambda: trio.primary() is late, "the late one is the primary")
-            # Expect acknowledged splits to be lost
-            assert applied(trio, "lost") < acknowledged
+            for node in replicas:
+                node.server.send_signal(signal.SIGSTOP)
+            with monkeypatch.context() as patch:
+                patch.setattr(result_store, "WAIT_SECONDS", 0.05)
+                with pytest.raises(Rejected, match=r"1 of 3 servers .* 0.05 s.* quorum is 2"):
+                    commit(first, "quorum", 2)
+                # A duplicate changes nothing, but must still wait, even on a new connection.
+                with pytest.raises(Rejected, match="1 of 3 servers"):
+                    commit(second, "quorum", 1)
         finally:
-            trio.held.clear()
-            signal_server(current, signal.SIGCONT)
-        # And the job to end with the right counts
-        trio.wait("lost")
-        trio.wait_for_counts("lost", expected)
+            for node in replicas:
+                node.server.send_signal(signal.SIGCONT)
+            cluster.client(primary.name).config_set("min-replicas-to-write", 1)
+        cluster.wait_until_healthy()
+        assert commit(first, "quorum", 1, 2) == [False, False]
+
+
+def test_the_client_follows_a_failover_and_the_old_primary_rejoins_as_a_replica(cluster):
+    old, *_ = cluster.wait_until_healthy()
+    with connect(cluster) as replica:
+        commit(replica, "follow", 1)
+        cluster.wait_until_healthy()
+        old.kill_redis()
+        with pytest.raises(Unavailable):
+            commit(replica, "follow", 2)
+        # The Sentinels have not noticed yet, but the dead server must not be shown as the primary.
+        assert {row["host"]: row["role"] for row in replica.servers()}[old.name] == "away"
+
+        cluster.fail_over()
+        cluster.restart(old)
+        assert cluster.wait_until_healthy()[0] is not old
+        eventually(replica.available, "the client finds the new primary")
+        assert commit(replica, "follow", 2) == [True]
+    assert applied(cluster, "follow", *cluster.wait_until_healthy()) == [2, 2, 2]
+
+
+def test_a_restarted_primary_waits_for_a_failover_even_if_it_has_no_jobs(cluster):
+    """If it resumed while the Sentinels were replacing it, any new writes would be lost."""
+    primary, *_ = cluster.wait_until_healthy()
+    cluster.client(primary.name).flushall()
+    cluster.wait_until_healthy()
+    primary.kill_redis()
+    cluster.restart(primary)
+    cluster.wait_for_log(primary, "this server was the primary and may have lost writes")
+
+    # It resumes its role once the wait is over, if no other server has been promoted.
+    primary.kill_redis()
+    cluster.restart(primary, down_after=IMPATIENT)
+    assert cluster.wait_until_healthy()[0] is primary
+
+
+def test_acknowledged_commits_survive_when_all_servers_die_and_one_is_wiped(cluster):
+    cluster.wait_until_healthy()
+    with connect(cluster) as replica:
+        commit(replica, "outage", 1, 2, 3)
+    primary, intact, wiped = cluster.wait_until_healthy()
+    for node in cluster.nodes:
+        node.kill_redis()
+    cluster.wipe(wiped)
+
+    # The empty server must stay down for now, or the Sentinels could promote it.
+    cluster.restart(wiped)
+    cluster.wait_for_log(wiped, "this server is empty and is waiting for")
+    cluster.restart(intact, primary, down_after=IMPATIENT)
+    assert applied(cluster, "outage", *cluster.wait_until_healthy()) == [3, 3, 3]
+
+
+def test_readmitting_a_replica_keeps_its_replication_offset(cluster, capsys):
+    """Sentinel compares the offsets to promote the replica that has the most data."""
+    primary, *replicas = cluster.wait_until_healthy()
+    clients = [cluster.client(node.name) for node in replicas]
+
+    def links(field):
+        return [client.info("replication").get(field) for client in clients]
+
+    def readmit(down_after):
+        setup = Setup.read(cluster.write_setup(primary, down_after))
+        candidates.readmit(setup, setup.login())
+        return capsys.readouterr().out
+
+    primary.kill_redis()
+    eventually(lambda: links("master_link_status") == ["down", "down"], "the links are down")
+    before = links("slave_repl_offset")
+    assert "giving the primary 5 s to come back" in readmit(down_after=1)
+    assert readmit(down_after=0).count("is eligible for failover again") == 2
+    assert links("slave_repl_offset") == before
+    cluster.restart(primary, down_after=IMPATIENT)
+
+
+def test_long_disconnected_replicas_can_replace_a_wiped_primary(cluster):
+    """Sentinel will not promote these replicas until our notification script resets their links."""
+    primary, *replicas = cluster.wait_until_healthy()
+    with connect(cluster) as replica:
+        commit(replica, "stale", 1)
+    cluster.wait_until_healthy()
+    clients = [cluster.client(node.name) for node in replicas]
+
+    def are_ineligible():
+        states = cluster.sentinels[0].sentinel_slaves(SERVICE)
+        return all(state["master-link-down-time"] > 10_000 * DOWN_AFTER + 1000 for state in states)
+
+    for client in clients:
+        client.config_set("masterauth", "wrong")
+        client.client_kill_filter(_type="master")
+    eventually(are_ineligible, "the links have been down for too long")
+    primary.kill_redis()
+    cluster.wipe(primary)
+    for client in clients:
+        client.config_set("masterauth", cluster.peer_password)
+    cluster.restart(primary)
+    cluster.wait_for_log(primary, "has no data and is waiting for the Sentinels to promote")
+
+    cluster.write_setup(cluster.node("h1"), down_after=IMPATIENT)
+    cluster.fail_over()
+    assert cluster.wait_until_healthy()[0] is not primary
+    assert applied(cluster, "stale", *cluster.nodes) == [1, 1, 1]
+
+
+def test_acknowledged_splits_that_a_failover_loses_are_counted_again(cluster, tmp_path):
+    expected = write_files(tmp_path / "in", files=3, repeat=3)
+    primary, outdated, current = cluster.wait_until_healthy()
+    with cluster.hold("h1", "before-publish") as publishing:
+        with cluster.hold("h1", "after-commit") as committed:
+            cluster.spawn(cluster.node("h1"), "driver")
+            cluster.spawn(cluster.node("h1"), "worker")
+            cluster.submit("lost", f"{tmp_path}/in/*.txt")
+            committed.wait()
+            cluster.wait_until_healthy()
+            outdated.kill_redis()
+        publishing.wait()
+        assert applied(cluster, "lost", primary, current) == [3, 3]
+
+        # Both servers that have all the splits die, so the outdated one is promoted.
+        primary.kill_redis()
+        current.kill_redis()
+        cluster.restart(outdated)
+        assert cluster.fail_over() is outdated
+        assert applied(cluster, "lost", outdated) == [1]
+        cluster.restart(primary, current)
+        cluster.wait_until_healthy()
+    cluster.wait("lost")
+    assert cluster.counts_of("lost", [outdated.name]) == [expected]

@@ -1,4 +1,4 @@
-"""What a server and a Sentinel are started with."""
+"""The configuration and the role that a server or Sentinel starts with."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ SETUP = start.Setup(
     servers=SERVERS,
     sentinels=SENTINELS,
 )
-WANTED = "port 26379\nsentinel auth-user lab peer\n"
+PROVISIONED = "port 26379\nsentinel auth-user lab peer\n"
 
 
-def test_a_first_sentinel_watches_the_first_host() -> None:
-    text = start.sentinel_text(WANTED, "", "secret", SETUP)
+def test_a_new_sentinel_monitors_the_first_host() -> None:
+    text = start.sentinel_text(PROVISIONED, "", "secret", SETUP)
     assert text.splitlines() == [
         "sentinel monitor lab 10.0.0.1 6379 2",
         "port 26379",
@@ -39,9 +39,8 @@ def test_a_first_sentinel_watches_the_first_host() -> None:
     ]
 
 
-def test_a_sentinel_keeps_what_it_learned_and_nothing_else() -> None:
-    # Given a file that a Sentinel wrote after a failover, an option that is not wanted any more,
-    # an agreement of another number, and a server and a Sentinel that are not of the cluster
+def test_a_restarted_sentinel_keeps_its_failover_state_and_drops_outdated_settings() -> None:
+    """The old file has a different quorum, an obsolete option and a host that has been removed."""
     learned = [
         "sentinel myid 0d14d64509fc38289cf0f93ade8ec7dc7ae439cf",
         "sentinel config-epoch lab 7",
@@ -58,8 +57,7 @@ def test_a_sentinel_keeps_what_it_learned_and_nothing_else() -> None:
             "sentinel known-sentinel lab 10.0.0.4 26379 5cc4f44a40d22a6185be6827176784f8981b0013",
         ]
     )
-    # Expect the primary and what it learned to be kept, and to be so however often it is started
-    text = start.sentinel_text(WANTED, before, "secret", SETUP)
+    text = start.sentinel_text(PROVISIONED, before, "secret", SETUP)
     assert text.splitlines() == [
         "sentinel monitor lab 10.0.0.3 6379 2",
         "port 26379",
@@ -71,10 +69,10 @@ def test_a_sentinel_keeps_what_it_learned_and_nothing_else() -> None:
         "sentinel known-replica lab 10.0.0.2 6379",
         *learned,
     ]
-    assert start.sentinel_text(WANTED, text, "secret", SETUP) == text
+    assert start.sentinel_text(PROVISIONED, text, "secret", SETUP) == text
 
 
-def test_a_server_follows_or_is_the_primary() -> None:
+def test_only_a_replica_is_configured_with_replicaof() -> None:
     assert start.redis_text("port 1\n", "s", None) == "port 1\nmasterauth s\n"
     text = start.redis_text("port 1\n", "s", SERVERS[1])
     assert text == "port 1\nmasterauth s\nreplicaof 10.0.0.2 6379\n"
@@ -83,20 +81,20 @@ def test_a_server_follows_or_is_the_primary() -> None:
 @pytest.mark.parametrize(
     ("has_data", "keys", "waited", "leads"),
     [
-        # The first start of all: once a majority is there, and has nothing.
+        # In a new cluster, it waits until a majority of the servers are up and empty.
         (False, {}, 9, False),
         (False, {"h2": 0}, 0, True),
-        # Wiped, or on a new disk: never, as the others would be wiped with it.
+        # A wiped server must not lead, because its replicas would discard their data.
         (False, {"h2": 0, "h3": 5}, 9, False),
-        # Killed: the Sentinels have time to choose another, who may have more.
+        # After a crash, the Sentinels get time to promote a server that may have more data.
         (True, {"h2": 5}, 0.9, False),
         (True, {"h2": 5}, 1.1, True),
-        # Alone, or with new ones: there is nobody to wait for.
+        # There is no need to wait if no other reachable server has data.
         (True, {}, 0, True),
         (True, {"h2": 0, "h3": 0}, 0, True),
     ],
 )
-def test_who_may_be_the_primary_again(
+def test_a_server_resumes_as_the_primary_only_when_that_is_safe(
     has_data: bool, keys: dict[str, int], waited: float, leads: bool
 ) -> None:
     assert start.may_lead(has_data, keys, 3, waited) is leads
@@ -106,11 +104,11 @@ def test_who_may_be_the_primary_again(
     ("has_data", "started_before", "answers", "keys", "waited", "may"),
     [
         (True, True, False, {}, 0, True),
-        (False, False, False, {}, 0, True),  # a cluster that is formed
+        (False, False, False, {}, 0, True),  # the cluster is new
         (False, True, False, {}, 0, False),
         (False, True, True, {"h2": 5}, 0, True),
-        (False, True, False, {"h3": 0}, 2.1, True),  # nobody who answers has anything
-        (False, True, False, {"h3": 5}, 9, False),  # h3 is chosen, and has to stay the only one
+        (False, True, False, {"h3": 0}, 2.1, True),  # no reachable server has data
+        (False, True, False, {"h3": 5}, 9, False),  # h3 must remain the only candidate
     ],
 )
 def test_a_replica_without_data_waits_for_a_primary(

@@ -1,15 +1,18 @@
-"""Compaction that drivers share: each folds its own origin for all, and two hosts archive it."""
+"""Shared compaction, in which each driver compacts its own splits for all replicas.
+
+Before a delta is removed, a second driver (the keeper) must also have archived it.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from tests.wc.replication.bases.test_compaction import JOB, NAMES, Bench, content, total
-from tests.wc.support.cluster import Cluster, eventually
+from tests.wc.support.cluster import Cluster
+from tests.wc.support.replicated_job import HOSTS, JOB, ReplicatedJob, packed, total
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import compressed, delta
 from wc.replication.bases.delta_archive import Archive
@@ -22,13 +25,13 @@ pytestmark = pytest.mark.cluster
 OTHER = delta.pack({"another": 1, "result": 1})
 
 
-class Drivers(Bench):
-    """The drivers of three origins. h1 has the dots, and h2 is its keeper."""
+class Drivers(ReplicatedJob):
+    """Two drivers that compact h1's splits. h2 is the keeper."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
         self.h1, self.h2 = (
-            SharedCompaction(self.replicas, self.replicas.by_name[n], JOB, NAMES, self.archives[n])
+            SharedCompaction(self.replicas, self.replicas.by_name[n], JOB, HOSTS, self.archives[n])
             for n in ("h1", "h2")
         )
 
@@ -37,42 +40,44 @@ class Drivers(Bench):
         return self.h1.fold()
 
     def stored(self) -> list[tuple[int, list[int]]]:
-        """Each replica's last dot in the base, and its separate deltas."""
-        stores = map(self.store, NAMES)
+        """For each replica, return the last split in its base and the splits that have deltas."""
+        stores = map(self.store, HOSTS)
         return [(store.dot_sets("h1").through, store.delta_seqs("h1")) for store in stores]
 
-    def count_again(self, seq: int, *names: str) -> None:
+    def recount_differently(self, seq: int, *names: str) -> None:
         for name in names:
             self.store(name).unapply("h1", [seq])
             self.store(name).apply("h1", [(seq, OTHER)])
 
 
 @pytest.fixture
-def drivers(cluster: Cluster, tmp_path: Path) -> Iterator[Drivers]:
-    made = Drivers(cluster, tmp_path)
-    made.apply(range(1, 11))
-    yield made
-    made.replicas.close()
+def drivers(stepped, tmp_path):
+    with closing(Drivers(stepped, tmp_path)) as drivers:
+        drivers.apply(range(1, 11))
+        yield drivers
 
 
-def test_deltas_leave_the_replicas_once_two_archives_have_them(drivers: Drivers) -> None:
-    # Given a dot that not all replicas have yet; expect nothing to happen before the keeper is done
+def test_deltas_are_removed_only_after_two_hosts_have_archived_them(drivers: Drivers) -> None:
     drivers.apply([11], "h1", "h2")
     assert drivers.h1.fold() is None
     assert drivers.stored()[2] == (0, list(range(1, 11)))
-    # If it is; expect one fold to serve all replicas
+
+    # Once the keeper has run, one compaction updates all replicas. Split 11 is missing on h3.
     assert drivers.fold() == 10
     assert drivers.stored() == [(10, [11]), (10, [11]), (10, [])]
-    assert drivers.value("h3") == total(range(1, 11))
-    deltas = {seq: delta.pack(content(seq)) for seq in range(1, 11)}
-    assert [drivers.archives[n].get("h1", range(1, 12)) for n in NAMES] == [deltas, deltas, {}]
+    assert drivers.counts("h3") == total(range(1, 11))
+    deltas = {seq: packed(seq) for seq in range(1, 11)}
+    assert [drivers.archives[n].get("h1", range(1, 12)) for n in HOSTS] == [deltas, deltas, {}]
 
 
-def test_the_sum_runs_ahead_until_a_base_is_due(drivers: Drivers) -> None:
+def test_deltas_are_summed_in_advance_but_the_base_is_written_only_at_the_threshold(
+    drivers: Drivers,
+) -> None:
     drivers.h2.keep()
     assert drivers.h1.fold(15) is None
     assert [through for through, _ in drivers.stored()] == [0] * 3
-    # If a dot of that sum is retracted, and more come than the keeper has
+
+    # Retract a split that is already in the sum, and add one that the keeper has not archived.
     drivers.retract([4])
     drivers.apply(range(11, 16))
     drivers.h2.keep()
@@ -80,87 +85,88 @@ def test_the_sum_runs_ahead_until_a_base_is_due(drivers: Drivers) -> None:
     drivers.retract([16], "h3")
     assert drivers.h1.fold(15) == 15
     assert drivers.stored() == [(15, [16])] * 3
-    assert drivers.value("h2") == total(range(1, 17), [4])
+    assert drivers.counts("h2") == total(range(1, 17), [4])
 
 
-@pytest.mark.parametrize("has_read", ["the keeper", "both"])
-def test_a_dot_is_counted_again_after_it_was_read(drivers: Drivers, has_read: str) -> None:
+@pytest.mark.parametrize("read_by", ["the keeper", "both"])
+def test_compaction_starts_over_if_a_split_is_recounted_after_it_was_read(
+    drivers: Drivers, read_by: str
+) -> None:
     drivers.h2.keep()
-    if has_read == "both":
+    if read_by == "both":
         drivers.h1.fold(100)
-    drivers.count_again(3, *NAMES)
+    drivers.recount_differently(3, *HOSTS)
     with pytest.raises(BaseChanged):
         drivers.fold()
     assert drivers.fold() == 10
-    assert drivers.value("h3") == total(range(1, 11), [3]) | delta.unpack(OTHER)
+    assert drivers.counts("h3") == total(range(1, 11), [3]) | delta.unpack(OTHER)
     assert [drivers.archives[n].get("h1", [3]) for n in ("h1", "h2")] == [{3: OTHER}] * 2
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_a_disputed_dot_stays_outside_of_bases(drivers: Drivers, name: str) -> None:
-    drivers.count_again(3, name)
+@pytest.mark.parametrize("name", HOSTS)
+def test_a_disputed_split_is_not_compacted(drivers: Drivers, name: str) -> None:
+    drivers.recount_differently(3, name)
     with pytest.raises(BaseChanged):
         drivers.fold()
     assert drivers.stored() == [(0, list(range(1, 11)))] * 3
 
 
-def test_replicas_that_went_back_get_the_base_again(drivers: Drivers) -> None:
+def test_replicas_that_rolled_back_receive_the_base_again(drivers: Drivers) -> None:
     drivers.fold()
     for name in ("h2", "h3"):
-        drivers.lose(name)
+        drivers.wipe(name)
         drivers.apply(range(1, 11), name)
     assert drivers.fold() == 0
     assert drivers.stored() == [(10, [])] * 3
 
 
-def test_a_host_without_the_archive_repairs_a_retraction(drivers: Drivers) -> None:
-    # Given a replica that went back to before a retraction, whose delta no replica has any more
+def test_a_host_without_the_archive_can_repair_a_retraction(drivers: Drivers) -> None:
+    """h3 rolls back to a base that includes a retracted split, whose delta no replica has."""
     drivers.fold()
     before, base = drivers.store("h3").base("h1")
     drivers.retract([4])
     drivers.fold()
-    drivers.lose("h3")
+    drivers.wipe("h3")
     drivers.store("h3").rebase("h1", base or b"", *before.base)
     assert drivers.repair("h3") == 1
-    assert drivers.value("h3") == total(range(1, 11), [4])
+    assert drivers.counts("h3") == total(range(1, 11), [4])
     assert len(drivers.digests()) == 1
 
 
-def test_a_compressed_job_is_folded_and_archived_twice(
-    make_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    # Given a job with deltas that are worth compressing
-    cluster, expected = make_cluster(compact_after_seconds=0.0), Counter[str]()
+def test_a_compressed_job_is_compacted_and_archived_on_two_hosts(make_stepped, tmp_path):
+    cluster, expected = make_stepped(compact_after_seconds=0.0), Counter()
     for number in range(6):
-        words = [f"word-{number % 4}-{n:020}" for n in range(20_000)]
+        words = [f"word-{number % 4}-{n:0100}" for n in range(500)]  # these compress well
         (tmp_path / f"{number}.txt").write_text(" ".join(words))
         expected.update(words)
     cluster.start()
-    cluster.submit("small", f"{tmp_path}/*.txt", compressed=True, publish=5)
-    cluster.wait("small")
-    # Expect exact bases, and nothing else, on every replica
-    for name in NAMES:
-        store = ResultStore(cluster.client(name), "small")
-        eventually(lambda s=store: not any(map(s.delta_seqs, NAMES)), f"{name} has only bases")
-        view = View(NAMES)
+    cluster.submit("job", f"{tmp_path}/*.txt", compressed=True, publish=5)
+    cluster.wait("job")
+    cluster.wait_until(lambda: cluster.is_compacted("job"), "the job is compacted")
+
+    for host in HOSTS:
+        store, view = ResultStore(cluster.client(host), "job"), View(HOSTS)
+        assert not any(map(store.delta_seqs, HOSTS))
         view.refresh(store)
         assert dict(view.tally.items()) == expected
-    # ... and each delta in two archives, which are smaller than one copy
-    folders = [node.folder / "jobs" / "small" for node in cluster.nodes]
-    found = [Archive(f).get(origin, [1, 2]) for f in folders for origin in NAMES]
-    assert [len(deltas) for deltas in found] == [2, 0, 2, 2, 2, 0, 0, 2, 2]
-    plain = sum(len(packed) for deltas in found for packed in deltas.values())
-    assert sum((f / "archive.sqlite").stat().st_size for f in folders) < plain / 2
+
+    # Each delta is in two archives, which together are smaller than one uncompressed copy.
+    folders = [node.folder / "jobs" / "job" for node in cluster.nodes]
+    archived = [Archive(folder).get(origin, [1, 2]) for folder in folders for origin in HOSTS]
+    assert [len(deltas) for deltas in archived] == [2, 0, 2, 2, 2, 0, 0, 2, 2]
+    uncompressed = sum(len(data) for deltas in archived for data in deltas.values())
+    assert sum((f / "archive.sqlite").stat().st_size for f in folders) < uncompressed / 2
 
 
-@pytest.mark.parametrize("place", [0, 3, 4, 19, 20, 27, 28, -1])
-def test_damage_to_a_compressed_delta_is_noticed(place: int) -> None:
-    packed = delta.pack({f"word-{n:020}": n for n in range(1, 1000)})
-    stored = bytearray(compressed.compress(packed))
-    assert len(stored) < len(packed) / 2
-    assert compressed.expand(bytes(stored)) == packed
-    assert delta.checksum(bytes(stored)) == delta.checksum(packed)
+@pytest.mark.parametrize("offset", [0, 3, 4, 19, 20, 27, 28, -1])
+def test_a_flipped_bit_in_a_compressed_delta_is_detected(offset: int) -> None:
+    """The offsets are the first and last bytes of each field."""
+    original = delta.pack({f"word-{n:020}": n for n in range(1, 1000)})
+    stored = bytearray(compressed.compress(original))
+    assert len(stored) < len(original) / 2
+    assert compressed.expand(bytes(stored)) == original
+    assert delta.checksum(bytes(stored)) == delta.checksum(original)
     assert not compressed.is_damaged(bytes(stored))
-    stored[place] ^= 1
+    stored[offset] ^= 1
     assert compressed.is_damaged(bytes(stored))
     assert delta.is_damaged(compressed.expand(bytes(stored)))

@@ -1,0 +1,13 @@
+from contextlib import closing
+
+import pytest
+
+from tests.wc.support.replicated_job import ReplicatedJob
+from tests.wc.support.reused_cluster import make_stepped, module_cluster  # noqa: F401
+
+
+@pytest.fixture
+def job(stepped, tmp_path):
+    """A job that is registered on all three replicas, and has no splits yet."""
+    with closing(ReplicatedJob(stepped, tmp_path)) as job:
+        yield job
