@@ -149,10 +149,10 @@ NO_ORDER = "these "
         ([("write", 1, UNKNOWN), ("read", 1), ("write", 2), ("read", 1)], NO_ORDER, [0, 1, 2, 3]),
         (
             [("read", 7), ("write", 1), ("read", 1)],
-            "x held 7, which written not been written (if it is the initial value, record it as a",
+            "x held 7, which had not been written (if it is the initial value, record it as a",
             [0],
         ),
-        ([("read", 7), ("write", 7)], "x held 7, which written not been written (if it is", [0, 1]),
+        ([("read", 7), ("write", 7)], "x held 7, which had not been written (if it is", [0, 1]),
         (
             [("write", 1), ("write", 2, FAIL), ("read", 2)],
             "x held 2, which was only written by a failed write",
@@ -165,12 +165,12 @@ NO_ORDER = "these "
         ),
         (
             [("write", 1), ("read", "1")],
-            'x held "1", which written not been written (1 has a different type',
+            'x held "1", which had not been written (1 has a different type',
             [0, 1],
         ),
         (
             [("write", "0"), ("read", 0)],
-            'x held 0, which written not been written ("0" has a different type',
+            'x held 0, which had not been written ("0" has a different type',
             [0, 1],
         ),
     ],

@@ -39,7 +39,8 @@ def test_a_worker_sees_each_wake_up_once_even_if_it_was_not_waiting(replica: Rep
 def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> None:
     client = one_host.client("h1")
     registry, keys = JobRegistry(client), JobKeys("full")
-    client.set(keys.base("h1"), b"x" * 10_000_000)
+    # SET would need an equally large input buffer, which Redis could free at any moment.
+    client.setrange(keys.base("h1"), 10_000_000, "x")
     client.config_set("maxmemory", client.info("memory")["used_memory"] - 1_000_000)
     try:
         with pytest.raises(redis.ResponseError, match="maxmemory"):

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.cluster
 
 
 def test_a_driver_learns_to_wait_for_a_distant_replica(stepped, monkeypatch):
-    """If it always gave up after the default grace period, that replica would never be repaired."""
+    """Otherwise, a replica that is slower than the grace period would never be repaired."""
     execute, responders = redis.Redis.execute_command, []
 
     def execute_with_latency(client, *args, **options):

@@ -126,7 +126,9 @@ def test_a_driver_publishes_a_split_that_arrives_after_it_has_read_the_status(
     driver.run_to("after-progress")
     stepped.driver("h2")
     stepped.driver("h3")
-    stepped.wait_until(lambda: all(s.settled for s in stepped.statuses("job")), "both splits count")
+    stepped.wait_until(
+        lambda: all(s.settled for s in stepped.statuses("job")), "the job is settled"
+    )
     driver.resume()
 
     outcome, status = stepped.wait("job")[0], stepped.statuses("job")[0]

@@ -18,7 +18,6 @@ from wc.cli.top_groups import top_groups
 from wc.core import config
 from wc.counts import delta
 from wc.jobs.spec import JobSpec
-from wc.replication import side_by_side
 from wc.replication.merged_view import UnreadableCounts, View
 from wc.replication.repair_jobs import repair_jobs
 
@@ -62,8 +61,7 @@ class Job:
 
 
 @pytest.fixture
-def make_job(servers, monkeypatch):
-    monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)
+def make_job(servers):
     jobs = []
 
     def make(**options):

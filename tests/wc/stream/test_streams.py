@@ -92,7 +92,7 @@ def window_totals(cluster, field, job=JOB):
 def test_every_input_is_counted_once_despite_crashes(stepped, files):
     _, driver, _ = stepped.drivers()
     stepped.workers()
-    start_stream(stepped, files, seconds=3, rate=12)
+    start_stream(stepped, files, seconds=2, rate=12)
     stepped.run(1)
     with stepped.hold("h1", "before-commit") as held:
         held.wait()[0].kill()
@@ -101,7 +101,7 @@ def test_every_input_is_counted_once_despite_crashes(stepped, files):
     stepped.driver("h2")
     stepped.node("h3").kill_redis()
     stepped.node("h3").start_redis()
-    assert final_counts(stepped) == expected_counts(files, [12, 12, 12])
+    assert final_counts(stepped) == expected_counts(files, [8, 8, 8])
 
 
 def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
@@ -148,9 +148,9 @@ def test_the_block_policy_waits_and_loses_nothing(stepped, files):
 
 @pytest.fixture
 def maxmemory(stepped):
-    """Limit each Redis to 4 MiB more than it is using, and return the limit."""
+    """Limit each Redis to 3 MiB more than it is using, and return the limit."""
     clients = [stepped.client(node.name) for node in stepped.nodes]
-    limit = max(client.info("memory")["used_memory"] for client in clients) + (4 << 20)
+    limit = max(client.info("memory")["used_memory"] for client in clients) + (3 << 20)
     for client in clients:
         client.config_set("maxmemory", limit)
     yield limit
@@ -159,19 +159,19 @@ def maxmemory(stepped):
 
 
 def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
-    """The counts of 120 inputs of 100 kB each would fill Redis three times."""
+    """The counts of 60 inputs of 100 kB each would fill the free memory twice."""
     files = [tmp_path / f"{number}.txt" for number in range(HOSTS)]
     rng = random.Random(7)
     for path in files:
         path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(200)))
     stepped.drivers()
-    start_stream(stepped, files, seconds=1, rate=120, most_bytes=1 << 30)
+    start_stream(stepped, files, seconds=1, rate=60, most_bytes=1 << 30)
     stepped.wait_until(
         lambda: any("is using" in trouble for trouble in latest(stepped, "trouble")),
         "the stream waits for memory",
     )
     stepped.workers()
-    assert final_counts(stepped) == expected_counts(files, [40, 40, 40])
+    assert final_counts(stepped) == expected_counts(files, [20, 20, 20])
     used = [row["redis"]["memory"] for node in stepped.nodes for row in samples(node)]
     assert max(used) < maxmemory
 

@@ -18,12 +18,15 @@ import redis
 from provision.host import redis_users, templates
 from tests import forked
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node, Port, eventually
+from wc.core.files import atomic_file
 
 SERVICE = "test"
 #: A timeout that never expires during a test, in seconds.
 NEVER = 600.0
 #: How long a server must be silent before `fail_over` treats it as down, in seconds.
 DOWN_AFTER = 0.3
+#: A value for ``down_after`` that makes our own programs stop waiting almost at once.
+IMPATIENT = 0.001
 
 
 class SentinelCluster(Cluster):
@@ -77,7 +80,7 @@ class SentinelCluster(Cluster):
             "secret": str(folder / "peer.secret"), "down_after": down_after,
             "servers": members["servers"], "sentinels": members["sentinels"],
         }  # fmt: skip
-        (folder / "servers.json").write_text(json.dumps(setup))
+        atomic_file.write(folder / "servers.json", json.dumps(setup))
         return folder / "servers.json"
 
     def members(self) -> dict[str, Any]:
@@ -179,6 +182,7 @@ class SentinelCluster(Cluster):
         The other Sentinels only vote, so the election cannot end in a tie.
         """
         old = self.primary()
+        self.write_setup(self.nodes[0], IMPATIENT)  # the notification script reads this
         self._configure_sentinel(DOWN_AFTER, failover_timeout=1.5, quorum=1)
         try:
             eventually(lambda: self.primary() is not old, "a replica is promoted")

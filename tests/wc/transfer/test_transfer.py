@@ -17,6 +17,7 @@ from wc.cli.main import main
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
+from wc.replication import side_by_side
 from wc.transfer.export import _Origin, export
 from wc.transfer.merge import merge_file
 from wc.transfer.records import read
@@ -56,7 +57,8 @@ class ExportableJob(ReplicatedJob):
 
 
 @pytest.fixture
-def job(stepped, tmp_path):
+def job(stepped, tmp_path, monkeypatch):
+    monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)  # there are no commits to wait for
     with closing(ExportableJob(stepped, tmp_path)) as job:
         yield job
 

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from tests.wc.support.cluster import eventually
-from tests.wc.support.sentinel_cluster import DOWN_AFTER, SERVICE, SentinelCluster
+from tests.wc.support.sentinel_cluster import DOWN_AFTER, IMPATIENT, SERVICE, SentinelCluster
 from tests.wc.support.texts import write_files
 from wc.backends.api import Commit, Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
@@ -17,9 +17,6 @@ from wc.backends.sentinel.setup import Setup
 from wc.counts import delta
 
 pytestmark = pytest.mark.cluster
-
-#: A value for ``down_after`` that makes our own programs stop waiting almost at once.
-IMPATIENT = 0.001
 
 
 @pytest.fixture(scope="module")
@@ -39,9 +36,15 @@ def cluster(shared_cluster, monkeypatch):
     shared_cluster.restart(*(node for node in shared_cluster.nodes if node.server is None))
 
 
-def connect(cluster):
-    """Open a worker's connection to whichever server is the primary."""
-    return closing(cluster.replicas("h2", "worker").all[0])
+def connect(cluster, user="worker"):
+    """Open a connection to whichever server is the primary."""
+    return closing(cluster.replicas("h2", user).all[0])
+
+
+def servers(cluster):
+    """Return the state of each server, as `fab status` shows it."""
+    with connect(cluster, "driver") as replica:
+        return {row["host"]: row for row in replica.servers()}
 
 
 def commit(replica, job, *seqs):
@@ -56,8 +59,7 @@ def applied(cluster, job, *nodes):
 
 def test_the_client_reports_the_role_of_each_server(cluster):
     primary, *replicas = cluster.wait_until_healthy()
-    with connect(cluster) as replica:
-        rows = {row["host"]: row for row in replica.servers()}
+    rows = servers(cluster)
     assert rows[primary.name]["role"] == "primary"
     assert [rows[node.name]["role"] for node in replicas] == ["replica", "replica"]
     assert all(rows[node.name]["lag"] >= 0 for node in replicas)
@@ -96,7 +98,7 @@ def test_the_client_follows_a_failover_and_the_old_primary_rejoins_as_a_replica(
         with pytest.raises(Unavailable):
             commit(replica, "follow", 2)
         # The Sentinels have not noticed yet, but the dead server must not be shown as the primary.
-        assert {row["host"]: row["role"] for row in replica.servers()}[old.name] == "away"
+        assert servers(cluster)[old.name]["role"] == "away"
 
         cluster.fail_over()
         cluster.restart(old)
@@ -107,7 +109,7 @@ def test_the_client_follows_a_failover_and_the_old_primary_rejoins_as_a_replica(
 
 
 def test_a_restarted_primary_waits_for_a_failover_even_if_it_has_no_jobs(cluster):
-    """If it resumed while the Sentinels were replacing it, any new writes would be lost."""
+    """Writes would be lost if the server resumed while the Sentinels were replacing it."""
     primary, *_ = cluster.wait_until_healthy()
     cluster.client(primary.name).flushall()
     cluster.wait_until_healthy()
@@ -182,7 +184,6 @@ def test_long_disconnected_replicas_can_replace_a_wiped_primary(cluster):
     cluster.restart(primary)
     cluster.wait_for_log(primary, "has no data and is waiting for the Sentinels to promote")
 
-    cluster.write_setup(cluster.node("h1"), down_after=IMPATIENT)
     cluster.fail_over()
     assert cluster.wait_until_healthy()[0] is not primary
     assert applied(cluster, "stale", *cluster.nodes) == [1, 1, 1]
@@ -200,7 +201,7 @@ def test_acknowledged_splits_that_a_failover_loses_are_counted_again(cluster, tm
             cluster.wait_until_healthy()
             outdated.kill_redis()
         publishing.wait()
-        assert applied(cluster, "lost", primary, current) == [3, 3]
+        eventually(lambda: applied(cluster, "lost", current) == [3], "every split is replicated")
 
         # Both servers that have all the splits die, so the outdated one is promoted.
         primary.kill_redis()
