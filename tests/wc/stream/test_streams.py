@@ -36,10 +36,13 @@ def files(tmp_path):
     return paths
 
 
-def start_stream(cluster, files, seconds, rate, *, batch=1, shared=True, **options):
-    """Submit a stream that sends the files in a loop, starting immediately."""
+def start_stream(cluster, files, seconds, rate, *, batch=1, claim=8, shared=True, **options):
+    """Submit a stream that sends the files in a loop, starting immediately.
+
+    Inputs arrive ``batch`` at a time, and workers claim up to ``claim`` splits at a time.
+    """
     stream = Stream(Schedule(cluster.now(), seconds, rate, batch=batch, loop=True), **options)
-    cluster.submit(JOB, f"{files[0].parent}/*.txt", batch=8, shared=shared, stream=stream)
+    cluster.submit(JOB, f"{files[0].parent}/*.txt", batch=claim, shared=shared, stream=stream)
 
 
 def end_stream(cluster, job=JOB):
@@ -165,7 +168,8 @@ def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
     for path in files:
         path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(200)))
     stepped.drivers()
-    start_stream(stepped, files, seconds=1, rate=60, most_bytes=1 << 30)
+    # Commit one split at a time, because Redis frees large input buffers unpredictably.
+    start_stream(stepped, files, seconds=1, rate=60, claim=1, most_bytes=1 << 30)
     stepped.wait_until(
         lambda: any("is using" in trouble for trouble in latest(stepped, "trouble")),
         "the stream waits for memory",
@@ -246,7 +250,7 @@ class WatchedFolder:
         self.handler = handler
         return mock.Mock(emitters=[mock.Mock()])
 
-    def start_stream(self, job, **options):
+    def submit_stream(self, job, **options):
         stream = Stream(Schedule(self.cluster.now(), 0, 1), watch=str(self.path), **options)
         # Files have real timestamps, so the job must be older than the simulated date.
         self.cluster.submit(job, f"{self.path}/*", none_ok=True, stream=stream, created=1.0)
@@ -270,7 +274,7 @@ def folder(stepped, tmp_path, monkeypatch):
 def test_windows_close_while_a_folder_is_being_watched(stepped, folder, job):
     stepped.drivers()
     stepped.worker("h1")
-    folder.start_stream(job, window=0.5)
+    folder.submit_stream(job, window=0.5)
     folder.write("first.txt", "word")
     stepped.run(1.5, tick=0.25)
     assert window_totals(stepped, "inputs", job) == [1] * HOSTS
@@ -285,7 +289,7 @@ def test_a_restarted_driver_counts_each_file_in_a_watched_folder_once(stepped, f
     log = stepped.node("h1").folder / "jobs" / JOB / arrivals.NAME
     driver, *_ = stepped.drivers()
     stepped.worker("h1")
-    folder.start_stream(JOB)
+    folder.submit_stream(JOB)
     folder.write("kept.txt", "kept")
     folder.write("rewritten.txt", "old")
     stepped.wait_until(lambda: sum(latest(stepped, "committed")) == 2, "both files are counted")
