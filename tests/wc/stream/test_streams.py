@@ -162,20 +162,20 @@ def maxmemory(stepped):
 
 
 def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
-    """The counts of 60 inputs of 100 kB each would fill the free memory twice."""
+    """The counts of 120 inputs of 50 kB each would fill the free memory twice."""
     files = [tmp_path / f"{number}.txt" for number in range(HOSTS)]
     rng = random.Random(7)
     for path in files:
-        path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(200)))
+        path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(100)))
     stepped.drivers()
     # Commit one split at a time, because Redis frees large input buffers unpredictably.
-    start_stream(stepped, files, seconds=1, rate=60, claim=1, most_bytes=1 << 30)
+    start_stream(stepped, files, seconds=1, rate=120, claim=1, most_bytes=1 << 30)
     stepped.wait_until(
         lambda: any("is using" in trouble for trouble in latest(stepped, "trouble")),
         "the stream waits for memory",
     )
     stepped.workers()
-    assert final_counts(stepped) == expected_counts(files, [20, 20, 20])
+    assert final_counts(stepped) == expected_counts(files, [40, 40, 40])
     used = [row["redis"]["memory"] for node in stepped.nodes for row in samples(node)]
     assert max(used) < maxmemory
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 import pytest
+import redis
+from msgspec.structs import replace
 
 from wc.backends.sentinel import start
 from wc.core.config import ReplicaAddress
@@ -116,3 +119,14 @@ def test_a_replica_without_data_waits_for_a_primary(
     may: bool,
 ) -> None:  # fmt: skip
     assert start.may_follow(has_data, started_before, answers, keys, waited) is may
+
+
+@pytest.mark.parametrize("primary", [None, SERVERS[1]], ids=["primary", "replica"])
+def test_a_server_keeps_its_previous_role_if_no_sentinel_responds(tmp_path, primary):
+    (tmp_path / "redis.conf").write_text(start.redis_text("port 1", "secret", primary))
+    (tmp_path / "appendonlydir").mkdir()
+    (tmp_path / "appendonlydir/data").write_bytes(bytes(start.EMPTY_BYTES + 1))
+    login = mock.MagicMock()
+    client = login.client.return_value.__enter__.return_value
+    client.info.side_effect = client.sentinel_masters.side_effect = redis.ConnectionError
+    assert start.choose_primary(replace(SETUP, work=tmp_path, data=tmp_path), login) == primary
