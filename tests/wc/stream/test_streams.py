@@ -151,10 +151,15 @@ def test_the_block_policy_waits_and_loses_nothing(stepped, files):
 
 @pytest.fixture
 def maxmemory(stepped):
-    """Limit each Redis to 3 MiB more than it is using, and return the limit."""
-    clients = [stepped.client(node.name) for node in stepped.nodes]
-    limit = max(client.info("memory")["used_memory"] for client in clients) + (3 << 20)
+    """Limit each Redis to 10 MiB, fill 4 MiB of that, and return the limit.
+
+    Streams keep a fifth of the limit free. With a smaller limit, that would not be enough for
+    Redis's own buffers.
+    """
+    limit, clients = 10 << 20, [stepped.client(node.name) for node in stepped.nodes]
     for client in clients:
+        while client.info("memory")["used_memory"] < 4 << 20:
+            client.setrange(f"ballast-{client.dbsize()}", 200_000, "x")
         client.config_set("maxmemory", limit)
     yield limit
     for client in clients:
@@ -162,20 +167,20 @@ def maxmemory(stepped):
 
 
 def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
-    """The counts of 120 inputs of 50 kB each would fill the free memory twice."""
+    """The counts of these 90 inputs of 100 kB each do not fit in the free memory."""
     files = [tmp_path / f"{number}.txt" for number in range(HOSTS)]
     rng = random.Random(7)
     for path in files:
-        path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(100)))
+        path.write_text(" ".join(rng.randbytes(250).hex() for _ in range(200)))
     stepped.drivers()
     # Commit one split at a time, because Redis frees large input buffers unpredictably.
-    start_stream(stepped, files, seconds=1, rate=120, claim=1, most_bytes=1 << 30)
+    start_stream(stepped, files, seconds=1, rate=90, claim=1, most_bytes=1 << 30)
     stepped.wait_until(
         lambda: any("is using" in trouble for trouble in latest(stepped, "trouble")),
         "the stream waits for memory",
     )
     stepped.workers()
-    assert final_counts(stepped) == expected_counts(files, [40, 40, 40])
+    assert final_counts(stepped) == expected_counts(files, [30, 30, 30])
     used = [row["redis"]["memory"] for node in stepped.nodes for row in samples(node)]
     assert max(used) < maxmemory
 
