@@ -30,7 +30,7 @@ is not available on this machine; 130 interrupted."""
 
 
 def cache() -> Path:
-    """Where inputs and findings are kept."""
+    """Return the directory where inputs and findings are saved."""
     base = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     return base / "faultline" / "fuzz"
 
@@ -45,14 +45,14 @@ def options() -> argparse.Namespace:
     )
     parser.add_argument(
         *("--seconds", "-s"),
-        type=partial(whole, least=len(BUILDS)),
+        type=partial(integer, least=len(BUILDS)),
         default=60,
         help="Seconds to fuzz each target, divided among its builds (default: 60).",
     )
     parser.add_argument("--target", choices=TARGETS, help="Fuzz only this target (default: all).")
     parser.add_argument(
         "--jobs",
-        type=partial(whole, least=1),
+        type=partial(integer, least=1),
         default=1,
         help="Number of builds to run in parallel (default: 1).",
     )
@@ -63,7 +63,7 @@ def options() -> argparse.Namespace:
     return given
 
 
-def whole(text: str, least: int) -> int:
+def integer(text: str, least: int) -> int:
     if not text.isdecimal() or int(text) < least:
         raise argparse.ArgumentTypeError(f"Expected an integer of at least {least}, got {text!r}.")
     return int(text)
@@ -96,14 +96,14 @@ def fuzz(target: str, build: Build, seconds: int, fuzzers: Path, stop: threading
 
 
 def report(log: Path) -> str:
-    """What was found: the sanitizer's or the harness' words, and the stack."""
+    """Return the error message and stack trace from a fuzzer's log."""
     lines = log.read_text(errors="replace").splitlines()
     finding = re.compile("ERROR: |runtime error: |: expected: ")
     first = next((at for at, line in enumerate(lines) if finding.search(line)), len(lines) - 40)
     return "\n".join(lines[max(0, first) :][:40])
 
 
-def try_again(target: str, file: Path, fuzzers: Path) -> int:
+def replay(target: str, file: Path, fuzzers: Path) -> int:
     """Run one input through all builds of a target."""
     code = 0
     for build in BUILDS:
@@ -115,7 +115,7 @@ def try_again(target: str, file: Path, fuzzers: Path) -> int:
 
 
 def fuzz_all(given: argparse.Namespace, fuzzers: Path) -> int:
-    from tests.fuzz.seeds import write_seeds  # noqa: PLC0415 - needs packages, --help does not
+    from tests.fuzz.seeds import write_seeds  # noqa: PLC0415 - --help works without a venv
 
     targets = [given.target] if given.target else list(TARGETS)
     for target in targets:
@@ -129,7 +129,7 @@ def fuzz_all(given: argparse.Namespace, fuzzers: Path) -> int:
         ]
         try:
             outcomes = [each.result() for each in started]
-        finally:  # interrupted, or one of them cannot run: the others need not go on
+        finally:  # after an interrupt or an error, stop the remaining fuzzers
             stop.set()
             pool.shutdown(cancel_futures=True)
     total = sum(outcome.executions for outcome in outcomes)
@@ -145,7 +145,7 @@ def main() -> int:
     fuzzers = Path(tempfile.mkdtemp(prefix="faultline-fuzz-"))
     try:
         if given.again:
-            return try_again(given.target, given.again, fuzzers)
+            return replay(given.target, given.again, fuzzers)
         return fuzz_all(given, fuzzers)
     except (CannotFuzz, OSError, subprocess.TimeoutExpired) as error:
         sys.stderr.write(f"fuzz: {error}\n")

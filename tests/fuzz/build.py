@@ -1,8 +1,8 @@
-"""The fuzzers: each harness compiled with libFuzzer and the sanitizers, in several builds.
+"""Compile the fuzzing harnesses with libFuzzer and the sanitizers.
 
-The kernel has paths that only other machines take, and sizes that an input of some hundred bytes
-never reaches. So there are builds without the vector instructions and the byte order of this
-machine, with small sizes instead, and with inputs made long.
+Some of the kernel's code only runs on other CPUs, or on inputs that are far larger than a fuzzer's.
+To reach that code, each harness also has a portable build, a build with tiny buffers, and a build
+that repeats its input.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ FLAGS = (
     *("-fsanitize=fuzzer,address,undefined", "-fno-sanitize-recover=all"),
 )
 
-#: The kernel's sizes in the build named small: all boundaries are met by short inputs.
+#: Tiny values for the kernel's size constants, so that short inputs reach every limit.
 SMALL = {
     "STEP": "100u",
     "WINDOW": "64u",  # a multiple of 64
@@ -38,14 +38,14 @@ SMALL = {
     "MAPPED": "5000u",
     "ROUND_WORDS": "4u",
     "AHEAD": "2u",
-    # sixteen canonical hashes for all words; those of a mixed table are whole
+    # Force collisions by allowing only 16 hash values, until the table switches to a random seed.
     "HASH_MASK(seed)": "((seed)[0] == CANONICAL[0] ? 0xE0000001u : UINT32_MAX)",
 }
 
 
 @dataclass(frozen=True)
 class Bug:
-    """A plausible mistake: what stands in a header, and what might."""
+    """A deliberate bug, made by replacing the text ``right`` with ``wrong`` in a header file."""
 
     target: str
     header: str
@@ -53,47 +53,48 @@ class Bug:
     wrong: str
 
 
-#: Such show that fuzzing finds mistakes (test_fuzz.py).
+#: test_fuzz.py uses these bugs to check that the fuzzers can find real mistakes.
 BUGS = {
-    # a character that a piece cuts
+    # Mishandles a character that is split between two pieces.
     "utf-8": Bug(
         "count", "scan/text.h", "buffer + table->valid, end)", "buffer + table->end - some, end)"
     ),
-    # a search that leaves the spare slots
+    # Lets a search run past the spare slots at the end of the table.
     "spare": Bug("count", "table/slots.h", "(FARTHEST + BATCH + 1)", "(FARTHEST / 3)"),
-    # a word that is sorted to before two others
+    # Moves a word back by at most one position when sorting.
     "cluster": Bug("count", "deltas/pack.h", "at > 0 && is_before", "at == i && is_before"),
-    # long words keep the hash that they had before the table was mixed
+    # Keeps the old hashes of long words after the table switches to a random seed.
     "mixed": Bug("count", "table/rebuild.h", "seed[0] != table->seed[0]", "seed == table->seed"),
-    # a table grows over words that have not moved
+    # Overwrites words that have not been moved yet when the table grows.
     "growth": Bug("count", "table/rebuild.h", "(4 * FARTHEST)", "(FARTHEST / 3)"),
-    # a wide word that a window cuts is taken for ASCII by what its last window has
+    # Mistakes a non-ASCII word for ASCII when it spans two scan windows.
     "runs": Bug(
         "count", "scan/text.h", "wide && !is_ascii(bytes, length)", "wide && !is_ascii(bytes, 1)"
     ),
-    # the last word of each slice
+    # Skips the last word in each slice of a delta.
     "slice": Bug("delta", "deltas/fold.h", "delta->next < last", "delta->next + 1 < last"),
-    # a count that is read with the wrong width
+    # Reads only the first byte of each count.
     "width": Bug(
         "delta",
         "deltas/delta.h",
         "delta->count_width, delta->count_width)",
         "delta->count_width, 1)",
     ),
-    # reading past a quote at the end of a chunk
+    # Reads past a quote at the end of a chunk.
     "quote": Bug("csv", "csv/record.h", "parser->end - stop < 2", "parser->end - stop < 1"),
 }
 
 
 class CannotFuzz(Exception):
-    """No fuzzer can be built or run here; the message says why."""
+    """A fuzzer cannot be built or run on this machine."""
 
 
 @dataclass(frozen=True)
 class Build:
-    """One way to compile a harness. `share` of the time is spent on it.
+    """One way to compile a harness.
 
-    Builds that find much the same interesting share a folder of inputs.
+    ``share`` is the build's relative share of the fuzzing time. ``corpus`` is the folder for its
+    saved inputs, which similar builds have in common.
     """
 
     name: str
@@ -104,7 +105,7 @@ class Build:
     corpus: str = "corpus"
 
 
-#: As on a machine with other instructions, another byte order, and no numbers of 128 bits.
+#: Selects the code for CPUs without SSE2, a known byte order or 128-bit integers.
 PORTABLE = ("-U__SSE2__", "-U__BYTE_ORDER__", "-U__SIZEOF_INT128__")
 BUILDS = (
     Build("shipped"),
@@ -128,13 +129,13 @@ def compiled(target: str, build: Build, folder: Path) -> Path:
         command, capture_output=True, text=True, timeout=COMPILE_SECONDS, check=False
     )
     if done.returncode != 0:
-        said = done.stderr.strip()[-1000:]
-        raise CannotFuzz(f"Cannot compile {target}.c. Try `apt-get install {PACKAGES}`.\n{said}")
+        errors = done.stderr.strip()[-1000:]
+        raise CannotFuzz(f"Cannot compile {target}.c. Try `apt-get install {PACKAGES}`.\n{errors}")
     return fuzzer
 
 
 def copy_headers(folder: Path, sizes: dict[str, str], bug: Bug | None = None) -> None:
-    """The kernel's headers, with other sizes or a bug. Raises CannotFuzz for an unknown one."""
+    """Copy the kernel's headers, changing sizes or adding a bug. Raises CannotFuzz on failure."""
     missing = set(sizes)
     for header in sorted(KERNEL.rglob("*.h")):
         text = header.read_text()

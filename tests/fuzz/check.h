@@ -1,4 +1,4 @@
-/* Comparing a kernel's table with the oracle's answer, by every way to read it. */
+/* Compare a kernel table with the oracle's answer, using every way of reading the table. */
 #ifndef FAULTLINE_FUZZ_CHECK_H
 #define FAULTLINE_FUZZ_CHECK_H
 
@@ -8,13 +8,13 @@
 #include "scan/text.h"
 #include "oracle.h"
 
-/* The rest of libFuzzer's bytes: choices are taken from the front, the remainder is text. */
+/* The unread part of a fuzzer input. Options are taken from the front, and the rest is the text. */
 typedef struct {
     const uint8_t *at;
     size_t left;
 } Input;
 
-/* The next bytes as a number; zeros where there are no more. */
+/* Read the next `bytes` bytes as a number, or fewer if the input runs out. */
 static inline uint64_t
 take(Input *input, unsigned bytes)
 {
@@ -24,7 +24,7 @@ take(Input *input, unsigned bytes)
     return number;
 }
 
-/* Pack a table and require these bytes. */
+/* Check that packing the table produces the expected bytes. */
 static inline void
 check_packed(Table *table, const uint8_t *expected, size_t size)
 {
@@ -39,7 +39,7 @@ check_packed(Table *table, const uint8_t *expected, size_t size)
     free(packing.rows);
 }
 
-/* Look words up, one at a time, with nothing readable behind them. */
+/* Look up a sample of the words. Each is copied to its own buffer, so that overreads are caught. */
 static inline void
 check_found(const Table *table, const Answer *answer)
 {
@@ -59,7 +59,7 @@ check_found(const Table *table, const Answer *answer)
     }
 }
 
-/* Check the most frequent words; 0 for all. */
+/* Check the `most` most frequent words, or all of them if `most` is 0. */
 static inline void
 check_top(const Table *table, const Answer *answer, size_t most)
 {
@@ -80,7 +80,7 @@ check_top(const Table *table, const Answer *answer, size_t most)
     free(words);
 }
 
-/* What holds between batches. */
+/* Check the invariants that a table's slots must satisfy between batches. */
 static inline void
 check_slots(const Table *table)
 {
@@ -95,7 +95,7 @@ check_slots(const Table *table)
     EXPECT(used == table->used && !is_word(&table->entries[all_slots(table) - 1]));
 }
 
-/* Check everything. `most` is how many of the most frequent words are asked for. */
+/* Run all the checks. `most` is passed to check_top(). */
 static inline void
 check_table(Table *table, const Answer *answer, size_t most)
 {

@@ -1,15 +1,16 @@
-/* Fuzzing of counting: a text, cut into pieces, against a byte-wise str.split(), or against runs of letters
- * and wide characters found a character at a time.
+/* Fuzz word counting. The text is fed to the kernel in pieces, and the counts are compared with a
+ * simple tokenizer that splits it at whitespace or into runs of letters.
  *
- * Bytes of an input: 8 for the table's seed, 2 for how many words are asked for, 1 for how the text is
- * cut and whether it is cut into runs, then the text. Where the input has lengths to cut by, they are its last
- * 16 bytes, so that the text stays contiguous and the fuzzer can move parts of it.
+ * An input has 8 bytes for the table's seed, 2 for the number of top words to check, 1 for how to cut
+ * the text (see take_cuts), and then the text. Any piece lengths come last, so that the text stays
+ * contiguous and the fuzzer can rearrange it.
  *
- * With LONG_TEXT each text is made this long, in bytes: few inputs a second, but they fill all buffers.
+ * If LONG_TEXT is defined, each text is repeated to that many bytes. This is slow, but fills every
+ * buffer.
  */
 #include "cut_text.h"
 
-/* Those words of an answer that are ASCII, or those that are not. They stay where they are. */
+/* Select either the ASCII or the non-ASCII words of an answer, without copying their bytes. */
 static Answer
 only(const Answer *answer, bool ascii)
 {
@@ -25,7 +26,7 @@ only(const Answer *answer, bool ascii)
     return some;
 }
 
-/* A text without faults, as often as `times`: look at one table, or at both. */
+/* Feed a valid text `times` times, and check the counts. `wide`, if given, gets the non-ASCII words. */
 static void
 check_text(Table *table, Table *wide, const uint8_t *text, size_t length, Cuts cuts,
            const Answer *answer, size_t most, unsigned times)
@@ -50,7 +51,7 @@ check_text(Table *table, Table *wide, const uint8_t *text, size_t length, Cuts c
     free(parts[1].words);
 }
 
-/* The delta of a table is read back, into another table. */
+/* Check that a packed delta can be read back into a new table. */
 static void
 check_round_trip(const Answer *answer, uint64_t seed)
 {
@@ -83,12 +84,12 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     Table tables[2] = {{{0}}}, *table = &tables[0], *wide = runs ? &tables[1] : NULL;
     EXPECT(begin_table(&tables[0], seed) == OK && begin_table(&tables[1], seed) == OK);
-    if (fault.there) { /* what was counted before is of no use: without the rest it is well */
+    if (fault.there) { /* check that the text is rejected, and then use only its valid prefix */
         feed_all(table, wide, text, length, cuts, &fault);
         length = fault.where;
     }
     check_text(table, wide, text, length, cuts, &answer, most, 1);
-    /* Tables used again, the text cut elsewhere, and fed twice. */
+    /* Reuse the tables, cut the text differently, and feed it twice. */
     cuts.many /= 2;
     check_text(table, wide, text, length, cuts, &answer, most / 2, LONG_TEXT ? 1 : 2);
     if (!LONG_TEXT)

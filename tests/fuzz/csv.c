@@ -90,7 +90,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     Table table = {0};
     EXPECT(begin_table(&table, step) == OK);
     for (size_t end = 0; end < length;) {
-        end += step + (end - total.bytes); /* as in Python, unread input doubles before the next attempt */
+        end += step + (end - total.bytes); /* like the Python caller, double the unread input and retry */
         end = step && end < length ? end : length;
         uint8_t *chunk = copy_of(text + total.bytes, end - total.bytes);
         EXPECT(count_column(&table, dialect, chunk, end - total.bytes, &some) == OK);

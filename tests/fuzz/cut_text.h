@@ -1,4 +1,4 @@
-/* Feeding a text to the kernel in pieces, cut as an input says. */
+/* Feed a text to the kernel in pieces, whose lengths are chosen by the fuzzer. */
 #ifndef FAULTLINE_FUZZ_CUT_TEXT_H
 #define FAULTLINE_FUZZ_CUT_TEXT_H
 
@@ -11,13 +11,13 @@ enum { LENGTHS = 16 };
 #endif
 
 typedef struct {
-    const uint8_t *lengths; /* of pieces, repeated cyclically */
+    const uint8_t *lengths; /* the lengths of the pieces, used in a cycle */
     size_t many, factor;
-    bool runs; /* whether the text is cut into runs */
+    bool runs; /* whether words are runs of letters, instead of being separated by whitespace */
 } Cuts;
 
-/* How a text is cut: not at all, or by the lengths at the end of the input. The bits of the byte: whether it
- * is, whether into runs, by how many lengths (4), and by which factor of them (2). */
+/* Read one byte of options. Bit 0 cuts the text into pieces, using the lengths at the end of the input.
+ * Bit 1 sets `runs`. Bits 2 to 5 say how many of the lengths to use, and bits 6 and 7 scale them. */
 static inline Cuts
 take_cuts(Input *input)
 {
@@ -31,8 +31,8 @@ take_cuts(Input *input)
     return cuts;
 }
 
-/* The rest of an input. With LONG_TEXT it is repeated with a number after each, which makes many distinct
- * words; `between` follows the number. */
+/* Return a copy of the rest of the input. With LONG_TEXT, the input is repeated, and each copy is
+ * followed by a different number and by `between`, so that there are many distinct words. */
 static inline uint8_t *
 take_text(const Input *input, char between, size_t *length)
 {
@@ -52,8 +52,8 @@ take_text(const Input *input, char between, size_t *length)
     return bytes;
 }
 
-/* Feed a text, each piece in memory of exactly its size. The piece that makes a fault certain must be
- * refused, at the fault's place. */
+/* Feed a text, with each piece in a buffer of exactly its size. Invalid UTF-8 must be rejected as soon
+ * as it can be detected, and reported at the right offset. */
 static inline void
 feed_all(Table *table, Table *wide, const uint8_t *text, size_t length, Cuts cuts, const Fault *fault)
 {

@@ -1,13 +1,12 @@
-/* Fuzzing of delta decoding: bytes that may be a delta, and deltas that were damaged, against the
- * definition: a delta is what packing its words gives.
+/* Fuzz delta decoding. By definition, a delta is valid if packing its words gives the same bytes.
  *
- * The first byte of an input, mod 4, says which. 0: the rest is the delta. Else deltas are built from
- * the rest, and that many places of one are damaged: random bytes hardly ever have words in order, and
- * would not reach the later checks.
+ * If the first byte of an input is 0 modulo 4, the rest is decoded as a delta. Otherwise, the rest is
+ * used to build a valid delta, which is then corrupted in 1 to 3 places. Random bytes rarely have their
+ * words in order, so they would not reach the decoder's later checks.
  */
 #include "check.h"
 
-/* Some words are longer by this factor: their lengths take two bytes, and with LONG_TEXT four. */
+/* Some words are repeated LONGER times, so that their lengths need 2 bytes, or 4 with LONG_TEXT. */
 #if defined(LONG_TEXT)
 enum { LONGER = 5000, MOST_BUILT = 20 };
 #else
@@ -22,10 +21,10 @@ new_table(uint64_t seed)
     return table;
 }
 
-/* ---------------------------------------------------------------- what holds of one */
+/* ---------------------------------------------------------------- checks on one delta */
 
-/* Whether a delta may be taken away from these words; else which of its words is the first that
- * there are too few of. */
+/* Return true if `less` can be subtracted from `answer`. If not, `lacking` is set to the first word
+ * whose count is too low, and `have` to that count. */
 static bool
 covers(const Answer *answer, const Answer *less, const Counted **lacking, uint64_t *have)
 {
@@ -41,7 +40,7 @@ covers(const Answer *answer, const Answer *less, const Counted **lacking, uint64
     return true;
 }
 
-/* Subtract, and require that it is refused exactly where it must be, and then changes nothing. */
+/* Subtract a delta. This must fail exactly when a count would go negative, and then change nothing. */
 static bool
 check_subtract(Table *table, const Answer *answer, const Delta *delta, const Answer *less)
 {
@@ -58,7 +57,7 @@ check_subtract(Table *table, const Answer *answer, const Delta *delta, const Ans
     return may;
 }
 
-/* `listed`: the words as they stand in the delta. */
+/* Check adding and subtracting a valid delta. `listed` has its words in their stored order. */
 static void
 check_accepted(const uint8_t *bytes, size_t size, Delta *delta, const Answer *listed,
                const Answer *answer)
@@ -69,13 +68,13 @@ check_accepted(const uint8_t *bytes, size_t size, Delta *delta, const Answer *li
     EXPECT(add_deltas(&table, delta, 1) == OK);
     check_table(&table, answer, size % 7);
     check_packed(&table, bytes, size);
-    if (delta->total <= UINT64_MAX - table.total) { /* otherwise the caller refuses */
+    if (delta->total <= UINT64_MAX - table.total) { /* the kernel's caller rejects totals that would overflow */
         EXPECT(add_deltas(&table, delta, 1) == OK);
         EXPECT(table.total == 2 * answer->total && table.live == answer->used);
         EXPECT(check_subtract(&table, answer, delta, listed));
         check_table(&table, answer, 1);
     }
-    /* Nothing is left, and words that were once there come back. */
+    /* Subtract everything, and check that the same words can be added again. */
     EXPECT(check_subtract(&table, answer, delta, listed));
     check_table(&table, &nothing, 1);
     EXPECT(check_subtract(&table, &nothing, delta, listed) == (answer->used == 0));
@@ -88,7 +87,7 @@ check_accepted(const uint8_t *bytes, size_t size, Delta *delta, const Answer *li
     free_table(&table);
 }
 
-/* Bytes that may be a delta. True if they are one. */
+/* Check that the kernel accepts the bytes exactly when the oracle does. Return true if they are valid. */
 static bool
 check_bytes(const uint8_t *bytes, size_t size)
 {
@@ -108,7 +107,7 @@ check_bytes(const uint8_t *bytes, size_t size)
     return is;
 }
 
-/* ---------------------------------------------------------------- what holds of two */
+/* ---------------------------------------------------------------- checks on two deltas */
 
 static void
 check_two(const Answer *one, const Answer *other, uint64_t seed)
@@ -117,7 +116,7 @@ check_two(const Answer *one, const Answer *other, uint64_t seed)
     uint8_t *one_bytes = packed(one, &one_size), *other_bytes = packed(other, &other_size);
     Answer both = {0}, one_read = {0}, other_read = {0};
     Delta one_delta, other_delta;
-    /* These words stand in the deltas, where the kernel says a lacking one is. */
+    /* The kernel reports a missing word by its address in the delta, so use words that point there. */
     EXPECT(is_delta(one_bytes, one_size, &one_read));
     EXPECT(is_delta(other_bytes, other_size, &other_read));
     EXPECT(!read_delta(one_bytes, one_size, &one_delta));
@@ -150,10 +149,10 @@ check_two(const Answer *one, const Answer *other, uint64_t seed)
     free(other_bytes);
 }
 
-/* ---------------------------------------------------------------- building and damaging */
+/* ---------------------------------------------------------------- building and corrupting deltas */
 
-/* A word of some of the input's bytes, always well-formed: what is not ASCII stands for a character
- * that is first or last of its kind. free() it. */
+/* Build a valid UTF-8 word from the input. Each non-ASCII byte selects a character at the edge of one
+ * of UTF-8's ranges. The caller must free the result. */
 static uint8_t *
 built_word(Input *input, size_t *length)
 {
@@ -179,7 +178,7 @@ built_word(Input *input, size_t *length)
     return bytes;
 }
 
-/* Add a word, unless the total would not fit. */
+/* Add a word, unless the total would overflow. */
 static void
 give(Answer *answer, const uint8_t *bytes, size_t length, uint64_t count)
 {
@@ -187,7 +186,7 @@ give(Answer *answer, const uint8_t *bytes, size_t length, uint64_t count)
         append(answer, bytes, length, count);
 }
 
-/* Exactly these bytes; version and checksum, which are the caller's to compare, put right. */
+/* Copy a delta, and reset its version and checksum, which the kernel leaves to its caller to check. */
 static uint8_t *
 with_head(const uint8_t *bytes, size_t size)
 {
@@ -231,7 +230,7 @@ check_built(Input *input, unsigned places)
     uint8_t *held[MOST_BUILT];
     size_t many = take(input, 1) % MOST_BUILT, size;
     uint64_t seed = take(input, 2);
-    Input damages = {input->at, input->left}; /* the front damages, and is words besides */
+    Input damages = {input->at, input->left}; /* the same bytes also choose how to corrupt the delta */
     Answer one = {0}, other = {0};
     for (size_t i = 0; i < many; i++) {
         unsigned how = (unsigned)take(input, 1);

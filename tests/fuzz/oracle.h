@@ -1,5 +1,5 @@
-/* What the kernel should answer, computed in the slow and simple way: a byte at a time, code points
- * as numbers, one sorted array. It shares nothing with wc/counts/native/ but the types of C. */
+/* The oracle is a slow and simple implementation of the kernel, which reads one byte at a time and
+ * keeps its words in a sorted array. It shares no logic with wc/counts/native/. */
 #ifndef FAULTLINE_FUZZ_ORACLE_H
 #define FAULTLINE_FUZZ_ORACLE_H
 
@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* A difference is a finding: it ends the process, so that libFuzzer keeps the input. */
+/* Abort if the condition is false, which makes libFuzzer save the input as a finding. */
 #define EXPECT(condition)                                                              \
     do {                                                                               \
         if (!(condition)) {                                                            \
@@ -18,7 +18,7 @@
         }                                                                              \
     } while (0)
 
-/* A copy of exactly this size, also 0, so that the sanitizer sees any read behind its end. */
+/* Allocate exactly `size` bytes, even 0, so that the sanitizer catches any access past the end. */
 static inline void *
 exactly(size_t size)
 {
@@ -38,18 +38,18 @@ copy_of(const uint8_t *bytes, size_t size)
 
 /* ---------------------------------------------------------------- UTF-8 */
 
-/* Whether a code point from `low` to `high` is encoded in this many bytes. */
+/* Return true if any code point from `low` to `high` has an encoding of this length. */
 static inline bool
 encodable(uint32_t low, uint32_t high, unsigned bytes)
 {
     static const uint32_t least[] = {0, 0, 0x80, 0x800, 0x10000};
     low = low < least[bytes] ? least[bytes] : low;
     high = high > 0x10FFFF ? 0x10FFFF : high;
-    return low <= high && !(low >= 0xD800 && high <= 0xDFFF); /* none is a surrogate */
+    return low <= high && !(low >= 0xD800 && high <= 0xDFFF); /* not all are surrogates */
 }
 
-/* How many bytes the first character takes; 0 where it is none. `*looked` is how many bytes tell that: it
- * is bad as soon as no code point begins like this. 0 if more might follow. */
+/* Decode the first character, and return its length in bytes, or 0 if it is invalid. `*looked` is set
+ * to the number of bytes needed to decide that, or to 0 if the input ends too early to tell. */
 static inline unsigned
 decode(const uint8_t *at, size_t left, uint32_t *point, size_t *looked)
 {
@@ -60,7 +60,7 @@ decode(const uint8_t *at, size_t left, uint32_t *point, size_t *looked)
         return 0;
     *point = bytes == 1 ? lead : lead & 0x7Fu >> bytes;
     for (unsigned taken = 1;; taken++) {
-        unsigned open = 6 * (bytes - taken); /* bits that the next bytes decide */
+        unsigned open = 6 * (bytes - taken); /* the number of bits still to be read */
         if (!encodable(*point << open, ((*point + 1) << open) - 1, bytes))
             return 0;
         if (taken == bytes)
@@ -75,7 +75,7 @@ decode(const uint8_t *at, size_t left, uint32_t *point, size_t *looked)
     }
 }
 
-/* What str.split() splits at. */
+/* Return true for the characters that str.split() treats as whitespace. */
 static inline bool
 is_white(uint32_t point)
 {
@@ -92,7 +92,7 @@ typedef struct {
     uint64_t count;
 } Counted;
 
-/* Words, ascending, each once. */
+/* The expected words and their counts. After settle(), the words are sorted and unique. */
 typedef struct {
     Counted *words;
     size_t used;
@@ -102,7 +102,7 @@ typedef struct {
 static inline void
 append(Answer *answer, const uint8_t *bytes, size_t length, uint64_t count)
 {
-    /* Room doubles when its number of words is a power of two. */
+    /* Double the capacity whenever the number of words reaches a power of two. */
     if ((answer->used & (answer->used - 1)) == 0) {
         size_t room = answer->used ? 2 * answer->used : 1;
         answer->words = realloc(answer->words, room * sizeof(Counted));
@@ -144,21 +144,21 @@ settle(Answer *answer)
     answer->used = kept;
 }
 
-/* What parts runs: an ASCII character that is no letter. */
+/* Runs of letters are separated by ASCII characters other than letters. */
 static inline bool
 is_no_letter(uint32_t point)
 {
     return point < 0x80 && !(point >= 'a' && point <= 'z') && !(point >= 'A' && point <= 'Z');
 }
 
-/* Whether and where a text is not UTF-8. */
+/* Whether a text has invalid UTF-8, and at which offset. */
 typedef struct {
     bool there;
-    size_t where, decided; /* it is certain after this many bytes; 0: only when the text ends */
+    size_t where, decided; /* `decided` is how many bytes it takes to detect, or 0 for the whole text */
 } Fault;
 
-/* The words of [text, text + length) up to the first fault, between characters that `part` them. They
- * stay where they are. */
+/* Split a text at the characters for which `part` is true, stopping at the first invalid byte. The
+ * words in the answer point into the text. */
 static inline Answer
 split(const uint8_t *text, size_t length, bool (*part)(uint32_t), Fault *fault)
 {
@@ -211,7 +211,7 @@ get(const uint8_t *at, unsigned bytes)
     return number;
 }
 
-/* XOR of the two halves of a product of 128 bits, by long multiplication with digits of 32 bits. */
+/* Return the XOR of the two halves of a 128-bit product, using long multiplication with 32-bit digits. */
 static inline uint64_t
 folded(uint64_t a, uint64_t b)
 {
@@ -229,7 +229,7 @@ folded(uint64_t a, uint64_t b)
     return (digits[1] ^ digits[3]) << 32 | (digits[0] ^ digits[2]);
 }
 
-/* The canonical hash (docs/formats.md). HASH_MASK: see the kernel. */
+/* Return a word's canonical hash (docs/formats.md). HASH_MASK is defined by the kernel. */
 static inline uint32_t
 place_of_word(const uint8_t *bytes, size_t length)
 {
@@ -269,7 +269,7 @@ placed(const Counted *word)
     return (Placed){place_of_word(word->bytes, word->length), *word};
 }
 
-/* The words in canonical order. For free(). */
+/* Return the words in canonical order. The caller must free the result. */
 static inline Placed *
 arranged(const Answer *answer)
 {
@@ -281,7 +281,7 @@ arranged(const Answer *answer)
     return words;
 }
 
-/* The delta of an answer, with zeros for a checksum. For free(). */
+/* Pack an answer as a delta with a checksum of zero. The caller must free the result. */
 static inline uint8_t *
 packed(const Answer *answer, size_t *size)
 {
@@ -346,8 +346,9 @@ read_words(const uint8_t *delta, size_t size, Answer *answer)
     return true;
 }
 
-/* Whether it is a delta: its words are in order, and packing them gives the same bytes, but for those
- * that are the caller's to compare (version and checksum). The answer has them as they stand there. */
+/* Return true if the bytes are a valid delta, which means that its words are in order and repacking
+ * them gives the same bytes. The version and checksum are ignored. `answer` gets the words in stored
+ * order. */
 static inline bool
 is_delta(const uint8_t *delta, size_t size, Answer *answer)
 {

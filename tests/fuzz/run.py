@@ -1,4 +1,4 @@
-"""Running a fuzzer, and reading what libFuzzer says of the run."""
+"""Run a fuzzer and parse libFuzzer's log."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from pathlib import Path
 
 from tests.fuzz.build import DICTIONARY, CannotFuzz
 
-#: Longer inputs are not tried: the kernel's sizes are made small instead.
+#: The maximum input size. To reach the kernel's limits, one build shrinks its buffers instead.
 LONGEST_BYTES = 4096
-#: An input that takes longer, or more memory, is a finding.
+#: An input that exceeds this time limit or memory limit counts as a finding.
 INPUT_SECONDS = 60
 MEMORY_MB = 2048
-#: How often `progress` is called, and how long a fuzzer may take to end after its time.
+#: How often to report progress.
 PROGRESS_SECONDS = 60.0
 POLL_SECONDS = 0.5
+#: How long a fuzzer may take to exit after its time is up.
 GRACE_SECONDS = 120.0
 
 _STATE = re.compile(r"^#(\d+)\s+\w+\s+cov: (\d+)", re.MULTILINE)
@@ -29,7 +30,7 @@ _EXECUTED = re.compile(r"^stat::number_of_executed_units: (\d+)", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Outcome:
-    """What came of a run: inputs tried, edges of the code covered, the saved input if any."""
+    """The number of inputs tried, the number of edges covered, and the failing input, if any."""
 
     executions: int
     edges: int
@@ -48,11 +49,12 @@ def run(
     progress: Callable[[Outcome], None] = lambda _: None,
     stop: threading.Event | None = None,
 ) -> Outcome:
-    """Fuzz until there is a finding, or for `seconds` (0: for ever), or for `runs` inputs.
+    """Fuzz until an input fails, ``seconds`` have passed, or ``runs`` inputs have been tried.
 
-    New inputs go into the first folder of `corpus`, a finding into `findings`, the fuzzer's own
-    words to `log`. The same `seed` (not 0), corpus and `runs` are the same run. Raises CannotFuzz,
-    also when told to `stop`.
+    By default, there is no limit. New inputs are saved in the first ``corpus`` folder, and a
+    failing input is saved in ``findings``. A nonzero ``seed`` makes the run reproducible.
+
+    Raises CannotFuzz if the fuzzer cannot run, or if ``stop`` is set.
     """
     for folder in (*corpus, findings):
         folder.mkdir(parents=True, exist_ok=True)
@@ -60,11 +62,11 @@ def run(
         *(str(fuzzer), f"-dict={DICTIONARY}", f"-max_len={LONGEST_BYTES}"),
         *(f"-max_total_time={seconds}", f"-runs={runs}", f"-seed={seed}"),
         *(f"-timeout={INPUT_SECONDS}", f"-rss_limit_mb={MEMORY_MB}", "-print_final_stats=1"),
-        # A slow input is saved like a finding, and on a busy machine any is slow.
+        # libFuzzer saves slow inputs as findings, and any input can be slow on a busy machine.
         f"-report_slow_units={INPUT_SECONDS}",
         *(f"-artifact_prefix={findings}/{fuzzer.name}-", *map(str, corpus)),
     ]
-    own = f"{fuzzer.name}-*"  # others may be running, and share the folder
+    own = f"{fuzzer.name}-*"  # other fuzzers may be writing to the same folder
     before = set(findings.glob(own))
     deadline = time.monotonic() + seconds + GRACE_SECONDS if seconds else None
     with (
@@ -79,7 +81,7 @@ def run(
     ):
         try:
             reported = time.monotonic()
-            while not _ended(process):
+            while not _has_exited(process):
                 now = time.monotonic()
                 if now > reported + PROGRESS_SECONDS:
                     progress(_outcome(log, None))
@@ -87,18 +89,18 @@ def run(
                 if stop is not None and stop.is_set():
                     raise CannotFuzz(f"{fuzzer.name} was stopped.")
                 if deadline is not None and now > deadline:
-                    raise CannotFuzz(f"{fuzzer.name} timed out: {_last(log)}")
+                    raise CannotFuzz(f"{fuzzer.name} timed out: {_tail(log)}")
         finally:
             process.kill()
     new = sorted(set(findings.glob(own)) - before)
-    # An input found before has the name that it had then.
+    # If an earlier run found the same input, there is no new file, so get its name from the log.
     finding = new[0] if new else _named_finding(log)
     if process.returncode != 0 and finding is None:
-        raise CannotFuzz(f"{fuzzer.name} exited with code {process.returncode}: {_last(log)}")
+        raise CannotFuzz(f"{fuzzer.name} exited with code {process.returncode}: {_tail(log)}")
     return _outcome(log, finding)
 
 
-def _ended(process: subprocess.Popen[bytes]) -> bool:
+def _has_exited(process: subprocess.Popen[bytes]) -> bool:
     try:
         process.wait(POLL_SECONDS)
     except subprocess.TimeoutExpired:
@@ -106,12 +108,12 @@ def _ended(process: subprocess.Popen[bytes]) -> bool:
     return True
 
 
-def _last(log: Path) -> str:
+def _tail(log: Path) -> str:
     return log.read_text(errors="replace").strip()[-1000:]
 
 
 def _environment() -> dict[str, str]:
-    # Lines of the source in a finding's stack, by binutils where llvm-symbolizer is not there.
+    # addr2line adds line numbers to stack traces if llvm-symbolizer is not installed.
     options = "allow_addr2line=1:detect_stack_use_after_return=1"
     return {**os.environ, "ASAN_OPTIONS": options, "UBSAN_OPTIONS": "print_stacktrace=1"}
 

@@ -1,4 +1,4 @@
-"""What the fuzzers begin with: some texts and some deltas, laid out as the harnesses read them."""
+"""The fuzzers' initial inputs, in the layout that each harness expects."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ COUNTS: list[dict[str, int]] = [
 
 
 def write_seeds(target: str, folder: Path) -> None:
-    """Write a target's first inputs into `folder`."""
+    """Write a target's initial inputs to ``folder``."""
     folder.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(_SEEDS[target]()):
         (folder / f"seed-{number:02}").write_bytes(seed)
@@ -55,7 +55,8 @@ def write_seeds(target: str, folder: Path) -> None:
 def _texts() -> list[bytes]:
     lengths = bytes([1, 2, 3, 5, 7, 11, 13, 64, 63, 65, 0, 17, 31, 127, 128, 255])
     whole = [bytes(8) + b"\0\5" + how + text for how in (b"\0", b"\2") for text in TEXTS + RUNS]
-    cut = [b"\x3d", b"\x1f"]  # by all lengths, or into runs by eight
+    # See take_cuts() in cut_text.h. These use all 16 lengths, or 8 lengths and runs of letters.
+    cut = [b"\x3d", b"\x1f"]
     return whole + [
         bytes(8) + b"\0\2" + how + text + lengths for how in cut for text in TEXTS + RUNS
     ]
@@ -74,7 +75,7 @@ def _records() -> list[bytes]:
 
 
 def _deltas() -> list[bytes]:
-    # A multiple of four: the rest is a delta. Else deltas are built of the rest, and damaged.
+    # A first byte of 0 is followed by a delta. Other values make the harness build and corrupt one.
     raw = [b"\0" + delta.pack(counts) for counts in COUNTS]
     return raw + [b"\1\20\0\0" + text for text in TEXTS] + [b"\3\60\0\0" + text for text in TEXTS]
 

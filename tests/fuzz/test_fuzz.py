@@ -1,7 +1,4 @@
-"""A short run of the fuzzers, the same each time; and that they find mistakes at all.
-
-scripts/fuzz runs them for longer.
-"""
+"""Short, reproducible runs of the fuzzers. Use scripts/fuzz for longer runs."""
 
 from __future__ import annotations
 
@@ -28,25 +25,22 @@ from tests.machine import skip
 
 pytestmark = pytest.mark.needs("clang", "libclang-rt-dev")
 
-#: The code that other machines take, at all boundaries. What this machine takes is met by the
-#: planted bugs, and by all tests of counting.
+#: The portable code, with tiny buffers. The code for this CPU is already exercised by the runs
+#: with deliberate bugs, and by all the other tests that count words.
 SHORT = Build("short", ("-O0", *PORTABLE), sizes=SMALL)
 RUNS = 500
-#: Within so many inputs a planted bug is found, beginning with the seeds.
+#: The fuzzer must find each deliberate bug within this many inputs.
 FOUND_WITHIN = 150_000
 
 
 @pytest.fixture(autouse=True)
-def _clang() -> None:
-    """Whatever needs clang is skipped without; CI must have it."""
+def _require_clang() -> None:
     if shutil.which("clang") is None:
-        reason = f"there is no clang: apt-get install {PACKAGES}"
-        skip(reason)
+        skip(f"needs clang: apt-get install {PACKAGES}")
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_nothing_is_found(target: str, tmp_path: Path) -> None:
-    # Given the inputs that the fuzzers begin with; if some more are tried
+def test_a_short_run_finds_no_bugs(target: str, tmp_path: Path) -> None:
     write_seeds(target, tmp_path / "seeds")
     log = tmp_path / "log"
     outcome = run(
@@ -57,18 +51,15 @@ def test_nothing_is_found(target: str, tmp_path: Path) -> None:
         runs=RUNS,
         seed=1,
     )
-    # Expect no finding, and most of the code covered
     assert outcome.finding is None, log.read_text()[-4000:]
     assert outcome.executions >= RUNS
-    assert outcome.edges > 350, "it has seen little of the code"
+    assert outcome.edges > 350, "the fuzzer covered too little of the code"
 
 
 @pytest.mark.parametrize("name", each(4, list(BUGS)))
-def test_planted_bugs_are_found(name: str, tmp_path: Path) -> None:
-    # Given a kernel with a bug
+def test_deliberate_bugs_are_found(name: str, tmp_path: Path) -> None:
     bug = BUGS[name]
     write_seeds(bug.target, tmp_path / "seeds")
-    # If it is fuzzed, with the small sizes, which try most inputs a second
     outcome = run(
         compiled(bug.target, Build("planted", ("-O0",), sizes=SMALL, bug=bug), tmp_path),
         [tmp_path / "corpus", tmp_path / "seeds"],
@@ -77,23 +68,20 @@ def test_planted_bugs_are_found(name: str, tmp_path: Path) -> None:
         runs=FOUND_WITHIN,
         seed=1,
     )
-    # Expect the bug, and the input that shows it
     assert outcome.finding is not None
     assert outcome.finding.parent == tmp_path / "findings"
     log = (tmp_path / "log").read_text()
     assert "ERROR: AddressSanitizer" in log or ": expected: " in log
 
 
-def test_a_size_that_the_kernel_no_longer_has_is_named(tmp_path: Path) -> None:
+def test_overriding_an_unknown_size_constant_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(CannotFuzz, match="wc/counts/native/ no longer defines GONE"):
         copy_headers(tmp_path, {"STEP": "100u", "GONE": "1u"})
 
 
-def test_a_finding_belongs_to_the_fuzzer_that_made_it(tmp_path: Path) -> None:
-    # Given a fuzzer that finds nothing, while another puts a finding into the folder of both
+def test_findings_of_other_fuzzers_in_the_same_folder_are_ignored(tmp_path: Path) -> None:
     fuzzer = tmp_path / "quiet"
     fuzzer.write_text(f"#!/bin/sh\ntouch {tmp_path}/findings/other-crash-1f\n")
     fuzzer.chmod(0o755)
-    # If it is run, expect no finding
     outcome = run(fuzzer, [tmp_path / "corpus"], tmp_path / "findings", log=tmp_path / "log")
     assert outcome.finding is None

@@ -1,4 +1,4 @@
-"""Counts of splits add up to the counts of the whole, in bounded memory; tallies are exact."""
+"""Counting and tallies, in both the C kernel and the Python kernel."""
 
 import tracemalloc
 from collections import Counter
@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.machine import skip
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting
 from wc.text import split_boundaries
@@ -17,7 +17,7 @@ from wc.text import split_boundaries
 
 @pytest.fixture(scope="module", params=["c", "python"], autouse=True)
 def kernel(request):
-    """Every test here with each kernel."""
+    """Run every test in this module once with each kernel."""
     if request.param == "c":
         try:
             from wc.counts import c_kernel as module  # noqa: PLC0415 - it may not be built
@@ -32,7 +32,7 @@ def kernel(request):
 
 
 def count(data, size, tokenizer="whitespace", errors="strict"):
-    return counting.count(given_.cut(data, size), tokenizer, errors)
+    return counting.count(strategies.cut(data, size), tokenizer, errors)
 
 
 def split_regions(data, size):
@@ -45,7 +45,7 @@ def split_regions(data, size):
 
 
 def bad_offsets(data):
-    """Where each ill-formed part of `data` begins, by Python's decoder on the whole."""
+    """Return the offset of every invalid sequence in ``data``, according to Python's decoder."""
     found, at = [], 0
     while True:
         try:
@@ -57,9 +57,8 @@ def bad_offsets(data):
             return found
 
 
-@given(given_.nasty_bytes, given_.sizes, given_.sizes)
-def test_splits_add_up_to_the_whole(data, split, piece):
-    # Given any bytes, split sizes and piece sizes; Expect the whole's counts, with "replace".
+@given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
+def test_the_counts_of_all_splits_add_up_to_the_whole_file(data, split, piece):
     tally = counting.new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, errors="replace"))
@@ -68,33 +67,30 @@ def test_splits_add_up_to_the_whole(data, split, piece):
     assert tally.pack() == delta.pack(expected)
 
 
-@given(given_.nasty_bytes, given_.sizes, given_.sizes)
-def test_splits_into_letters_add_up_too(data, split, piece):
+@given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
+def test_splits_also_add_up_with_the_letters_tokenizer(data, split, piece):
     tally = counting.new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, "letters", "replace"))
     assert tally.pack() == count(data, max(1, len(data)), "letters", "replace")
 
 
-@given(given_.nasty_bytes, given_.sizes, given_.sizes)
-def test_bad_bytes_fail_exactly_the_split_that_has_them(data, split, piece):
-    # Given any bytes; Expect each split to name the first bad byte of its own region, in the
-    # file's terms, and no split without one to fail: so one bad part fails exactly one split.
+@given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
+def test_an_invalid_byte_only_fails_the_split_that_contains_it(data, split, piece):
     bad = bad_offsets(data)
     for start, stop in split_regions(data, split):
-        mine = [offset for offset in bad if start <= offset < stop]
-        if mine:
+        in_split = [offset for offset in bad if start <= offset < stop]
+        if in_split:
             with pytest.raises(counting.BadEncoding) as caught:
                 count(data[start:stop], piece)
-            assert start + caught.value.offset == mine[0]
+            assert start + caught.value.offset == in_split[0]
             assert caught.value.reason
         else:
             expected = Counter(data[start:stop].decode().split())
             assert delta.unpack(count(data[start:stop], piece)) == expected
 
 
-def test_long_words_in_tiny_splits():
-    # Given long words in splits far smaller than they; Expect each in just one split.
+def test_a_word_that_spans_many_splits_is_counted_once():
     data = b"x" * 300_000 + b" y " + b"z" * 100_000
     total = Counter()
     for start, stop in split_regions(data, 10_007):
@@ -103,19 +99,19 @@ def test_long_words_in_tiny_splits():
 
 
 @pytest.mark.parametrize("tokenizer", ["whitespace", "letters"])
-def test_nothing_to_count(tokenizer):
+def test_input_without_words_gives_an_empty_delta(tokenizer):
     assert counting.count([], tokenizer) == delta.pack({})
     assert counting.count([b"", b" \n"], tokenizer) == delta.pack({})
 
 
-def test_unknown_names():
+def test_an_unknown_tokenizer_or_error_mode_is_rejected():
     with pytest.raises(ValueError, match="tokenizer 'x'"):
         counting.count([], "x")
     with pytest.raises(ValueError, match=r"'ignore'.* strict or replace"):
         counting.count([], "whitespace", "ignore")
 
 
-def test_an_error_of_the_pieces_comes_through():
+def test_a_read_error_is_propagated():
     def broken():
         yield b"a "
         raise OSError("disk")
@@ -124,9 +120,9 @@ def test_an_error_of_the_pieces_comes_through():
         counting.count(broken(), "whitespace")
 
 
-def test_memory_is_bounded():
-    # Given 16 MB of few distinct words; Expect a peak that has nothing to do with the 16 MB.
-    piece = b"".join(b"%063d " % n for n in range(1024))  # long words: tracemalloc is slow
+def test_memory_use_does_not_grow_with_the_input():
+    """Counting 16 MB of text with few distinct words must take less than 8 MB."""
+    piece = b"".join(b"%063d " % n for n in range(1024))  # long words, as tracing is slow
     tracemalloc.start()
     try:
         counting.count(repeat(piece, 256), "whitespace")
@@ -136,8 +132,8 @@ def test_memory_is_bounded():
     assert peak < 8_000_000
 
 
-@given(st.lists(given_.counts, max_size=4))
-def test_tally_is_a_counter(many):
+@given(st.lists(strategies.counts, max_size=4))
+def test_a_tally_behaves_like_a_counter(many):
     tally, expected = counting.new_tally(), Counter()
     for counts in many:
         tally.add(delta.pack(counts))
@@ -152,9 +148,9 @@ def test_tally_is_a_counter(many):
     assert (len(tally), tally.total, tally.pack()) == (0, 0, delta.pack({}))
 
 
-@given(given_.counts, st.integers(0, 14))
-def test_top_is_in_the_order_of_zrevrange(counts, k):
-    # Expect counts descending, and equal ones by the words' bytes, descending.
+@given(strategies.counts, st.integers(0, 14))
+def test_top_uses_the_same_order_as_redis_zrevrange(counts, k):
+    """Words are sorted by count and then by their bytes, both in descending order."""
     tally = counting.new_tally()
     tally.add(delta.pack(counts))
     ordered = sorted(counts.items(), key=lambda pair: (pair[1], pair[0].encode()), reverse=True)
@@ -165,8 +161,8 @@ def test_top_is_in_the_order_of_zrevrange(counts, k):
     assert first.total == sum(count for _, count in tally.top(k))
 
 
-def test_top_orders_beyond_the_basic_plane_by_bytes():
-    # UTF-16 would order these two the other way round.
+def test_top_breaks_ties_by_utf8_bytes():
+    """UTF-16 would put these two characters in the opposite order."""
     tally = counting.new_tally()
     tally.add(delta.pack({"\uffff": 1, "\U00010000": 1}))
     assert tally.top(0) == [("\U00010000", 1), ("\uffff", 1)]
@@ -175,7 +171,7 @@ def test_top_orders_beyond_the_basic_plane_by_bytes():
 
 
 @pytest.mark.parametrize("less", [{"a": 1, "b": 3}, {"a": 1, "c": 1}])
-def test_what_would_be_negative_changes_nothing(less):
+def test_subtracting_too_much_fails_and_leaves_the_tally_unchanged(less):
     tally = counting.new_tally()
     tally.add(delta.pack({"a": 1, "b": 2}))
     before = tally.pack()
@@ -184,7 +180,7 @@ def test_what_would_be_negative_changes_nothing(less):
     assert (tally.pack(), tally.total) == (before, 3)
 
 
-def test_a_damaged_delta_changes_nothing():
+def test_a_corrupt_delta_leaves_the_tally_unchanged():
     tally = counting.new_tally()
     tally.add(delta.pack({"a": 1}))
     for change in (tally.add, tally.subtract):
@@ -194,8 +190,7 @@ def test_a_damaged_delta_changes_nothing():
 
 
 @pytest.mark.parametrize("k", [1, 40_000, 60_000, 0])
-def test_first_words_of_many(k):
-    # Given many words, with counts in many classes; expect all in order
+def test_top_sorts_a_large_tally_with_both_small_and_large_counts(k):
     tally = counting.new_tally()
     counts = {
         f"{number:x}": number % 97 + number // 40_000 * 60_000 + 1 for number in range(50_000)

@@ -18,7 +18,7 @@ from wc.text.word_limit import LONGEST_WORD
 
 
 def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> dict[str, int] | str:
-    """Return the counts or the error, after checking that the kernel and chunks do not matter."""
+    """Return the counts or the error, which must be the same for any kernel and chunk size."""
     results = set()
     for kernel in (python_kernel, compiled):
         for pieces in ([data], cut(data, size)):

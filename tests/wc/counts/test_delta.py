@@ -1,4 +1,4 @@
-"""A delta has one encoding, survives the round trip, and is refused when anything is off."""
+"""The binary format of deltas, which has exactly one valid encoding for any set of counts."""
 
 import struct
 
@@ -6,59 +6,57 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.counts import delta
 from wc.counts.delta import word_hash
 
 SAMPLE = {"": 3, "b": 1, "a": 300, "é": 2, "\U0001f980": 1, "x" * 300: 70000}
 
 
-def resealed(packed: bytes) -> bytes:
-    """The same bytes with a digest that fits them: as a faulty writer would have sent them."""
+def with_valid_checksum(packed: bytes) -> bytes:
+    """Recompute a delta's checksum, to simulate a writer that produced invalid contents."""
     return packed[:4] + delta._digest(packed[20:]) + packed[20:]
 
 
-def test_layout():
-    # Given two words; If packed; Expect the documented bytes, written out here by hand.
+def test_a_delta_has_the_documented_byte_layout():
     packed = delta.pack({"é": 1, "a": 258})
     assert packed[:4] == b"FLD\x02"
     assert packed[4:20] == delta.checksum(packed)
     assert packed[20:40] == struct.pack("<QQBB2x", 2, 259, 2, 1)
-    # "a", whose hash is 3610e35c, comes before "é", 4623e6fb
+    # Words are ordered by hash, so "a" (0x3610e35c) comes before "é" (0x4623e6fb).
     assert packed[40:] == bytes([2, 1, 1, 0]) + bytes([1, 2]) + "aé".encode()
     assert delta.header(packed) == delta.Header(2, 259, 2, 1)
 
 
-def test_no_words():
+def test_an_empty_delta_is_just_a_header():
     packed = delta.pack({})
     assert len(packed) == delta.HEADER_BYTES
     assert delta.header(packed) == delta.Header(0, 0, 1, 1)
     assert delta.unpack(packed) == {}
 
 
-@given(given_.counts)
-def test_round_trip(counts):
+@given(strategies.counts)
+def test_unpacking_returns_the_packed_counts_in_hash_order(counts):
     packed = delta.pack(counts)
     unpacked = delta.unpack(packed)
     assert unpacked == counts
     assert list(unpacked) == sorted(counts, key=lambda word: (word_hash(word.encode()), word))
 
 
-@given(given_.counts, st.randoms(use_true_random=False))
-def test_equal_counts_equal_bytes(counts, random):
-    # Given the same counts gathered in another order; Expect the same bytes.
+@given(strategies.counts, st.randoms(use_true_random=False))
+def test_the_encoding_does_not_depend_on_insertion_order(counts, random):
     items = list(counts.items())
     random.shuffle(items)
     assert delta.pack(dict(items)) == delta.pack(counts)
 
 
-@given(given_.counts, given_.counts)
-def test_other_counts_other_bytes(a, b):
+@given(strategies.counts, strategies.counts)
+def test_different_counts_have_different_encodings(a, b):
     assert (delta.pack(a) == delta.pack(b)) == (a == b)
 
 
 @pytest.mark.parametrize("count", [1, 255, 256, 65535, 65536, 2**32 - 1, 2**32, 2**64 - 1])
-def test_widths_are_minimal(count):
+def test_the_count_field_is_wide_enough_for_any_64_bit_count(count):
     packed = delta.pack({"w": count})
     assert 256 ** delta.header(packed).count_width > count
     assert delta.unpack(packed) == {"w": count}
@@ -74,14 +72,13 @@ def test_widths_are_minimal(count):
         ({"\ud800": 1}, "encode .* UTF-8"),
     ],
 )
-def test_unpackable_counts(counts, message):
+def test_invalid_counts_cannot_be_packed(counts, message):
     with pytest.raises(delta.DeltaError, match=message):
         delta.pack(counts)
 
 
-def test_every_damaged_bit_is_refused():
-    # Given a sample; If any single byte is changed, to any other value for the header and
-    # by any one bit after it; Expect a refusal.
+def test_any_corrupt_byte_is_detected():
+    """Try every value for the first 44 bytes, and every single-bit flip for the rest."""
     packed = delta.pack(SAMPLE)
     for at in range(len(packed)):
         values = range(256) if at < 44 else [packed[at] ^ 1 << bit for bit in range(8)]
@@ -90,12 +87,11 @@ def test_every_damaged_bit_is_refused():
                 delta.unpack(packed[:at] + bytes([value]) + packed[at + 1 :])
 
 
-def test_every_damaged_byte_with_a_fitting_digest_is_refused_or_canonical():
-    # Given a writer that seals nonsense; Expect what is accepted to be what `pack` writes.
+def test_a_corrupt_delta_with_a_valid_checksum_is_only_accepted_if_canonical():
     packed = delta.pack(SAMPLE)
     for at in range(20, len(packed)):
         for bit in range(8):
-            forged = resealed(packed[:at] + bytes([packed[at] ^ 1 << bit]) + packed[at + 1 :])
+            forged = with_valid_checksum(packed[:at] + bytes([packed[at] ^ 1 << bit]) + packed[at + 1 :])
             try:
                 counts = delta.unpack(forged)
             except delta.DeltaError:
@@ -110,18 +106,18 @@ def test_every_truncation_and_trailing_bytes_are_refused():
             delta.unpack(wrong)
         if len(wrong) >= delta.HEADER_BYTES:
             with pytest.raises(delta.DeltaError):
-                delta.unpack(resealed(wrong))
+                delta.unpack(with_valid_checksum(wrong))
 
 
 @given(st.binary(max_size=80))
 def test_arbitrary_bytes_are_refused(noise):
-    for wrong in (noise, resealed(b"FLD\x02" + bytes(16) + noise)):
+    for wrong in (noise, with_valid_checksum(b"FLD\x02" + bytes(16) + noise)):
         with pytest.raises(delta.DeltaError):
             delta.unpack(wrong)
 
 
 def body(words: int, total: int, widths: bytes, rest: bytes) -> bytes:
-    return resealed(b"FLD\x02" + bytes(16) + struct.pack("<QQ", words, total) + widths + rest)
+    return with_valid_checksum(b"FLD\x02" + bytes(16) + struct.pack("<QQ", words, total) + widths + rest)
 
 
 @pytest.mark.parametrize(
@@ -145,6 +141,6 @@ def body(words: int, total: int, widths: bytes, rest: bytes) -> bytes:
         (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01\xc3\xa9"), "not valid UTF-8"),
     ],
 )
-def test_messages_say_what_and_where(wrong, message):
+def test_the_error_says_what_is_wrong_with_a_delta(wrong, message):
     with pytest.raises(delta.DeltaError, match=message):
         delta.unpack(wrong)

@@ -1,4 +1,4 @@
-"""The order of a delta's words: a hash that is written down, and bytes where it is the same."""
+"""The words in a delta are ordered by a fixed hash function, and then by their bytes."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ MANY = 2**17
         ("abcdefghijklmnopq" * 3, 0xC9D46C69),
     ],
 )
-def test_hashes_of_the_format(word: str, hashed: int) -> None:
-    # What deltas that are kept were ordered by: it cannot change without another version.
+def test_the_hash_function_is_stable(word: str, hashed: int) -> None:
+    """Stored deltas are ordered by this hash, so changing it requires a new format version."""
     assert word_hash(word.encode()) == hashed
 
 
@@ -39,26 +39,22 @@ def same_hash(words: list[bytes]) -> list[bytes]:
 
 
 @pytest.mark.parametrize("end", ["", " of more than fifteen bytes".replace(" ", "-")])
-def test_words_of_the_same_hash_are_ordered_by_their_bytes(compiled: ModuleType, end: str) -> None:
-    # Given words of which some share a hash
-    alike = same_hash([f"{n:x}{end}".encode() for n in range(MANY)])
-    assert alike
-    text = b" ".join(sorted(alike, reverse=True))
-    # If both kernels pack them
+def test_words_with_the_same_hash_are_ordered_by_their_bytes(compiled: ModuleType, end: str) -> None:
+    colliding = same_hash([f"{n:x}{end}".encode() for n in range(MANY)])
+    assert colliding
+    text = b" ".join(sorted(colliding, reverse=True))
     packed = compiled.count([text], "whitespace")
-    # Expect the same bytes, the hashes ascending, and then the words
     assert packed == python_kernel.count([text], "whitespace")
     read = [word.encode() for word in delta.unpack(packed)]
-    assert read == sorted(alike, key=lambda word: (word_hash(word), word))
+    assert read == sorted(colliding, key=lambda word: (word_hash(word), word))
     tally = compiled.Tally()
     tally.add(packed)
     assert tally.pack() == packed
 
 
-def test_words_of_the_same_hash_in_another_order_are_refused(
+def test_a_delta_with_colliding_words_in_the_wrong_order_is_rejected(
     compiled: ModuleType,
 ) -> None:
-    # Given a delta of two words that share a hash, with the second one first
     first, second = same_hash([f"{n:x}".encode() for n in range(MANY)])[:2]
     packed = delta.pack({first.decode(): 1, second.decode(): 1})
     lower, upper = sorted([first, second])
@@ -67,14 +63,13 @@ def test_words_of_the_same_hash_in_another_order_are_refused(
     columns = bytes([1, 1, len(upper), len(lower)])
     body = packed[delta.BODY_START : start - 2] + columns + upper + lower
     wrong = packed[: delta.DIGEST_START] + delta._digest(body) + body
-    # Expect both kernels to refuse it
     for tally in (python_kernel.Tally(), compiled.Tally()):
         with pytest.raises(delta.DeltaError, match="out of order"):
             tally.add(wrong)
         assert len(tally) == 0
 
 
-def test_another_version_is_named(compiled: ModuleType) -> None:
+def test_a_delta_in_an_older_format_is_rejected_with_advice(compiled: ModuleType) -> None:
     packed = delta.pack({"a": 1})
     for tally in (python_kernel.Tally(), compiled.Tally()):
         with pytest.raises(delta.DeltaError, match=r"supports version 2\. Run the job again"):

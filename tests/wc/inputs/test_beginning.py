@@ -1,4 +1,4 @@
-"""What is no UTF-8 text is refused before a job with it exists, with the cause and the remedy."""
+"""Planning reads the start of each file, and explains why it rejects one that is not UTF-8."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def tar() -> bytes:
     return out.getvalue()
 
 
-def document(*names: str) -> bytes:
+def zip_file(*names: str) -> bytes:
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w") as archive:
         for name in names:
@@ -38,7 +38,7 @@ def document(*names: str) -> bytes:
     return out.getvalue()
 
 
-def refused(path: Path, errors: str) -> str:
+def rejection(path: Path, errors: str) -> str:
     with pytest.raises(InputError) as caught:
         expand(str(path), Reading("whitespace", errors))
     return str(caught.value).partition(f"{path} ")[2]
@@ -49,11 +49,11 @@ def refused(path: Path, errors: str) -> str:
     [
         (tar(), "is a tar archive. Extract"),
         (gzip.compress(tar()), "is a tar archive. Extract"),
-        # The first block of a .bz2 is larger than what planning reads.
+        # The first bzip2 block is larger than the sample that planning reads.
         (bz2.compress(tar() + TEXT.encode() * 9999), "is a tar archive. Extract"),
-        (document("[Content_Types].xml", "word/document.xml"), "is a Word document"),
-        (document("[Content_Types].xml", "xl/workbook.xml"), "is an Excel workbook"),
-        (document("a.txt"), "is a zip archive. Extract"),
+        (zip_file("[Content_Types].xml", "word/document.xml"), "is a Word document"),
+        (zip_file("[Content_Types].xml", "xl/workbook.xml"), "is an Excel workbook"),
+        (zip_file("a.txt"), "is a zip archive. Extract"),
         (rb"{\rtf1\ansi The mill is quiet.}", "is a Rich Text Format"),
         (TEXT.encode("utf-16-le"), "looks like utf-16-le without a byte order mark"),
         (RUSSIAN.encode("utf-16-be"), "looks like utf-16-be without a byte order mark"),
@@ -63,12 +63,12 @@ def refused(path: Path, errors: str) -> str:
         (b"\0" * 9000, "is not a text file. It starts with mostly null bytes"),
         (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\2\xd0", "is not"),
     ],
-    ids=lambda value: value if isinstance(value, str) else "file",  # some contain the time
+    ids=lambda value: value if isinstance(value, str) else "file",  # gzip data has a timestamp
 )
 @pytest.mark.parametrize("errors", ["strict", "replace"])
-def test_what_is_no_text_in_utf_8(tmp_path: Path, content: bytes, reason: str, errors: str) -> None:
+def test_a_file_that_is_not_text_is_rejected_with_the_reason(tmp_path: Path, content: bytes, reason: str, errors: str) -> None:
     (tmp_path / "a").write_bytes(content)
-    assert refused(tmp_path / "a", errors).startswith(reason)
+    assert rejection(tmp_path / "a", errors).startswith(reason)
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_what_is_no_text_in_utf_8(tmp_path: Path, content: bytes, reason: str, e
         ("80059507040000000000008c0670616e", "a Python pickle"),
     ],
 )
-def test_binary_data_formats_are_named(tmp_path: Path, start: str, name: str) -> None:
+def test_binary_data_formats_are_recognized(tmp_path: Path, start: str, name: str) -> None:
     path = tmp_path / "a"
     for pack in (bytes, gzip.compress):
         path.write_bytes(pack(bytes.fromhex(start)))
@@ -119,17 +119,17 @@ def test_text_may_start_like_a_binary_format(tmp_path: Path, start: str) -> None
         ),
     ],
 )
-def test_another_encoding_is_suggested(tmp_path: Path, text: str, encoding: str, word: str) -> None:
+def test_the_error_suggests_the_likely_encoding(tmp_path: Path, text: str, encoding: str, word: str) -> None:
     path, content = tmp_path / "a", text.encode(encoding)
     path.write_bytes(content)
     at = next(at for at, byte in enumerate(content) if byte > 127)
     line = content[:at].count(b"\n") + 1
-    message = refused(path, "strict")
+    message = rejection(path, "strict")
     assert f"UTF-8 at byte {at}, line {line}." in message
     assert f"probably {encoding}." in message
     assert repr(word) in message
     assert f"--encoding {encoding}." in message
-    # Who asks for it gets the rest of the text.
+    # The file is accepted with --encoding-errors replace.
     assert expand(str(path), Reading("whitespace", "replace"))
 
 
@@ -140,19 +140,19 @@ def test_another_encoding_is_suggested(tmp_path: Path, text: str, encoding: str,
         TEXT.encode() + b"\0" + TEXT.encode(),
         b"a.txt\0b.txt\0folder/c.txt\0",
         b"T",
-        # Planning reads up to the middle of a character.
+        # The sample that planning reads ends in the middle of a character.
         b"x" * 4095 + "é".encode(),
         RUSSIAN.encode() * 200,
     ],
 )
-def test_text_is_not_taken_for_something_else(tmp_path: Path, content: bytes) -> None:
+def test_unusual_text_files_are_accepted(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "a").write_bytes(content)
     [file] = expand(f"{tmp_path}/a", Reading())
     assert file.compression == "none"
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_bytes_further_on_are_explained_with_their_line(
+def test_an_invalid_byte_late_in_a_file_is_reported_with_its_line_number(
     tmp_path: Path, pack: Callable[[bytes], bytes]
 ) -> None:
     path, before = tmp_path / "a", TEXT.encode() * 4000
@@ -167,6 +167,6 @@ def test_bytes_further_on_are_explained_with_their_line(
         "--encoding cp1252",
     ):
         assert fact in message
-    # In a file that has other accents in UTF-8, one byte is wrong, not the encoding
+    # If the file also has valid UTF-8 accents, the advice is to replace the one invalid byte.
     path.write_bytes(pack("é ".encode() + before + b"caf\xe9"))
     assert "--encoding-errors replace" in explain(str(path), len(before) + 6)

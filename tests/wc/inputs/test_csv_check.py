@@ -23,11 +23,10 @@ from wc.jobs.reading import Reading
 def test_skipped_rows_are_counted(
     tmp_path: Path, pack: Callable[[bytes], bytes], codec: str, rows: int
 ) -> None:
-    # Given titles and empty rows that may extend beyond what planning reads at first
+    """With 3,000 rows, the title and the empty rows are longer than planning's first read."""
     path, findings = tmp_path / "a", Findings()
     text = "Umfrage " * rows + "\r\n2026\t\r\nid\tGröße\r\n" + "1\tsehr groß\r\n" * rows
     path.write_bytes(pack((text + "\t\r\n" * rows).encode(codec)))
-    # Expect their exact numbers
     expand(str(path), Reading("tweets-csv-4", encoding="cp1252", column="Größe"), findings)
     assert findings.skipped == {str(path): {"title_rows": 2, "empty_rows": rows}}
     assert findings.utf16 == (codec == "utf-16")
@@ -39,7 +38,8 @@ def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
     return input_notes.report(findings, listener)
 
 
-def test_empty_rows_in_large_compressed_files_are_not_left_unmentioned(tmp_path: Path) -> None:
+def test_files_too_large_to_check_for_empty_rows_are_listed(tmp_path: Path) -> None:
+    """Planning can afford to decompress one of these two files, but not both."""
     text = b"id,text\n" + b"1,hello\n" * (UNPACKED_BYTES // 12) + b",\n,\n"
     for name in "ab":
         (tmp_path / name).write_bytes(gzip.compress(text, 1))
@@ -66,7 +66,7 @@ def test_an_unclear_header_gets_a_warning(tmp_path: Path) -> None:
         ("a.txt", b"text\nmore\n", False),
     ],
 )
-def test_a_text_column_is_noticed(
+def test_a_csv_file_with_a_text_column_is_detected(
     tmp_path: Path, name: str, content: bytes, is_table: bool
 ) -> None:
     (tmp_path / name).write_bytes(content)
@@ -74,7 +74,7 @@ def test_a_text_column_is_noticed(
     assert bool(findings.table) == is_table
 
 
-def test_a_csv_file_is_noticed_after_many_other_files(tmp_path: Path) -> None:
+def test_a_csv_file_is_detected_after_many_other_files(tmp_path: Path) -> None:
     for number in range(200):
         (tmp_path / f"{number}.txt").write_text("words")
     (tmp_path / "a.csv").write_text("id,text\n1,hello\n")

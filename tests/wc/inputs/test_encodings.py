@@ -44,7 +44,7 @@ def read(parts: list[Split], kind: str, encoding: str) -> list[tuple[tuple[str, 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 @pytest.mark.parametrize(
-    ("text", "codec", "option", "is_divided"),
+    ("text", "codec", "option", "is_splittable"),
     [
         ("\ufeff" + UNICODE, "utf-16-le", "", True),
         ("\ufeff" + UNICODE, "utf-16-be", "cp1252", True),
@@ -64,19 +64,18 @@ def test_any_split_size_gives_the_same_words_and_lines(
     text: str,
     codec: str,
     option: str,
-    is_divided: bool,
+    is_splittable: bool,
     pack: Callable[[bytes], bytes],
 ) -> None:
-    # Given a file with a byte order mark, or with its encoding as an option
+    """Line offsets must refer to the file's own bytes, rather than to the text as UTF-8."""
     path, plain = tmp_path / "a", text.removeprefix("\ufeff")
     path.write_bytes(pack(text.encode(codec)))
     lines = plain.splitlines(keepends=True)
     starts = [len(text) - len("".join(lines[number:])) for number in range(len(lines))]
     offsets = [0, *(len(text[:start].encode(codec)) for start in starts[1:])]
     for size in (*range(1, 12), 1000):
-        # If it is split anywhere, expect the original text, with offsets in the file's own bytes
         parts = splits(path, option, size)
-        assert (len(parts) > 1) == (is_divided and pack is bytes and size < 1000)
+        assert (len(parts) > 1) == (is_splittable and pack is bytes and size < 1000)
         assert words(parts, option) == plain.split()
         found = [(key[1], line) for key, line in read(parts, "lines", option)]
         assert found == list(zip(offsets, plain.splitlines(), strict=True))
@@ -101,11 +100,10 @@ def test_small_files_are_decoded_separately(tmp_path: Path) -> None:
 def test_errors_give_the_offset_in_the_file(
     tmp_path: Path, codec: str, bad: bytes, pack: Callable[[bytes], bytes]
 ) -> None:
-    # Given invalid bytes beyond the part that planning reads
+    """The invalid bytes come after the sample that planning reads."""
     path, before = tmp_path / "a", f"é {FILLER}".encode(codec)
     path.write_bytes(pack(before + bad))
     parts, message = splits(path, "cp1252"), f"not valid {codec}.* at byte {len(before)}\\."
-    # Expect both kinds of job to locate them, unless they are to be replaced
     with pytest.raises(WrongEncoding, match=message):
         words(parts, "cp1252")
     with pytest.raises(BadInput, match=message):
@@ -139,7 +137,7 @@ def test_utf8_is_recognized_after_a_long_stretch_of_ascii(tmp_path: Path) -> Non
     path.write_text(f"{FILLER}café", "utf-8")
     with pytest.raises(WrongEncoding, match="looks like UTF-8"):
         words(splits(path, "cp1252"), "cp1252", "replace")
-    # If a split is only valid UTF-8 by coincidence, expect it to be read as requested
+    # The last split of this file is valid UTF-8 by coincidence, but is still read as cp1252.
     path.write_text(f"“{FILLER}CAFÉ”", "cp1252")
     assert words(splits(path, "cp1252"), "cp1252")[-1] == "CAFÉ”"
 

@@ -1,4 +1,4 @@
-"""A stream of tweets gets whole records, however the file was saved."""
+"""A stream divides a CSV file into batches of whole records, in any dialect or encoding."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("begin", ["é;text", "sep=;\né; Text"])
-def test_batches_of_tweets(tmp_path: Path, line_end: str, begin: str) -> None:
+def test_batches_contain_whole_records(tmp_path: Path, line_end: str, begin: str) -> None:
     rows = [*begin.split("\n"), "1;tea", '2;"now; then"', "", '3;"green\ntea"', "4;tea"]
     path = tmp_path / "tweets.csv"
     path.write_text(line_end.join([*rows, ""]), newline="")
@@ -45,13 +45,13 @@ def test_batches_of_tweets(tmp_path: Path, line_end: str, begin: str) -> None:
 @pytest.mark.parametrize(
     "codec", ["utf-8-sig", "utf-16", "utf-32", "utf-16-be", "cp1251", "cp932", "iso2022_jp"]
 )
-def test_batches_from_a_spreadsheet(tmp_path: Path, codec: str, line_end: str) -> None:
-    # Given a title and empty rows, and a letter whose second byte in cp932 is the separator
+def test_a_spreadsheet_export_is_batched_in_any_encoding(tmp_path: Path, codec: str, line_end: str) -> None:
+    """In cp932, the second byte of "л" is the same as the separator, "|"."""
     rows = ["Отчёт|", "id|Твит", "1|чай", '2|"л\nл"', "|", '3|л"', "|", "|", "|", ""]
     path = tmp_path / "tweets.csv"
     path.write_bytes(line_end.join(rows).encode(codec))
     encoding = "" if codec in ("utf-8-sig", "utf-16", "utf-32") else codec
-    # Expect an empty row to count at the end of a batch, but not at the end of the file
+    # An empty row counts as "nan" at the end of a batch, but not at the end of the file.
     batches = streamed(path, Reading("tweets-csv-4", "strict", encoding, "Твит"))
     assert batches == [{"чай": 1, "л\nл": 1, "nan": 1}, {'л"': 1}]
 

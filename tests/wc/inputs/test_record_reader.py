@@ -27,7 +27,7 @@ EXAMPLES = 200
 
 
 @pytest.fixture
-def chance(monkeypatch):
+def rng(monkeypatch):
     """Return a seeded generator, and shrink the reads so that searches span several blocks."""
     monkeypatch.setattr(record_boundaries, "FIRST_READ", 2)
     monkeypatch.setattr(record_boundaries, "LARGEST_READ", 16)
@@ -69,48 +69,48 @@ def count_splits(path, size, **options):
     return sum((Counter(delta.unpack(result)) for result in results), Counter())
 
 
-def noise(chance, separator=",", line_end="\n", most=40):
+def noise(rng, separator=",", line_end="\n", most=40):
     pieces = [*'""" \t\r\naé', '""', f'{separator}"', f'{separator}  "', separator, line_end]
-    weights = [chance.random() ** 2 for _ in pieces]
-    return "".join(chance.choices(pieces, weights, k=chance.randrange(most)))
+    weights = [rng.random() ** 2 for _ in pieces]
+    return "".join(rng.choices(pieces, weights, k=rng.randrange(most)))
 
 
-def test_misplaced_quotes_are_read_as_in_pandas(chance, save):
+def test_misplaced_quotes_are_read_as_in_pandas(rng, save):
     for _ in range(EXAMPLES):
-        data = f"id,text,a,b,c\n1,first\n{noise(chance)}last".encode()
-        expected, counts = csv_truth.words(data), count_splits(save(data), chance.randint(1, 20))
+        data = f"id,text,a,b,c\n1,first\n{noise(rng)}last".encode()
+        expected, counts = csv_truth.words(data), count_splits(save(data), rng.randint(1, 20))
         assert isinstance(counts, list) if expected is None else counts == Counter(expected), data
 
 
-def test_spreadsheets_with_records_inside_their_fields(chance, save):
+def test_quoted_fields_that_look_like_records_are_not_split(rng, save):
     for _ in range(EXAMPLES // 5):
-        sep, end = chance.choice(",;\t|"), chance.choice(["\n", "\r\n", "\r"])
-        texts = [noise(chance, sep, end, 12).replace('"', '""') for _ in range(5)]
+        sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])
+        texts = [noise(rng, sep, end, 12).replace('"', '""') for _ in range(5)]
         rows = [
-            chance.choice([f'1{sep}"{text}"', f'1{sep}"{end}2{sep}{text}"', sep]) for text in texts
+            rng.choice([f'1{sep}"{text}"', f'1{sep}"{end}2{sep}{text}"', sep]) for text in texts
         ]
         table = end.join([f"id{sep}Größe", f"0{sep}first", *rows, f"3{sep}last", ""])
         frame = pd.read_csv(io.StringIO(table, newline=""), sep=sep, dtype=str)
         expected = Counter(" ".join(frame["Größe"].fillna("nan")).split(" "))
-        text = f'"Größen{end}2026"{sep}{end}{table}' + (sep + end) * chance.randrange(20)
-        codec, encoding = chance.choice([("utf-8", ""), ("utf-8-sig", ""), ("cp1252", "cp1252")])
-        path, size = save(text.encode(codec)), chance.randint(1, 30)
+        text = f'"Größen{end}2026"{sep}{end}{table}' + (sep + end) * rng.randrange(20)
+        codec, encoding = rng.choice([("utf-8", ""), ("utf-8-sig", ""), ("cp1252", "cp1252")])
+        path, size = save(text.encode(codec)), rng.randint(1, 30)
         assert count_splits(path, size, column="Größe", encoding=encoding) == expected, text
         assert tweets.count([text], 4, "Größe") == expected, text
 
 
 @pytest.mark.parametrize("longest", [30, csv_buffer.LONGEST_RECORD])
-def test_splits_agree_with_the_whole_file_in_every_dialect(chance, save, monkeypatch, longest):
+def test_splits_agree_with_the_whole_file_in_every_dialect(rng, save, monkeypatch, longest):
     for module in (csv_buffer, record_boundaries, record_reader):
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
-        sep, end = chance.choice(",;\t|"), chance.choice(["\n", "\r\n", "\r"])
-        # A padded header is compared with the rows below it, which would exceed the small limit.
-        padding = chance.choice(["", " "]) if longest > 30 else ""
-        header = (sep + padding).join(chance.sample(["text", *"abc"], 4))
-        text = header + end + noise(chance, sep, end, 60)
+        sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])
+        # Detecting a padded header reads several rows, which would exceed the 30-byte limit.
+        padding = rng.choice(["", " "]) if longest > 30 else ""
+        header = (sep + padding).join(rng.sample(["text", *"abc"], 4))
+        text = header + end + noise(rng, sep, end, 60)
         path = save(text.encode())
-        whole, counts = count_splits(path, 1000), count_splits(path, chance.randint(1, 20))
+        whole, counts = count_splits(path, 1000), count_splits(path, rng.randint(1, 20))
         if isinstance(whole, list):
             assert isinstance(counts, list), text
         else:
@@ -125,14 +125,14 @@ def boundaries(data, reads):
     return Boundaries(read_at, data.index(b"\n") + 1, Layout(",", "\n"), deque(maxlen=32))
 
 
-def test_workers_agree_on_boundaries_even_after_a_record_that_is_too_long(chance, monkeypatch):
+def test_workers_agree_on_boundaries_even_after_a_record_that_is_too_long(rng, monkeypatch):
     monkeypatch.setattr(record_boundaries, "LONGEST_RECORD", 8)
     for _ in range(EXAMPLES):
-        data = f"text\n{noise(chance, most=80)}".encode()
-        experienced = boundaries(data, [])
-        for offset in chance.choices(range(len(data)), k=20):
+        data = f"text\n{noise(rng, most=80)}".encode()
+        reused = boundaries(data, [])
+        for offset in rng.choices(range(len(data)), k=20):
             expected = boundaries(data, []).find(offset, len(data))
-            assert experienced.find(offset, len(data)) == expected, data
+            assert reused.find(offset, len(data)) == expected, data
 
 
 def test_ordinary_tweets_need_only_a_few_kilobytes_of_context():
@@ -142,7 +142,7 @@ def test_ordinary_tweets_need_only_a_few_kilobytes_of_context():
 
 
 @pytest.mark.parametrize("row", [b"1,tea\n", b'1,""\n', b'"\n', b'"', b"tea ", b",\n"])
-def test_files_without_telling_quotes_are_searched_in_linear_time(row):
+def test_files_with_ambiguous_quotes_are_searched_in_linear_time(row):
     data, reads = b"id,text\n" + row * (500_000 // len(row)), []
     search = boundaries(data, reads)
     for offset in range(0, len(data), 5000):
@@ -170,6 +170,7 @@ def test_a_file_replaced_with_the_same_size_and_mtime_is_examined_again(save):
     path = save(b"id,text\na,b\n")
     before = path.stat()
     assert count_splits(path, 5) == {"b": 1}
+    # Timestamps are coarse, so rewrite the file until its ctime changes.
     poll(lambda: path.write_bytes(b"text,id\na,b\n") and path.stat().st_ctime > before.st_ctime)
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
     assert count_splits(path, 5) == {"a": 1}

@@ -94,8 +94,8 @@ def parts(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("key", ["in//x.log", "in/./x.log", "in/../x.log", "in/c\t.log", "/x.log"])
-def test_unsupported_key_fails_only_globs_that_match_it(bucket: Bucket, key: str) -> None:
-    """Given a key that obstore rejects. Expect all of its neighbours to be found."""
+def test_an_unsupported_key_only_fails_globs_that_match_it(bucket: Bucket, key: str) -> None:
+    """obstore rejects these keys, which must not hide the other keys in the listing."""
     good = [f"in/{name}.txt" for name in ("!", "a b+c", "a%20", "b", "d", "e", "sub/f", "é")]
     bucket.put(key, "in/", *good)
     assert bucket.glob("**/*.txt") == good
@@ -104,7 +104,7 @@ def test_unsupported_key_fails_only_globs_that_match_it(bucket: Bucket, key: str
             bucket.glob(pattern)
 
 
-def test_failed_page_fails_the_glob(bucket: Bucket) -> None:
+def test_a_glob_fails_if_one_page_of_the_listing_fails(bucket: Bucket) -> None:
     bucket.put("in//x", *(f"in/{number}.txt" for number in range(5)))
     last = {"continuation-token", "encoding-type"}
     bucket.refuse = lambda request: DENIED if last <= set(request.args) else None
@@ -112,14 +112,15 @@ def test_failed_page_fails_the_glob(bucket: Bucket) -> None:
         bucket.glob("in/*.txt")
 
 
-def test_double_colon_in_a_key(bucket: Bucket) -> None:
+def test_a_key_may_contain_a_double_colon(bucket: Bucket) -> None:
+    """fsspec normally treats "::" as a separator between chained URLs."""
     bucket.put("a::b/File::Spec.txt", "plain")
     assert bucket.glob("a::b/*") == ["a::b/File::Spec.txt"]
     assert storage.open_file(bucket.url("a::b/File::Spec.txt")).read() == b"text"
     assert storage.status(f"simplecache::{bucket.url('plain')}").size == 4
 
 
-def test_hint_without_credentials(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_explains_how_to_provide_missing_credentials(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     bucket.refuse = lambda _: (404, "NotFound")
@@ -152,8 +153,8 @@ def test_permission_to_delete_is_optional(bucket: Bucket, parts: Path, checks_md
     assert digests(bucket.url("out")) == digests(str(parts))
 
 
-def test_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> None:
-    """If the last part is refused, expect no _SUCCESS until a second attempt uploads it."""
+def test_an_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> None:
+    """_SUCCESS must not appear until a second attempt has uploaded the last part."""
     url = bucket.url("out/")
     require_available(url)
     bucket.refuse = lambda request: DENIED if "partNumber" in request.args else None
@@ -184,7 +185,7 @@ def test_uploads_left_by_a_killed_attempt_are_aborted(bucket: Bucket, parts: Pat
 def test_only_downloads_time_out_when_the_server_is_silent(
     bucket: Bucket, parts: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On a slow link, the server says nothing for as long as it takes to send it a chunk."""
+    """During an upload over a slow link, the server is silent until a whole chunk has arrived."""
     monkeypatch.setenv("AWS_USER_AGENT", "mine")
     monkeypatch.setattr(clients, "STALL_TIMEOUT", "1ms")
     agents = set()
@@ -208,7 +209,7 @@ def test_other_data_is_never_overwritten(bucket: Bucket, parts: Path, key: str) 
     assert bucket.contents() == [key]
 
 
-def test_output_url_with_real_directories(parts: Path, tmp_path: Path) -> None:
+def test_output_can_be_published_to_a_file_url(parts: Path, tmp_path: Path) -> None:
     url = f"file://{tmp_path}/out"
     require_available(url)
     assert not (tmp_path / "out").exists()

@@ -1,4 +1,4 @@
-"""Small files that share a split are counted as each by itself would be, and errors name theirs."""
+"""Small files that share a split are counted separately, and errors name the right file."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.counts import delta, kernel
 from wc.inputs.shared_split_reader import SharedSplitReader
 from wc.inputs.split_reader import PIECE_BYTES, InputChanged
@@ -30,11 +30,11 @@ def shared(folder: Path, contents: list[bytes]) -> SharedSplit:
 
 @pytest.mark.parametrize("tokenizer", ["whitespace", "letters"])
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
-@given(contents=st.lists(given_.nasty_bytes, min_size=2, max_size=5))
-def test_files_together_are_the_sum_of_each(
+@given(contents=st.lists(strategies.nasty_bytes, min_size=2, max_size=5))
+def test_the_counts_of_a_shared_split_are_the_sum_of_its_files(
     tmp_path: Path, tokenizer: str, contents: list[bytes]
 ) -> None:
-    # Given any files, also such as end within a word or a character
+    """A file may end in the middle of a word or character, which must not join the next file."""
     expected: Counter[str] = Counter()
     for content in contents:
         expected.update(delta.unpack(kernel.count([content], tokenizer, "replace")))
@@ -43,8 +43,8 @@ def test_files_together_are_the_sum_of_each(
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
-@given(contents=st.lists(given_.nasty_bytes, min_size=2, max_size=5))
-def test_a_byte_that_is_not_text_is_named_by_its_file(
+@given(contents=st.lists(strategies.nasty_bytes, min_size=2, max_size=5))
+def test_an_invalid_byte_is_traced_to_its_file_and_offset(
     tmp_path: Path, contents: list[bytes]
 ) -> None:
     pieces = SharedSplitReader(shared(tmp_path, contents))
@@ -62,7 +62,7 @@ def test_a_byte_that_is_not_text_is_named_by_its_file(
     assert pieces.place(caught.value.offset) == bad[0]
 
 
-def test_pieces_are_of_moderate_size_and_no_file_stays_open(tmp_path: Path) -> None:
+def test_small_files_are_joined_into_pieces_and_closed_immediately(tmp_path: Path) -> None:
     contents = [b"x" * size for size in (0, 1000, 300_000, *[3000] * 200, 0)]
     pieces = SharedSplitReader(shared(tmp_path, contents))
     read = [next(pieces)]
@@ -76,21 +76,19 @@ def test_pieces_are_of_moderate_size_and_no_file_stays_open(tmp_path: Path) -> N
 
 
 CHANGES: dict[str, tuple[Callable[[Path], object], type[OSError]]] = {
-    "gone": (lambda path: path.unlink(), FileNotFoundError),
+    "deleted": (lambda path: path.unlink(), FileNotFoundError),
     "longer": (lambda path: path.write_bytes(b"more than it was"), InputChanged),
-    "as long, later": (lambda path: os.utime(path, ns=(1, 1)), InputChanged),
-    "a folder": (lambda path: (path.unlink(), path.mkdir()), InputChanged),
+    "touched": (lambda path: os.utime(path, ns=(1, 1)), InputChanged),
+    "replaced by a folder": (lambda path: (path.unlink(), path.mkdir()), InputChanged),
 }
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_a_file_that_changed_is_named(tmp_path: Path, change: str) -> None:
-    # Given three files that share a split, of which the second changes
-    some = shared(tmp_path, [b"one ", b"two ", b"three "])
+def test_the_error_names_the_file_that_changed(tmp_path: Path, change: str) -> None:
+    split = shared(tmp_path, [b"one ", b"two ", b"three "])
     alter, error = CHANGES[change]
     alter(tmp_path / "1.txt")
-    # Expect the split to fail, and the error to be about that one
-    pieces = SharedSplitReader(some)
+    pieces = SharedSplitReader(split)
     with pytest.raises(error, match=r"1\.txt"):
         list(pieces)
     assert pieces.path == str(tmp_path / "1.txt")

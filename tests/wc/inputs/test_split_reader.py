@@ -1,4 +1,4 @@
-"""A split's bytes are those planned, or an error says how the file differs."""
+"""A split reader yields exactly the planned bytes, or reports how the file has changed."""
 
 import bz2
 import gzip
@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.counts import delta, kernel
 from wc.inputs.expand import expand
 from wc.inputs.split_reader import PIECE_BYTES, BadInput, InputChanged, SplitReader
@@ -40,8 +40,8 @@ def splits(whole, length):
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
-@given(given_.nasty_bytes, given_.sizes)
-def test_splits_of_a_file_add_up(tmp_path, data, size):
+@given(strategies.nasty_bytes, strategies.sizes)
+def test_the_splits_of_a_file_add_up_to_the_whole_file(tmp_path, data, size):
     path = tmp_path / "input"
     path.write_bytes(data)
     tally = kernel.new_tally()
@@ -74,20 +74,19 @@ def test_pieces_are_small_and_the_file_is_closed(tmp_path):
     assert opened() == 0
 
 
-def test_empty_file(tmp_path):
+def test_an_empty_file_yields_no_pieces(tmp_path):
     path = tmp_path / "input"
     path.touch()
     assert list(SplitReader(whole_file(path), Reading())) == []
 
 
-def test_missing_file(tmp_path):
+def test_a_missing_file_is_an_error(tmp_path):
     gone = FileSplit(str(tmp_path / "gone"), 0, 1, 1, 1, "none")
     with pytest.raises(FileNotFoundError):
         list(SplitReader(gone, Reading()))
 
 
-def test_bad_bytes_are_found_in_the_file(tmp_path):
-    # Given a bad byte in the second split; Expect that start + offset leads to it.
+def test_an_invalid_byte_in_a_later_split_is_traced_to_its_file_offset(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"ab " * 100 + b"\xff" + b" cd" * 100)
     pieces = SplitReader(splits(whole_file(path), 200)[1], Reading())
@@ -97,25 +96,25 @@ def test_bad_bytes_are_found_in_the_file(tmp_path):
 
 
 def test_a_split_within_a_long_word_reads_only_its_own_bytes(tmp_path, monkeypatch):
-    # Given a file that is one word; Expect a split in it to end where it ends, not with the file.
+    """The file is a single 1 GiB word, so searching for the end of the word would read it all."""
     path = tmp_path / "input"
     path.touch()
     os.truncate(path, 1 << 30)
-    pread, most = os.pread, 0
+    pread, furthest = os.pread, 0
 
     def counted(file, n, offset):
-        nonlocal most
-        most = max(most, offset + n)
+        nonlocal furthest
+        furthest = max(furthest, offset + n)
         return pread(file, n, offset)
 
     monkeypatch.setattr(os, "pread", counted)
     assert list(SplitReader(splits(whole_file(path), 1 << 20)[1], Reading())) == []
-    assert most < 3 << 20
+    assert furthest < 3 << 20
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip"])
 @pytest.mark.parametrize("change", ["size", "mtime_ns"])
-def test_a_file_changed_before_is_refused(tmp_path, compression, change):
+def test_a_file_that_changed_after_planning_is_rejected(tmp_path, compression, change):
     path = tmp_path / "input"
     path.write_bytes(gzip.compress(b"a b") if compression == "gzip" else b"a b")
     now = whole_file(path, compression)
@@ -128,8 +127,7 @@ def test_a_file_changed_before_is_refused(tmp_path, compression, change):
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip"])
-def test_a_file_changed_meanwhile_is_refused(tmp_path, compression):
-    # Given a reader within a file; If the file is touched; Expect an error at the end.
+def test_a_file_that_changes_while_being_read_is_rejected(tmp_path, compression):
     path = tmp_path / "input"
     content = os.urandom(2 * PIECE_BYTES) + b" "
     path.write_bytes(gzip.compress(content) if compression == "gzip" else content)
@@ -140,7 +138,7 @@ def test_a_file_changed_meanwhile_is_refused(tmp_path, compression):
         list(pieces)
 
 
-def test_a_file_truncated_meanwhile_is_refused(tmp_path):
+def test_a_file_that_is_truncated_while_being_read_is_rejected(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"word " * 100_000)
     pieces = SplitReader(whole_file(path), Reading())
@@ -150,7 +148,7 @@ def test_a_file_truncated_meanwhile_is_refused(tmp_path):
         list(pieces)
 
 
-def test_gzip_is_read_whole_members_and_all(tmp_path):
+def test_all_members_of_a_gzip_file_are_read(tmp_path):
     path = tmp_path / "input"
     content = b"one two " * 50_000
     path.write_bytes(gzip.compress(content) + gzip.compress(b"three"))
@@ -169,7 +167,7 @@ def damage(data, at):
 
 
 @pytest.mark.parametrize(
-    "harm",
+    "corrupt",
     [
         lambda data: data[:-1],
         lambda data: data[:12],
@@ -179,9 +177,9 @@ def damage(data, at):
         lambda data: data + b"trailing",
     ],
 )
-def test_damaged_gzip_is_named(tmp_path, harm):
+def test_the_error_names_a_corrupt_gzip_file(tmp_path, corrupt):
     path = tmp_path / "input"
-    path.write_bytes(harm(gzip.compress(b"some words to squeeze " * 10)))
+    path.write_bytes(corrupt(gzip.compress(b"some words to squeeze " * 10)))
     with pytest.raises(BadInput, match=str(path)):
         list(SplitReader(whole_file(path, "gzip"), Reading()))
 
@@ -190,14 +188,14 @@ COMPRESS = {
     "gzip": gzip.compress,
     "bzip2": bz2.compress,
     "xz": lzma.compress,
-    # As the command does, and not the function by itself, with a checksum.
+    # Add a checksum, as the zstd command does by default.
     "zstd": partial(zstd.compress, options={zstd.CompressionParameter.checksum_flag: 1}),
 }
 
 
 @pytest.mark.parametrize("kind", COMPRESS)
-def test_every_compression_is_told_by_its_first_bytes(tmp_path, kind):
-    # Given two streams one behind the other, as `cat` leaves them, and nothing compressed
+def test_the_compression_format_is_detected_from_the_first_bytes(tmp_path, kind):
+    """Each file has two concatenated streams, as `cat` would produce. The first may be empty."""
     content = "words of a file é ".encode() * 9000
     path = tmp_path / "input.txt"
     for text in (content, b""):
@@ -205,7 +203,6 @@ def test_every_compression_is_told_by_its_first_bytes(tmp_path, kind):
         [file] = expand(str(path), Reading())
         assert (file.compression, file.whole) == (kind, True)
         pieces = SplitReader(whole_file(path, kind), Reading())
-        # Expect the counts of what is in them, by the serial count, too
         counts = Counter((text + b"last").decode().split())
         assert delta.unpack(kernel.count(pieces, "whitespace")) == counts
         assert count_file(str(path)) == counts
@@ -213,9 +210,8 @@ def test_every_compression_is_told_by_its_first_bytes(tmp_path, kind):
 
 @pytest.mark.parametrize("kind", COMPRESS)
 @pytest.mark.parametrize("padding", [b"", b"\0" * 4, b"\0" * 200_000, b"\r\n"])
-def test_streams_and_padding_are_read_to_the_end(tmp_path, kind, padding):
-    """Given two streams with padding behind each. Expect both in the counts and in the recount; and
-    damage in the second to be found by both."""
+def test_padding_between_compressed_streams_is_skipped(tmp_path, kind, padding):
+    """Both the workers and `verify` must read the second stream, and notice if it is corrupt."""
     path = tmp_path / "input"
     first, second = (COMPRESS[kind](text) + padding for text in (b"one " * 99_999, b"two"))
     path.write_bytes(first + second)
@@ -231,7 +227,7 @@ def test_streams_and_padding_are_read_to_the_end(tmp_path, kind, padding):
             count_file(str(path))
 
 
-def test_zstd_may_begin_with_a_frame_to_skip(tmp_path):
+def test_a_zstd_file_may_begin_with_a_skippable_frame(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"\x50\x2a\x4d\x18\x03\0\0\0abc" + zstd.compress(b"one two"))
     [file] = expand(str(path), Reading())
@@ -241,17 +237,17 @@ def test_zstd_may_begin_with_a_frame_to_skip(tmp_path):
 
 
 @pytest.mark.parametrize("kind", COMPRESS)
-def test_what_is_damaged_is_named(tmp_path, kind):
+def test_corrupt_or_truncated_compressed_data_is_reported(tmp_path, kind):
     good = COMPRESS[kind](os.urandom(1000).hex().encode())
     path = tmp_path / "input"
-    for harm in (good[:-1], good[: len(good) // 2], damage(good, len(good) // 2)):
-        path.write_bytes(harm)
+    for corrupted in (good[:-1], good[: len(good) // 2], damage(good, len(good) // 2)):
+        path.write_bytes(corrupted)
         with pytest.raises(BadInput, match=f"{kind} data.* corrupt or truncated"):
             list(SplitReader(whole_file(path, kind), Reading()))
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 7, 100])
-def test_a_byte_order_mark_is_no_part_of_the_first_word(tmp_path, size):
+def test_a_byte_order_mark_is_not_part_of_the_first_word(tmp_path, size):
     path = tmp_path / "input"
     path.write_bytes("\ufeffThe éarth \ufeff and the".encode())
     [file] = expand(str(path), Reading())
@@ -263,14 +259,14 @@ def test_a_byte_order_mark_is_no_part_of_the_first_word(tmp_path, size):
     )
     assert read == "The éarth \ufeff and the".encode()
     assert count_file(str(path), marked=True) == Counter(read.decode().split())
-    # Jobs that an earlier version planned have counted it.
+    # Jobs that were planned by older versions do include the mark in the word.
     assert "\ufeffThe" in count_file(str(path))
 
 
 @pytest.mark.parametrize(
     ("compression", "tokenizer"), [("gzip", "letters"), ("none", "tweets-csv")]
 )
-def test_a_part_of_what_must_be_read_whole_is_refused(tmp_path, compression, tokenizer):
+def test_a_partial_split_of_an_unsplittable_file_is_rejected(tmp_path, compression, tokenizer):
     part = FileSplit("f", 5, 5, 10, 0, compression)
     with pytest.raises(ValueError, match=r"must be read whole.* bytes 5 to 10"):
         next(SplitReader(part, Reading(tokenizer)))

@@ -1,4 +1,4 @@
-"""Files by URL: of a web server, and of fsspec's own kinds."""
+"""Reading input from URLs, on a web server or in one of fsspec's file systems."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SIGNED = "/a%20b.txt?v=[1]&sig=top/secret%2B*"
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Serves one file, and parts of it."""
+    """Serves a single file, with support for range requests."""
 
     version = "1"
 
@@ -62,15 +62,13 @@ class Handler(BaseHTTPRequestHandler):
 @pytest.fixture
 def url() -> Iterator[str]:
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
     yield f"http://127.0.0.1:{server.server_port}/a.txt"
     server.shutdown()
     server.server_close()
 
 
-def test_a_file_of_a_web_server(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given a file that is cut into splits. Expect each word in one of them, and a later version of
-    the file to be noticed."""
+def test_a_file_on_a_web_server_is_split_and_checked_for_changes(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     manifest = Manifest(17, expand(url, Reading()))
     splits = [split for _, split in manifest.splits(1, manifest.total)]
     texts = [b"".join(SplitReader(split, Reading())) for split in splits]  # type: ignore[arg-type]
@@ -94,9 +92,8 @@ def test_a_remote_csv_file_is_split_at_records(url: str, monkeypatch: pytest.Mon
     assert texts == [record] * 5 + [b""]
 
 
-def test_a_signed_link(url: str) -> None:
-    """Given a link that allows GET alone, with signs of globs in its query. Expect it to be read,
-    and its signature in no key, name of a split or traceback."""
+def test_a_signed_link_is_read_without_revealing_its_signature(url: str) -> None:
+    """The link only allows GET requests, and its query string contains glob characters."""
     link = url.replace("/a.txt", SIGNED)
     [(_, split)] = Manifest(1000, expand(link, Reading())).splits(1, 1)
     assert b"".join(SplitReader(split, Reading())) == TEXT  # type: ignore[arg-type]
@@ -109,8 +106,8 @@ def test_a_signed_link(url: str) -> None:
     assert "secret" not in "".join([key, split.describe(), *format_exception(caught.value)])
 
 
-#: The thread that hands over what was read is still in Python when the program has it, and ends.
-SLOWLY = """
+#: Reads a URL and exits while the storage client's background thread is still running Python code.
+EXIT_DURING_CALLBACK = """
 import sys, threading, time, types
 from fsspec.asyn import get_loop
 from wc.inputs import storage
@@ -120,23 +117,23 @@ class Late:
         sleep(0.5)
 
 def slowly(*given, **options):
-    hand(*given, **options)
+    schedule(*given, **options)
     if threading.current_thread() is not threading.main_thread():
         time.sleep(0.2)
 
 loop = get_loop()
-hand, loop.call_soon_threadsafe = loop.call_soon_threadsafe, slowly
+schedule, loop.call_soon_threadsafe = loop.call_soon_threadsafe, slowly
 sys.modules["late"] = types.ModuleType("late")
-sys.modules["late"].last = Late()  # Python takes so long to end
+sys.modules["late"].last = Late()  # slows down the interpreter's shutdown
 assert storage.open_file(sys.argv[1]).read(3) == b"one"
 """
 
 
-def test_a_program_ends_well_after_it_has_read(url: str) -> None:
-    subprocess.run([sys.executable, "-c", SLOWLY, url], cwd=CHECKOUT, check=True, timeout=60)
+def test_a_program_exits_cleanly_right_after_reading_a_url(url: str) -> None:
+    subprocess.run([sys.executable, "-c", EXIT_DURING_CALLBACK, url], cwd=CHECKOUT, check=True, timeout=60)
 
 
-def test_a_glob() -> None:
+def test_a_glob_is_expanded_in_an_fsspec_file_system() -> None:
     system = fsspec.filesystem("memory")
     for name, text in {"a.txt": b"a", "b.txt": b"", "c.md": b"c", "d.txt": b"PK\3\4"}.items():
         system.pipe_file(f"/in/{name}", text)
@@ -163,6 +160,6 @@ def test_a_glob_means_the_same_in_every_scheme(tmp_path: Path, scheme: str) -> N
         assert [file.path for file in files] == [f"{scheme}{tmp_path}/{name}" for name in names]
 
 
-def test_what_cannot_be_opened() -> None:
+def test_an_unknown_url_scheme_is_reported() -> None:
     with pytest.raises(storage.StorageError, match="ftps://x/y: Protocol not known: ftps"):
         storage.open_file("ftps://x/y")

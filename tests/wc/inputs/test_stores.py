@@ -1,4 +1,4 @@
-"""Files in stores, as their own protocols list them: S3, Azure and HDFS."""
+"""Listing and reading files in S3, Azure and HDFS, using mock servers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from wc.inputs.split_reader import require_unchanged
 from wc.inputs.storage import StorageError
 from wc.jobs.reading import Reading
 
-#: Answers a request by its path and its query: status, headers, body.
+#: Takes a request's path and query, and returns the response's status, headers and body.
 Answer = Callable[[str, dict[str, list[str]]], tuple[int, dict[str, str], bytes]]
 
 
@@ -48,7 +48,7 @@ def serve() -> Iterator[Callable[[Answer], str]]:
             request_queue_size = 1024
 
         servers.append(Server(("127.0.0.1", 0), Handler))
-        threading.Thread(target=servers[0].serve_forever, daemon=True).start()
+        threading.Thread(target=servers[0].serve_forever, args=(0.01,), daemon=True).start()
         return f"127.0.0.1:{servers[0].server_port}"
 
     yield start
@@ -57,9 +57,8 @@ def serve() -> Iterator[Callable[[Answer], str]]:
         server.server_close()
 
 
-def test_the_marker_of_a_folder_in_s3_is_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given an empty object `in/sub/`, as S3's web console makes for a new folder, and an empty
-    file. Expect the files alone, each with the version that it has when it is counted."""
+def test_s3_folder_markers_are_skipped_but_empty_files_are_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The S3 console creates an empty object such as `in/sub/` for each new folder."""
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     host, port = server.get_host_and_port()
@@ -72,7 +71,7 @@ def test_the_marker_of_a_folder_in_s3_is_no_file(monkeypatch: pytest.MonkeyPatch
             "AWS_ENDPOINT_URL": f"http://{host}:{port}",
             "AWS_ALLOW_HTTP": "true",
             "AWS_ACCESS_KEY_ID": "somebody",
-            "AWS_SECRET_ACCESS_KEY": "of-nobodys-business",
+            "AWS_SECRET_ACCESS_KEY": "secret",
             "AWS_REGION": "us-east-1",
         }.items():
             monkeypatch.setenv(name, value)
@@ -86,14 +85,13 @@ def test_the_marker_of_a_folder_in_s3_is_no_file(monkeypatch: pytest.MonkeyPatch
         server.stop()
 
 
-def test_many_objects_take_few_connections(
+def test_connections_are_reused_and_a_forbidden_object_is_reported(
     serve: Callable[[Answer], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Given 500 objects. Expect connections to be used again, and a refused object to be named."""
     changed = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
     rows = (f"<Contents><Key>{n}.txt</Key><Size>3</Size>{changed}</Contents>" for n in range(500))
     listing = f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()
-    connections = set()  # the server has a thread for each
+    connections = set()  # the server uses one thread per connection
 
     def answer(path: str, query: dict[str, list[str]]) -> tuple[int, dict[str, str], bytes]:
         connections.add(threading.current_thread())
@@ -107,7 +105,7 @@ def test_many_objects_take_few_connections(
         "AWS_ENDPOINT_URL": f"http://{serve(answer)}",
         "AWS_ALLOW_HTTP": "true",
         "AWS_ACCESS_KEY_ID": "somebody",
-        "AWS_SECRET_ACCESS_KEY": "of-nobodys-business",
+        "AWS_SECRET_ACCESS_KEY": "secret",
     }.items():
         monkeypatch.setenv(name, value)
     assert len(expand("s3://many/*.txt", Reading())) == 500
@@ -122,11 +120,10 @@ BLOBS = b"""<?xml version="1.0" encoding="utf-8"?><EnumerationResults><Blobs><Bl
 </Properties></Blob></Blobs><NextMarker/></EnumerationResults>"""
 
 
-def test_a_pattern_in_azure(
+def test_azure_etags_match_with_or_without_quotes(
     serve: Callable[[Answer], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Given a listing whose ETags have no quotes, and files whose ETags have. Expect a file to be
-    the one that was planned."""
+    """Azure quotes an ETag in a file's headers, but not in a listing."""
 
     def answer(path: str, query: dict[str, list[str]]) -> tuple[int, dict[str, str], bytes]:
         if "comp" in query:
@@ -148,8 +145,7 @@ def test_a_pattern_in_azure(
     require_unchanged(file)
 
 
-def test_what_may_not_be_read_in_hdfs_is_named(serve: Callable[[Answer], str]) -> None:
-    """Given a file and a folder for which permission is denied. Expect no job without them."""
+def test_unreadable_files_and_folders_in_hdfs_are_reported(serve: Callable[[Answer], str]) -> None:
     kinds = {"a.txt": "FILE", "b.txt": "FILE", "closed": "DIRECTORY"}
 
     def answer(path: str, query: dict[str, list[str]]) -> tuple[int, dict[str, str], bytes]:

@@ -1,4 +1,4 @@
-"""What is no table of tweets is refused before a job with it exists, with the remedy."""
+"""Planning rejects a file that is not a valid CSV file of tweets, and says how to fix it."""
 
 from __future__ import annotations
 
@@ -31,15 +31,14 @@ ROWS = "1,green tea,en\n2,tea,en\n"
         ('[{"text": "tea"}]\n', r"jq -r '\.\[\] \| \[.text\] \| @csv'"),
     ],
 )
-def test_no_table_of_tweets(tmp_path: Path, text: str, reason: str) -> None:
+def test_an_invalid_csv_file_is_rejected_with_the_reason(tmp_path: Path, text: str, reason: str) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text(text, newline="")
     with pytest.raises(InputError, match=f"{path} .*{reason}"):
         expand(str(path), Reading("tweets-csv-3"))
 
 
-def test_a_table_of_tweets(tmp_path: Path) -> None:
-    """Given CRLF and a line of commas within a tweet. Expect no objection."""
+def test_a_quoted_tweet_may_contain_crlf_and_a_line_of_commas(tmp_path: Path) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text('id,text\n1,"green\r\ntea"\n2,"\n,,\n"\n', newline="")
     assert [file.path for file in expand(str(path), Reading("tweets-csv-3"))] == [str(path)]

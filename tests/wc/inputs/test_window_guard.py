@@ -42,10 +42,10 @@ def with_large_window(kind: str, text: bytes) -> bytes:
 def test_a_window_only_needs_memory_as_it_fills(kind, needed, monkeypatch) -> None:
     text = b"one two " * 2 * MIB
     small, large = with_large_window(kind, b"one "), with_large_window(kind, text)
-    # Given less free memory than the window, but enough for the text, expect the text
+    # There is less free memory than the window needs, but enough for the text.
     monkeypatch.setattr(window_guard, "free_memory", lambda: 200 * MIB)
     assert decompressed(io.BytesIO(small + large), kind).read() == b"one " + text
-    # If memory runs low, expect to be told how much is needed
+    # If memory runs low, the error says how much is needed.
     monkeypatch.setattr(window_guard, "free_memory", lambda: 20 * MIB)
     with pytest.raises(NotEnoughMemory, match=needed):
         decompressed(io.BytesIO(small + large), kind).read()
@@ -60,7 +60,7 @@ def test_a_failed_allocation_is_not_reported_as_corruption(kind, needed) -> None
 
 
 @pytest.mark.parametrize("size", [5, 300, 100_000])
-def test_the_window_of_a_single_segment_is_its_content(size: int) -> None:
+def test_the_window_of_a_single_segment_zstd_frame_is_its_content_size(size: int) -> None:
     assert window_size(zstd.compress(bytes(size))) == size
 
 
@@ -74,7 +74,7 @@ def test_free_memory_respects_a_parent_cgroup(tmp_path: Path, controller, limit,
     (tmp_path / "proc/meminfo").write_text("MemAvailable:   8 kB\n")
     (tmp_path / "proc/self/cgroup").write_text(f"1:cpu:/\n0:{controller}:/parent/child\n")
     assert free_memory(tmp_path) == 8192
-    # Given a parent with 100 unused bytes and 30 bytes of page cache
+    # The parent cgroup has 100 unused bytes and 30 bytes of reclaimable page cache.
     parent = tmp_path / "sys/fs/cgroup" / controller / "parent"
     (parent / "child").mkdir(parents=True)
     (parent / f"child/memory.{limit}").write_text("max\n")

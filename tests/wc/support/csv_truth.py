@@ -1,4 +1,4 @@
-"""What pandas makes of a file of tweets: the definition that two implementations must meet."""
+"""The reference behaviour for CSV files, as defined by pandas, and strategies for such files."""
 
 import io
 
@@ -29,7 +29,7 @@ _FIELDS = st.lists(
 
 rows = st.lists(st.lists(_FIELDS, min_size=1, max_size=3), max_size=6)
 
-# Raw text: quotes in the wrong places, blank lines, records too short and too long.
+#: Malformed CSV text, with stray quotes, blank lines, and too few or too many fields.
 raw = st.lists(
     st.sampled_from(
         ['"', '"', ",", "\n", "\n", " ", "\t", "\r", "a", "b c", "nan", "\0", "é", "text"]
@@ -42,7 +42,7 @@ headers = st.sampled_from(
         *("\n \nid,text\n", "text,id,text\n", 'id,"te""xt"\n', "id\r,text\r\n"),
     ]
 )
-# Beginnings that pandas reads with options only, and some that are no headers.
+#: Headers that pandas can only read with extra options, and a few invalid headers.
 other_headers = st.sampled_from(
     [
         *("id;text\n", "id\ttext\tn\n", "text|id\n", "id, text, n\n", " text, text\n", "Text\n"),
@@ -59,7 +59,7 @@ other_headers = st.sampled_from(
     ]
 )
 
-# All that pandas' manual says is missing, and what only looks like it.
+#: A file with every value that pandas treats as missing, followed by some lookalikes.
 missing_or_not = "id,text\n" + "".join(
     f"0,{text}\n"
     for text in [
@@ -72,10 +72,10 @@ missing_or_not = "id,text\n" + "".join(
 
 
 def words(data: bytes) -> list[str] | None:
-    """The words that the labs count, or None where pandas finds the file faulty.
+    """Return the words in the text column according to pandas, or None if the file is malformed.
 
-    The text column is kept as text (no conversion of a column of numbers), and a first record
-    longer than the header counts as faulty: pandas takes its first columns for an index.
+    Numbers in the column are read as text. A first record with more fields than the header counts
+    as malformed, although pandas would use the extra fields as an index.
     """
     try:
         frame = pd.read_csv(io.BytesIO(data), lineterminator="\n", dtype={"text": str})

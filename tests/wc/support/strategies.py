@@ -1,10 +1,10 @@
-"""Inputs that hurt: bytes and cuts that tests of counting draw from."""
+"""Hypothesis strategies for tricky text, chunk sizes and word counts."""
 
 from hypothesis import strategies as st
 
 SPACES = [chr(c) for c in range(0x110000) if chr(c).isspace()]
 
-# Whole characters, the beginnings of some, and bytes that belong nowhere.
+# Unusual characters, truncated UTF-8 sequences and invalid bytes.
 _NASTY = [
     *(
         s.encode()
@@ -25,12 +25,12 @@ nasty_text = st.lists(
     max_size=60,
 ).map(lambda tokens: b"".join(tokens).decode())
 sizes = st.integers(min_value=1, max_value=12)
-piece_sizes = st.one_of(sizes, st.just(65536))  # cut all over, or not at all
+piece_sizes = st.one_of(sizes, st.just(65536))  # tiny pieces, or the whole input at once
 
 words = st.text(st.characters(exclude_categories=["Cs"]), max_size=6)
 counts = st.dictionaries(words, st.integers(1, 2**40), max_size=12)
 
 
 def cut(data: bytes, size: int) -> list[bytes]:
-    """`data` in pieces of `size` bytes."""
+    """Cut ``data`` into pieces of ``size`` bytes."""
     return [data[at : at + size] for at in range(0, len(data), size)]

@@ -116,14 +116,14 @@ def test_a_record_may_contain_the_name_of_the_column(
         "user,text\nann,a b\n",
     ],
 )
-def test_a_title_that_could_be_the_header_is_noticed(table: str) -> None:
+def test_a_title_that_could_be_the_header_is_detected(table: str) -> None:
     text = f"Export,text,all\n{table}"
     rival = find_rival(text, read_header([text.encode()])[0], "text")
     assert rival
     assert rival.line(text) == 2
 
 
-def test_the_exact_name_settles_an_unclear_header() -> None:
+def test_an_exact_column_name_resolves_an_ambiguous_header() -> None:
     text = "Author,Type,Text\nann,text,hi\n"
     with pytest.raises(BadRecord, match="use --column Text"):
         words(text)

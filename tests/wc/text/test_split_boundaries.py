@@ -1,4 +1,4 @@
-"""Regions of splits partition a file at places where neither words nor characters are cut."""
+"""Split boundaries are moved so that they never cut a word or a character in two."""
 
 import re
 from itertools import pairwise
@@ -6,7 +6,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.text import split_boundaries
 
 
@@ -26,8 +26,7 @@ def regions(data, size):
     ]
 
 
-def test_space_pattern_is_that_of_str_split():
-    # Given every code point; Expect the pattern to match exactly the white space.
+def test_the_space_pattern_matches_the_same_characters_as_str_split():
     for code in range(0x110000):
         if 0xD800 <= code <= 0xDFFF:
             continue
@@ -35,14 +34,13 @@ def test_space_pattern_is_that_of_str_split():
         assert bool(split_boundaries._SPACE.fullmatch(encoded)) == (not chr(code).split())
 
 
-def test_unit_pattern_is_that_of_the_decoder():
-    # Given all lead bytes with telling second, third and fourth bytes; Expect the first unit to
-    # be the first character that Python's decoder makes of them.
-    telling = [b"", *(bytes([b]) for b in (0x41, 0x7F, 0x80, 0x8F, 0x90, 0x9F, 0xA0, 0xBF, 0xC2))]
+def test_the_character_pattern_agrees_with_pythons_utf8_decoder():
+    """Try every lead byte, followed by bytes from the edges of the valid continuation ranges."""
+    edges = [b"", *(bytes([b]) for b in (0x41, 0x7F, 0x80, 0x8F, 0x90, 0x9F, 0xA0, 0xBF, 0xC2))]
     for lead in range(256):
-        for second in telling:
-            for third in telling if second else telling[:1]:
-                for fourth in (b"", b"A", b"\x80") if third else telling[:1]:
+        for second in edges:
+            for third in edges if second else edges[:1]:
+                for fourth in (b"", b"A", b"\x80") if third else edges[:1]:
                     data = bytes([lead]) + second + third + fourth
                     unit = split_boundaries._UNIT.match(data)
                     assert unit is not None
@@ -51,10 +49,8 @@ def test_unit_pattern_is_that_of_the_decoder():
                     assert len(unit.group().decode(errors="replace")) == 1
 
 
-@given(given_.nasty_bytes, given_.sizes)
-def test_regions_partition_the_file_between_words(data, size):
-    # Given any bytes and any splits; Expect regions end to end, and the words of the regions,
-    # each decoded alone, to be those of the whole.
+@given(strategies.nasty_bytes, strategies.sizes)
+def test_splits_cover_the_whole_file_without_cutting_words(data, size):
     found = regions(data, size)
     assert all(a[1] == b[0] for a, b in pairwise(found))
     if data:
@@ -64,9 +60,8 @@ def test_regions_partition_the_file_between_words(data, size):
     assert words == data.decode(errors="replace").split()
 
 
-@given(st.text(st.sampled_from("aé \n\x85\u2003\u3000"), max_size=60), given_.sizes)
+@given(st.text(st.sampled_from("aé \n\x85\u2003\u3000"), max_size=60), strategies.sizes)
 def test_a_word_belongs_to_the_split_in_which_it_starts(text, size):
-    # Expect so in bytes, too, whatever the width of the space before the word.
     data = text.encode()
     found = regions(data, size)
     for word in re.finditer(r"\S+", text):
@@ -75,29 +70,26 @@ def test_a_word_belongs_to_the_split_in_which_it_starts(text, size):
         assert start <= begin < begin + len(word.group().encode()) <= stop
 
 
-@given(given_.nasty_bytes)
+@given(strategies.nasty_bytes)
 def test_boundary_never_decreases(data):
     found = [boundary(data, x) for x in range(-1, len(data) + 2)]
     assert found == sorted(found)
 
 
-def test_space_across_two_blocks():
-    # Given a long word ended by a three-byte space that lies across the blocks of the scan;
-    # Expect it to be found, wherever exactly it lies.
+def test_a_multibyte_space_is_found_across_a_block_boundary():
     for shift in range(-4, 5):
         data = b"x" * (split_boundaries.BLOCK_BYTES + shift) + "\u3000y".encode()
         end = split_boundaries.BLOCK_BYTES + shift
         assert boundary(data, 1) == end
 
 
-def test_word_of_a_megabyte():
-    # Given tiny splits all within one word; Expect the first to have it, the others nothing.
+def test_a_word_that_spans_several_splits_belongs_to_the_first():
     data = b"x" * 1_000_000
     assert regions(data, 500_000) == [(0, len(data)), (len(data), len(data))]
 
 
-def test_a_long_word_is_approached_block_by_block():
-    # Expect ever nearer places, so that nobody need read on who has read enough.
+def test_the_search_for_a_boundary_reports_its_position_after_each_block():
+    """This lets a reader stop early instead of scanning to the end of a very long word."""
     data = b"x" * 1_000_000
     places = list(split_boundaries.find_boundary(reader(data), len(data), 7))
     assert places == sorted(set(places))

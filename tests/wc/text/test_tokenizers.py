@@ -1,4 +1,4 @@
-"""Words do not depend on where pieces were cut, and are what each tokenizer's definition says."""
+"""Each tokenizer follows its definition, however the text is divided into pieces."""
 
 import csv
 import io
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from faultline.jobs.planning.specifying import WORD_RULES
 from tests.wc.support import csv_truth
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.text.csv_header import BadRecord
 from wc.text.tokenizers import TOKENIZERS, tokenizer
 from wc.text.unicode_14 import later_character
@@ -32,7 +32,7 @@ def tweets(text, size):
 
 
 def letters_by_category(text):
-    """Runs of general category L, lower-cased when whole: the definition, with another tool."""
+    """A reference tokenizer that returns the lowercased runs of Unicode category L."""
     runs, run = [], ""
     for character in [*text, " "]:
         if unicodedata.category(character).startswith("L"):
@@ -43,7 +43,7 @@ def letters_by_category(text):
     return runs
 
 
-def test_names():
+def test_every_tokenizer_version_is_registered():
     assert {name: found.splittable for name, found in TOKENIZERS.items()} == {
         "whitespace": True,
         "letters": True,
@@ -60,21 +60,19 @@ def test_names():
         tokenizer("words")
 
 
-@given(given_.nasty_text, given_.piece_sizes)
-def test_whitespace_is_str_split(text, size):
+@given(strategies.nasty_text, strategies.piece_sizes)
+def test_the_whitespace_tokenizer_agrees_with_str_split(text, size):
     assert words("whitespace", text, size) == text.split()
 
 
-@given(given_.nasty_text, given_.piece_sizes)
-@example("ΑΣ", 1)  # a final sigma, known to be final only after its piece
-@example("İx", 1)  # lower-cased it holds a combining dot, which is no letter
-def test_letters_are_runs_of_category_l(text, size):
+@given(strategies.nasty_text, strategies.piece_sizes)
+@example("ΑΣ", 1)  # a sigma is only known to be final once the next piece arrives
+@example("İx", 1)  # lowercasing adds a combining dot, which is not a letter
+def test_the_letters_tokenizer_finds_runs_of_unicode_letters(text, size):
     assert words("letters", text, size) == letters_by_category(text)
 
 
-def test_letters_over_all_code_points():
-    # Given every code point between two letters, and some of the planes that have none; Expect it
-    # to join them or to part them.
+def test_every_code_point_is_classified_by_its_unicode_category():
     points = [*range(0xD800), *range(0xE000, 0x32000), *range(0x32000, 0x110000, 97)]
     text = " ".join(f"a{chr(c)}b" for c in points)
     assert words("letters", text, 65536) == letters_by_category(text)
@@ -86,22 +84,21 @@ def test_letters_over_all_code_points():
     [
         ("cre\u0302pes, Zoe\u0308's", "crêpes zoë s", "crêpes, Zoë's"),
         ("नदी के किनारे, गाँव।", "नदी के किनारे गाँव", "नदी के किनारे, गाँव।"),
-        # A joiner shapes the letters around it, but does not end a word.
+        # A zero-width joiner is kept inside a word, but dropped at the end of one.
         ("दुसर्\u200dया, क\u200c.", "दुसर्\u200dया क", None),
-        # An emoji's marks are no word.
+        # The combining marks in an emoji do not form a word.
         ("1\ufe0f\u20e3 a \u2764\ufe0f\u0301b", "a b", None),
         ("\ufeffThe end.\ufeffThe \ufeff mill", "the end the mill", "The end. The mill"),
     ],
 )
-def test_the_second_rules(text: str, letters: str, whitespace: str | None, size: int) -> None:
+def test_newer_versions_handle_combining_marks_and_byte_order_marks(text: str, letters: str, whitespace: str | None, size: int) -> None:
     for rules in (2, 3):
         assert words(f"letters-{rules}", text, size) == letters.split()
         assert words(f"whitespace-{rules}", text, size) == (whitespace or text).split()
 
 
-def test_new_jobs_find_the_same_words_with_every_python():
-    """Given letters and accents that Unicode has added or changed since 14.0. Expect the words of
-    Python 3.11, whichever runs this test."""
+def test_words_do_not_depend_on_the_python_version():
+    """Unicode added or changed these characters after version 14, which Python 3.11 uses."""
     text = "\u738b\U00031350\u660e \u0c95\u0cf3\u0c95 \ua7cbA \u0295\u03a3 A\u03a3\U0001171eB"
     assert words(f"letters-{WORD_RULES}", text, 2) == [
         "\u738b", "\u660e", "\u0c95", "\u0c95", "a", "\u0295\u03c2", "a\u03c3\U0001171eb"
@@ -110,8 +107,8 @@ def test_new_jobs_find_the_same_words_with_every_python():
     assert words(f"whitespace-{WORD_RULES}", " ".join(unchanged), 2) == unchanged
 
 
-def test_this_python_treats_the_characters_of_unicode_14_as_all_others_do():
-    """If this fails, Unicode has changed an old character: give it a rule in the tokenizers."""
+def test_unicode_14_characters_have_not_changed_in_this_python():
+    """If this fails, Unicode has changed an old character. Add a rule for it to the tokenizers."""
     known = later_character().sub(
         "", "".join(map(chr, [*range(0x40000), *range(0xE0000, 0xE1000)]))
     )
@@ -122,11 +119,10 @@ def test_this_python_treats_the_characters_of_unicode_14_as_all_others_do():
 
 
 @pytest.mark.parametrize("name", TOKENIZERS)
-def test_a_long_word_costs_its_length(name):
-    # Given one word of 4 MB in 40,000 pieces; Expect it whole, in a time that is out of reach
-    # for copying it anew with each piece (80 GB).
+def test_a_long_word_is_tokenized_in_linear_time(name):
+    """Copying this 4 MB word for each of its 40,000 pieces would mean copying 80 GB."""
     state = tokenizer(name).start()
-    start = time.process_time()  # what others do meanwhile is not counted
+    start = time.process_time()  # CPU time, so a busy machine makes no difference
     found = state.feed("text\n" if name.startswith("tweets") else "")
     for _ in range(40_000):
         found += state.feed("x" * 100)
@@ -135,20 +131,19 @@ def test_a_long_word_costs_its_length(name):
     assert time.process_time() - start < 10
 
 
-def test_a_quoted_field_with_many_quotes_costs_its_length():
+def test_a_field_with_many_escaped_quotes_is_parsed_in_linear_time():
     field = 'a""' * 300_000
     assert tweets(f'text\n"{field}"\n', 1000) == ['a"' * 300_000]
 
 
-def test_tweets_come_as_they_are_read():
-    # Given pieces that end within a record; Expect the words of all others at once
+def test_complete_csv_records_are_returned_without_waiting_for_the_next():
     state = tokenizer("tweets-csv").start()
     state.feed("text\n")
     assert [len(state.feed("b c\n" * 10 + '"b"')) for _ in range(5)] == [20] * 5
 
 
-@given(csv_truth.rows, given_.piece_sizes)
-def test_tweets_written_by_a_csv_writer(rows, size):
+@given(csv_truth.rows, strategies.piece_sizes)
+def test_well_formed_csv_is_read_like_pandas(rows, size):
     file = io.StringIO()
     writer = csv.writer(file, lineterminator="\n")
     writer.writerows([["id", "text", "n"], *rows])
@@ -156,16 +151,16 @@ def test_tweets_written_by_a_csv_writer(rows, size):
     assert tweets(data, size) == csv_truth.words(data.encode())
 
 
-@given(csv_truth.headers, csv_truth.raw, given_.piece_sizes)
+@given(csv_truth.headers, csv_truth.raw, strategies.piece_sizes)
 @example("id,text\n", '1," a"b""\n', 1)
 @example("id,text,n\n", '"1,",a"b,""\n"x""\n""",y,\n,"a ""b""c" ",""\n1,\n1,2\n', 65536)
 @example("text,id\n", ' "a,b"\n', 1)
 @example("text,id\n", "\t", 1)
 @example("text,id\n", " \t\n\n \r\n", 2)
 @example("id,text,n\n", "1\n2,\n,x y", 3)
-@example("id,text\n", '\r,,"', 1000)  # within quotes, and too long only if they were no quotes
+@example("id,text\n", '\r,,"', 1000)  # too many fields, if the quote is misread
 @example("text\n", '"a""\n""\n"\n"', 3)
-def test_tweets_of_raw_text(header, text, size):
+def test_malformed_csv_is_read_like_pandas(header, text, size):
     data = header + text
     assert tweets(data, size) == csv_truth.words(data.encode())
 
@@ -174,9 +169,9 @@ def test_tweets_of_raw_text(header, text, size):
     csv_truth.rows,
     st.sampled_from(",;\t|"),
     st.sampled_from(["\n", "\r\n", "\r"]),
-    given_.piece_sizes,
+    strategies.piece_sizes,
 )
-def test_tweets_have_the_same_words_with_any_separator_and_line_end(rows, sign, line_end, size):
+def test_the_separator_and_line_ending_do_not_affect_the_words(rows, sign, line_end, size):
     plain, saved = io.StringIO(), io.StringIO()
     for file, options in ((plain, {}), (saved, {"delimiter": sign, "lineterminator": line_end})):
         writer = csv.writer(file, **{"lineterminator": "\n", **options}, quoting=csv.QUOTE_ALL)
@@ -200,13 +195,13 @@ PLAIN = ["a,text,b", "1,tea  time,x", '2,"now, then",y', "3,,"]
 )
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r\r\n", "\r"])
 @pytest.mark.parametrize("size", [1, 65536])
-def test_tweets_as_people_save_them(lines, line_end, size):
+def test_common_csv_dialects_give_the_same_words(lines, line_end, size):
     text = line_end.join([*lines, "", " ", ""])
     assert tweets(text, size) == ["tea", "", "time", "now,", "then", "nan"]
 
 
 @pytest.mark.parametrize("size", [1, 65536])
-def test_missing_texts_are_those_of_pandas(size):
+def test_missing_values_are_the_same_as_in_pandas(size):
     data = csv_truth.missing_or_not
     assert tweets(data, size) == csv_truth.words(data.encode())
 
@@ -229,18 +224,18 @@ def test_missing_texts_are_those_of_pandas(size):
     ],
 )
 @pytest.mark.parametrize("size", [1, 3, 1000])
-def test_faulty_tweets_are_named(data, message, size):
+def test_csv_errors_give_the_line_and_the_reason(data, message, size):
     with pytest.raises(BadRecord, match=message):
         words("tweets-csv-2", data, size)
 
 
-def test_jobs_with_the_first_rules_keep_them():
-    """Expect what earlier versions count, as they may share a job: \r is a character."""
+def test_the_original_csv_tokenizer_is_unchanged():
+    """Old and new workers can share a job, so it must still treat CR as ordinary text."""
     assert words("tweets-csv", "id,text,n\r\n1,a b,x\r\n\r\n2,c\r\n", 1) == ["a", "b", "nan", "c\r"]
     with pytest.raises(BadRecord, match=r"no column named 'text'.* \['id;text'\]"):
         words("tweets-csv", "id;text\n1;a\n", 9)
 
 
-def test_numbers_stay_as_written():
-    # Given a text column of numbers alone, where pandas would convert; Expect what was written.
+def test_a_text_column_of_numbers_is_not_converted():
+    """pandas would turn these into 1.5 and 7.0."""
     assert tweets("text\n1.50\n007\n", 4) == ["1.50", "007"]

@@ -1,4 +1,4 @@
-"""Several processes count what one would, and a failure of any of them is told."""
+"""Recounting in several processes gives the same counts as one, and reports any failure."""
 
 import gzip
 import os
@@ -26,26 +26,25 @@ def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
     return all_cores.count(files, tokenizer, "strict", folder, progress)
 
 
-def test_plain_and_compressed_files(tmp_path):
-    # Given one long line, with more words than a line of a table has, and two small files
+def test_plain_and_compressed_files_are_counted_with_progress(tmp_path):
+    """A helper needs several lines of output to report 7,000 distinct words."""
     text = " ".join(f"\xe9{number % 7000}" for number in range(20_000))
     contents = [text.encode(), gzip.compress(text.encode()), b"", b'"\\ \0']
-    told = []
-    counts = count(tmp_path, contents, progress=told.append)
-    # Expect their sum, progress that rises to their size, and no file left behind
+    progress = []
+    counts = count(tmp_path, contents, progress=progress.append)
     assert counts == Counter([*text.split() * 2, '"\\', "\0"])
-    assert told == sorted(told)
-    assert told[-1] == sum(map(len, contents))
-    assert len(list(tmp_path.iterdir())) == len(contents)
+    assert progress == sorted(progress)
+    assert progress[-1] == sum(map(len, contents))
+    assert len(list(tmp_path.iterdir())) == len(contents), "temporary files were left behind"
 
 
-def test_tweets_stay_whole(tmp_path):
+def test_csv_files_are_not_split_between_processes(tmp_path):
     content = b"id,text\n" + b'1,"a b\nc"\n' * 100
     assert count(tmp_path, [content] * 2, "tweets-csv-3") == {"a": 200, "b\nc": 200}
 
 
 @pytest.mark.parametrize("bad", range(3))
-def test_the_bad_file_of_any_process_is_named(tmp_path, bad):
+def test_an_invalid_file_is_named_whichever_process_reads_it(tmp_path, bad):
     contents = [b"a" * 99 + (b"\xff" if number == bad else b"a") for number in range(3)]
     with pytest.raises(ValueError, match="can't decode byte 0xff") as caught:
         count(tmp_path, contents)
@@ -53,13 +52,12 @@ def test_the_bad_file_of_any_process_is_named(tmp_path, bad):
 
 
 def test_a_killed_helper_is_an_error(tmp_path):
-    # Given helpers that wait for ever, as nobody writes to their input
+    """The helpers block on a named pipe, so they cannot finish before they are killed."""
     (tmp_path / "text").write_bytes(b"a")
     os.mkfifo(tmp_path / "pipe")
     files = [(Part(str(tmp_path / name)), 100) for name in ("text", "pipe", "pipe")]
     before = set(psutil.Process().children())
 
-    # If all are killed
     def kill(_):
         for helper in set(psutil.Process().children()) - before:
             with suppress(psutil.NoSuchProcess):

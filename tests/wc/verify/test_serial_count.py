@@ -1,4 +1,4 @@
-"""The reference agrees with the definitions, with pandas, and with what it is to check."""
+"""The independent word count that `verify` uses agrees with Python, pandas and the kernel."""
 
 import ast
 import bz2
@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from tests.wc.support import csv_truth
-from tests.wc.support import strategies as given_
+from tests.wc.support import strategies
 from wc.counts import delta, kernel
 from wc.verify import csv_dialect, file_text, serial_count
 from wc.verify import tweets as tweets_recount
@@ -24,7 +24,7 @@ from wc.verify import tweets as tweets_recount
 on_disk = settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
-def test_it_shares_no_code_with_what_it_checks():
+def test_the_recount_shares_no_code_with_the_workers():
     for module in (serial_count, tweets_recount, csv_dialect, file_text):
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
@@ -34,14 +34,14 @@ def test_it_shares_no_code_with_what_it_checks():
         assert "wc" not in " ".join(imported)
 
 
-def test_non_space_pattern_is_the_complement_of_str_split():
+def test_regex_whitespace_is_the_same_as_str_split_whitespace():
     text = "".join(map(chr, range(0x110000)))
     assert re.findall(r"\S+", text) == text.split()
 
 
 @on_disk
-@given(given_.nasty_bytes)
-def test_whitespace(tmp_path, data):
+@given(strategies.nasty_bytes)
+def test_the_whitespace_tokenizer_agrees_with_str_split(tmp_path, data):
     path = tmp_path / "input"
     path.write_bytes(data)
     counts = serial_count.count_file(str(path), errors="replace")
@@ -49,8 +49,8 @@ def test_whitespace(tmp_path, data):
 
 
 @on_disk
-@given(given_.nasty_bytes)
-def test_letters(tmp_path, data):
+@given(strategies.nasty_bytes)
+def test_the_letters_tokenizer_agrees_with_the_kernel(tmp_path, data):
     path = tmp_path / "input"
     path.write_bytes(data)
     counts = serial_count.count_file(str(path), "letters", "replace")
@@ -63,22 +63,21 @@ def test_letters(tmp_path, data):
 @example("e\u0301 \ufeffa\u200d\ufeff \u0301b\u0301\u200c", "whitespace-2")
 @example("\u03a3 A\u03a3 A\u03a3\u0301 \u0130\u03a3A a\U00031350b", "letters-3")
 @example("a\U00010efd\u0301 e\u0301\U00010efde\u0301", "whitespace-3")
-def test_the_later_rules(tmp_path, text, tokenizer):
+def test_newer_tokenizer_versions_agree_with_the_kernel(tmp_path, text, tokenizer):
     path = tmp_path / "input"
     path.write_bytes(text.encode())
     counts = serial_count.count_file(str(path), tokenizer)
     assert counts == delta.unpack(kernel.count([text.encode()], tokenizer))
 
 
-def test_long_line(tmp_path):
+def test_a_very_long_line_is_counted(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"a bc\x1c " * 200_000)
     assert serial_count.count_file(str(path)) == {"a": 200_000, "bc": 200_000}
 
 
 @pytest.mark.parametrize("space", [" ", "\u3000"])
-def test_words_across_blocks(tmp_path, space):
-    # Given one line, with words that end at, behind and far behind the end of a block
+def test_words_that_cross_chunk_boundaries_are_counted_whole(tmp_path, space):
     size = serial_count.CHUNK
     words = ["\xe9" * length for length in (size - 1, size, 1, size + 1, 5 * size, 2)]
     path = tmp_path / "input"
@@ -88,14 +87,14 @@ def test_words_across_blocks(tmp_path, space):
 
 @on_disk
 @given(
-    given_.nasty_bytes,
+    strategies.nasty_bytes,
     st.integers(1, 9),
     st.sampled_from(["whitespace", "letters", "whitespace-3", "letters-3"]),
     st.booleans(),
 )
 @example(b"\xef\xbb\xbfa \xef\xbb\xbfb \x1f\x8b \xe2\x82 ", 1, "whitespace", True)
 @example(gzip.compress(b"a b c", mtime=0x20202020), 1, "whitespace", False)
-def test_the_parts_of_a_file_add_up_to_it(tmp_path, data, size, tokenizer, marked):
+def test_the_parts_of_a_file_add_up_to_the_whole_file(tmp_path, data, size, tokenizer, marked):
     path = tmp_path / "input"
     path.write_bytes(data)
     parts = serial_count.cut(serial_count.Part(str(path), marked), tokenizer, size)
@@ -113,7 +112,7 @@ def tweets(path, data):
 
 @on_disk
 @given(csv_truth.headers, csv_truth.raw)
-def test_tweets_of_raw_text(tmp_path, header, text):
+def test_malformed_csv_is_read_like_pandas(tmp_path, header, text):
     data = (header + text).encode()
     expected = csv_truth.words(data)
     counts = tweets(tmp_path / "input", data)
@@ -122,8 +121,8 @@ def test_tweets_of_raw_text(tmp_path, header, text):
 
 @on_disk
 @given(csv_truth.other_headers, csv_truth.raw)
-def test_tweets_saved_in_any_form(tmp_path, header, text):
-    """Expect what workers count, where they do, as no other program reads all these forms."""
+def test_other_csv_dialects_agree_with_the_kernel(tmp_path, header, text):
+    """pandas cannot detect these dialects, so the kernel is the only available reference."""
     data = (header + text).encode()
     with suppress(ValueError):
         expected = delta.unpack(kernel.count([data], "tweets-csv-2"))
@@ -132,7 +131,7 @@ def test_tweets_saved_in_any_form(tmp_path, header, text):
 
 @on_disk
 @given(csv_truth.rows)
-def test_tweets_written_by_a_csv_writer(tmp_path, rows):
+def test_well_formed_csv_is_read_like_pandas(tmp_path, rows):
     file = io.StringIO()
     csv.writer(file, lineterminator="\n").writerows([["id", "text", "n"], *rows])
     data = file.getvalue().encode()
@@ -141,7 +140,7 @@ def test_tweets_written_by_a_csv_writer(tmp_path, rows):
     assert counts == (None if expected is None else Counter(expected))
 
 
-def test_missing_texts_are_those_of_pandas(tmp_path):
+def test_missing_values_are_the_same_as_in_pandas(tmp_path):
     data = csv_truth.missing_or_not.encode()
     assert tweets(tmp_path / "input", data) == Counter(csv_truth.words(data))
 
@@ -154,22 +153,21 @@ def test_bad_bytes_are_refused_and_the_file_is_named(tmp_path):
     assert str(path) in " ".join(caught.value.__notes__)
 
 
-def test_unknown_tokenizer(tmp_path):
+def test_an_unknown_tokenizer_is_rejected(tmp_path):
     with pytest.raises(ValueError, match=r"tokenizer 'x'.* whitespace"):
         serial_count.count_file(str(tmp_path), "x")
 
 
-def test_files_together_with_progress(tmp_path):
-    # Given a plain and a gzip file; Expect one sum, and progress that rises to their size on disk.
+def test_several_files_are_counted_with_progress_in_bytes_on_disk(tmp_path):
     plain, zipped = tmp_path / "plain", tmp_path / "zipped"
     plain.write_bytes(b"a b\n" * 1_000_000)
     zipped.write_bytes(gzip.compress(b"b c\n" * 10) + gzip.compress(b"d"))
-    told = []
-    counts = serial_count.count_files([str(plain), str(zipped)], progress=told.append)
+    progress = []
+    counts = serial_count.count_files([str(plain), str(zipped)], progress=progress.append)
     assert counts == {"a": 1_000_000, "b": 1_000_010, "c": 10, "d": 1}
-    assert told == sorted(told)
-    assert len(told) > 2
-    assert told[-1] == plain.stat().st_size + zipped.stat().st_size
+    assert progress == sorted(progress)
+    assert len(progress) > 2
+    assert progress[-1] == plain.stat().st_size + zipped.stat().st_size
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
@@ -182,15 +180,15 @@ def test_a_byte_order_mark_takes_precedence_over_the_encoding(tmp_path, codec, p
     assert serial_count.count_parts(parts, "whitespace-3", "strict") == {"€": 2, "é": 1}
 
 
-def test_zstd_with_a_long_window(tmp_path):
-    # Given a frame that declares a 2 GiB window, as `zstd --long=31` does, with one raw block
+def test_a_zstd_file_with_a_2_gib_window_is_read(tmp_path):
+    """`zstd --long=31` declares such a window. This frame has a single uncompressed block."""
     path = tmp_path / "input"
     path.write_bytes(b"\x28\xb5\x2f\xfd\x00\xa8\x29\x00\x00a b a")
     assert serial_count.count_file(str(path)) == {"a": 2, "b": 1}
 
 
 @pytest.mark.parametrize("module", [bz2, lzma, file_text.zstd])
-def test_highly_compressed_streams(tmp_path, module):
+def test_a_stream_that_expands_to_several_chunks_is_read_completely(tmp_path, module):
     path = tmp_path / "input"
     path.write_bytes(module.compress(b"a " * 2 * file_text.CHUNK) * 2)
     assert serial_count.count_file(str(path)) == {"a": 4 * file_text.CHUNK}
