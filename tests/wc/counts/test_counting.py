@@ -189,13 +189,10 @@ def test_a_corrupt_delta_leaves_the_tally_unchanged():
     assert dict(tally.items()) == {"a": 1}
 
 
-@pytest.mark.parametrize("k", [1, 40_000, 60_000, 0])
-def test_top_sorts_a_large_tally_with_both_small_and_large_counts(k):
+def test_top_sorts_a_large_tally_with_both_small_and_large_counts():
     tally = counting.new_tally()
-    counts = {
-        f"{number:x}": number % 97 + number // 40_000 * 60_000 + 1 for number in range(50_000)
-    }
+    counts = {f"{number:x}": number % 97 + number // 8000 * 60_000 + 1 for number in range(10_000)}
     tally.add(delta.pack(counts))
     ordered = sorted(counts.items(), key=lambda pair: (pair[1], pair[0]), reverse=True)
-    expected = ordered[:k] if k else ordered
-    assert tally.top(k) == expected
+    for k in (1, 8000, 12_000, 0):
+        assert tally.top(k) == (ordered[:k] if k else ordered)

@@ -91,7 +91,9 @@ def test_a_corrupt_delta_with_a_valid_checksum_is_only_accepted_if_canonical():
     packed = delta.pack(SAMPLE)
     for at in range(20, len(packed)):
         for bit in range(8):
-            forged = with_valid_checksum(packed[:at] + bytes([packed[at] ^ 1 << bit]) + packed[at + 1 :])
+            forged = with_valid_checksum(
+                packed[:at] + bytes([packed[at] ^ 1 << bit]) + packed[at + 1 :]
+            )
             try:
                 counts = delta.unpack(forged)
             except delta.DeltaError:
@@ -117,7 +119,9 @@ def test_arbitrary_bytes_are_refused(noise):
 
 
 def body(words: int, total: int, widths: bytes, rest: bytes) -> bytes:
-    return with_valid_checksum(b"FLD\x02" + bytes(16) + struct.pack("<QQ", words, total) + widths + rest)
+    return with_valid_checksum(
+        b"FLD\x02" + bytes(16) + struct.pack("<QQ", words, total) + widths + rest
+    )
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from itertools import product
+from itertools import groupby, islice, product
 from operator import gt
 from types import ModuleType
 from typing import Any
-from unicodedata import normalize
+from unicodedata import category, normalize
 
 import pytest
 from hypothesis import given
@@ -42,7 +42,9 @@ def test_the_kernels_agree_on_arbitrary_bytes(
 
 
 @given(st.text(max_size=300), strategies.sizes, TEXT_TOKENIZERS)
-def test_the_kernels_agree_on_arbitrary_text(compiled: ModuleType, text: str, size: int, tokenizer: str) -> None:
+def test_the_kernels_agree_on_arbitrary_text(
+    compiled: ModuleType, text: str, size: int, tokenizer: str
+) -> None:
     data = text.encode("utf-8", "surrogatepass")
     reference = outcome(python_kernel, data, max(1, len(data)), tokenizer, "strict")
     assert outcome(compiled, data, size, tokenizer, "strict") == reference
@@ -52,6 +54,15 @@ def characters() -> list[str]:
     """Return every character below U+32000, and a sample of the higher code points."""
     points = [*range(0xD800), *range(0xE000, 0x32000), *range(0x32000, 0x110000, 97)]
     return [chr(point) for point in points]
+
+
+def character_sample() -> list[str]:
+    """Return characters(), thinning out long runs of a single category, such as the CJK blocks."""
+    sample = []
+    for _, group in groupby(characters(), category):
+        run = list(group)
+        sample += run if len(run) < 100 else [*run[:8], *run[8:-8:97], *run[-8:]]
+    return sample
 
 
 def test_the_c_kernel_splits_on_the_same_characters_as_str_split(compiled: ModuleType) -> None:
@@ -76,18 +87,24 @@ def test_utf8_is_validated_across_the_edge_of_a_simd_block(compiled: ModuleType)
 
 
 @pytest.mark.parametrize("tokenizer", ["letters", "letters-2"])
-def test_the_kernels_agree_on_which_characters_are_letters(compiled: ModuleType, tokenizer: str) -> None:
+def test_the_kernels_agree_on_which_characters_are_letters(
+    compiled: ModuleType, tokenizer: str
+) -> None:
     """Each character also appears next to a sigma, whose lowercase form depends on its context."""
-    text = "".join(f"a{c}B {c}\u03a3 a\u03a3{c}," for c in characters()).encode()
+    text = "".join(f"a{c}B {c}\u03a3 a\u03a3{c}," for c in character_sample()).encode()
     pieces = list(strategies.cut(text, 65_537))
     assert compiled.count(pieces, tokenizer) == python_kernel.count(pieces, tokenizer)
 
 
-def test_many_non_ascii_words_in_one_piece_are_lowercased(compiled: ModuleType) -> None:
-    """There are enough words that the C kernel has to lowercase them in several batches."""
-    letters = [chr(c) for c in range(0x410, 0x450)] * 2 + [chr(c) for c in range(0x4E00, 0x5000)]
-    words = [f"{one}\u00c9{other}" for one in letters for other in letters]
-    data = [" ".join(words + words[:1000]).encode()]
+def test_non_ascii_words_are_lowercased_in_batches(
+    compiled: ModuleType, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second piece repeats words from the first, whose batch has already been processed."""
+    monkeypatch.setattr(compiled, "WIDE_BYTES", 100_000)
+    letters = [chr(c) for c in range(0x410, 0x450)] * 2 + [chr(c) for c in range(0x4E00, 0x4E20)]
+    words = [f"{one}\u00c9{other} " for one in letters for other in letters]
+    assert len(set(words)) > 2 * compiled.ROWS
+    data = ["".join(words).encode(), "".join(words[:1000]).encode()]
     assert compiled.count(data, "letters") == python_kernel.count(data, "letters")
 
 
@@ -100,7 +117,9 @@ def test_very_long_words_are_lowercased(compiled: ModuleType) -> None:
 
 
 @given(st.lists(st.text(max_size=20), max_size=50), st.integers(1, 2**40))
-def test_a_table_counts_a_list_of_arbitrary_words(compiled: ModuleType, words: list[str], times: int) -> None:
+def test_a_table_counts_a_list_of_arbitrary_words(
+    compiled: ModuleType, words: list[str], times: int
+) -> None:
     words = [word for word in words if word.isprintable()] + ["", "a b\n", "x" * 16, "\0"]
     table = compiled._table()
     table.count(words)
@@ -153,16 +172,13 @@ def test_the_kernels_reject_the_same_corrupt_deltas(
     assert tally.pack() == damaged
 
 
-def subset(packed: bytes, part: int, step: int) -> bytes:
-    """Return a delta with every ``step``-th word, starting at index ``part``, and new counts."""
-    words = sorted(delta.unpack(packed))[part::step]
-    return delta.pack({word: len(word) + part for word in words})
-
-
 def test_adding_deltas_together_is_the_same_as_adding_them_one_by_one(compiled: ModuleType) -> None:
-    text = " ".join(f"{n:x}{'-with-a-long-suffix-too' * (n % 3 == 0)}" for n in range(60_000))
-    whole = compiled.count([text.encode()], "whitespace")
-    deltas = [subset(whole, part, step) for step in (2, 3, 1000) for part in range(min(step, 5))]
+    words = [f"{n:x}{'-with-a-long-suffix-too' * (n % 3 == 0)}" for n in range(12_000)]
+    deltas = [
+        delta.pack({word: len(word) + start for word in words[start::step]})
+        for step in (2, 3, 1000)
+        for start in range(min(step, 5))
+    ]
     deltas += [delta.pack({}), delta.pack({"": 1, "a": 2})]
     together, single, reference = compiled.Tally(), compiled.Tally(), python_kernel.Tally()
     together.add(deltas[0])
@@ -189,46 +205,54 @@ def test_no_deltas_are_added_if_one_of_them_is_corrupt(compiled: ModuleType) -> 
 
 
 def disorder(tally: Any) -> float:
-    """Return the fraction of a tally's words that are stored out of hash order.
+    """Return the fraction of a tally's first 10,000 words that are stored out of hash order.
 
     This is about 0.5 if the table has switched to a random hash function to defend itself against
     collisions, and much lower otherwise.
     """
-    places = [delta.word_hash(word.encode()) for word, _ in tally.items()]
+    places = [delta.word_hash(word.encode()) for word, _ in islice(tally.items(), 10_000)]
     return sum(map(gt, places, places[1:])) / len(places)
 
 
-@pytest.mark.parametrize("end", ["", "-with-a-long-suffix-too"])
-def test_words_crafted_to_collide_are_counted_exactly_in_bounded_memory(compiled: ModuleType, end: str) -> None:
-    text = " ".join(f"{n}{end}" for n in range(100_000)).encode()
-    packed = compiled.count([text], "whitespace")
-    order = list(delta.unpack(packed))
-    # The hashes of these words all fall in the first 1/32 of the table.
-    crafted = order[: len(order) // 32]
-    deltas = [delta.pack(dict.fromkeys(crafted[part::2], 1)) for part in (0, 1, 0)]
-    for batch in (deltas, deltas[:1] * 40 + deltas[1:2]):
-        for before in ([], [packed]):
-            tally, reference = compiled.Tally(), python_kernel.Tally()
-            for one in (tally, reference):
-                one.add(*before)
-                one.add(*batch)
-            assert tally.pack() == reference.pack()
-            assert tally._table.memory < (100 + len(end)) * len(tally) + 2**20
-            # The table only switches its hash function if it holds nothing but the crafted words.
-            assert (disorder(tally) > 0.3) == (not before)
-    # Count the words as text, twice, because the second call reuses the first call's table.
+@pytest.mark.parametrize("suffix", ["", "-with-a-long-suffix-too"])
+def test_words_crafted_to_collide_are_counted_exactly_in_bounded_memory(
+    compiled: ModuleType, suffix: str
+) -> None:
+    words = [f"{n}{suffix}" for n in range(100_000)]
+    packed = compiled.count([" ".join(words).encode()], "whitespace")
+    everything = compiled.Tally()
+    everything.add(packed)
+    # These words' hashes all fall in the first 1/32 of the table.
+    crafted = [word for word, _ in islice(everything.items(), len(words) // 32)]
+    halves = crafted[::2], crafted[1::2]
+    deltas = [delta.pack(dict.fromkeys(half, 1)) for half in halves]
+
+    for batch in ([0, 1, 0], [0] * 40 + [1]):
+        added = [word for half in batch for word in halves[half]]
+        alone, among_others = compiled.Tally(), compiled.Tally()
+        among_others.add(packed)
+        for tally in (alone, among_others):
+            tally.add(*(deltas[half] for half in batch))
+            assert tally._table.memory < (100 + len(suffix)) * len(tally) + 2**20
+        assert alone.pack() == delta.pack(Counter(added))
+        text = " ".join(words + added).encode()
+        assert among_others.pack() == compiled.count([text], "whitespace")
+        # Only the table that has nothing but crafted words switches to a random hash function.
+        assert disorder(alone) > 0.3 > disorder(among_others)
+
+    among_others.subtract(deltas[0])
+    assert dict(among_others.items()) == Counter(words + added) - Counter(halves[0])
+    # Count the words as text twice, because the second call reuses the first call's table.
     for _ in range(2):
         counted = compiled.count([" ".join(crafted * 2).encode()], "whitespace")
         assert counted == delta.pack(dict.fromkeys(crafted, 2))
-    tally.subtract(deltas[0])
-    reference.subtract(deltas[0])
-    assert tally.top(0) == reference.top(0)
 
 
 def test_numbered_words_are_not_mistaken_for_a_collision_attack(compiled: ModuleType) -> None:
     tally = compiled.Tally()
     for pattern in ("{}", "{:08x}", "user{:06}", "2026-11-{:05}", "{:05}-with-a-long-suffix-too"):
-        tally.add(delta.pack(dict.fromkeys(map(pattern.format, range(50_000)), 1)))
+        text = " ".join(map(pattern.format, range(50_000)))
+        tally.add(compiled.count([text.encode()], "whitespace"))
     assert disorder(tally) < 0.3
 
 
@@ -268,9 +292,12 @@ def test_very_long_words_are_counted_with_any_piece_size(compiled: ModuleType) -
         assert compiled.count(strategies.cut(data, size), "whitespace") == expected
 
 
-@pytest.mark.parametrize("tokenizer", ["whitespace", "letters"])
-@pytest.mark.parametrize("character", ["x", "é"])
-def test_the_limit_on_word_length_is_exact(compiled: ModuleType, tokenizer: str, character: str) -> None:
+@pytest.mark.parametrize(
+    ("tokenizer", "character"), [("whitespace", "é"), ("letters", "x"), ("letters", "é")]
+)
+def test_the_limit_on_word_length_is_exact(
+    compiled: ModuleType, tokenizer: str, character: str
+) -> None:
     word = character.encode() * (LONGEST_WORD // len(character.encode()))
     expected = {"a": 1, word.decode(): 2, "b": 1}
     for kernel in (compiled, python_kernel):

@@ -8,13 +8,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.wc.counts.test_word_order import MANY, same_hash
+from tests.wc.counts.test_word_order import SHORT_COLLISIONS
 from tests.wc.support import strategies
 from wc.counts import delta, lookup
 from wc.counts.lookup import Lookup
 
 
-@given(st.lists(strategies.counts, max_size=4), strategies.counts, st.lists(strategies.words, min_size=1))
+@given(
+    st.lists(strategies.counts, max_size=4),
+    strategies.counts,
+    st.lists(strategies.words, min_size=1),
+)
 def test_a_lookup_adds_and_subtracts_deltas(
     many: list[dict[str, int]], subtracted: dict[str, int], other_words: list[str]
 ) -> None:
@@ -29,11 +33,11 @@ def test_a_lookup_adds_and_subtracts_deltas(
 
 
 @pytest.mark.parametrize("guesses", [lookup.GUESSES, 0, 1])
-def test_every_word_in_a_large_delta_is_found_despite_hash_collisions(monkeypatch: pytest.MonkeyPatch, guesses: int) -> None:
+def test_every_word_in_a_large_delta_is_found_despite_hash_collisions(
+    monkeypatch: pytest.MonkeyPatch, guesses: int
+) -> None:
     monkeypatch.setattr(lookup, "GUESSES", guesses)
-    colliding = [word.decode() for word in same_hash([f"{n:x}".encode() for n in range(MANY)])]
-    assert colliding
-    words = [*colliding, *(f"word-{n}" for n in range(2000)), "long " * 60]
+    words = [*SHORT_COLLISIONS, *(f"word-{n}" for n in range(2000)), "long " * 60]
     counts = {word: number for number, word in enumerate(words, 1)}
     found = Lookup([*words, *(f"no-{word}" for word in words)])
     found.add(delta.pack(counts))

@@ -9,8 +9,11 @@ import pytest
 from wc.counts import delta, python_kernel
 from wc.counts.delta import word_hash
 
-#: More than enough for some pairs of 32 bits to be equal: 2^34 / 2^33 are to be expected.
-MANY = 2**17
+#: Pairs of words with the same hash. Words of more than 15 bytes are hashed in a different way.
+SHORT_COLLISIONS = ["9b7", "1895c", "18bb", "1e53b"]
+LONG_COLLISIONS = [
+    f"{prefix}-of-more-than-fifteen-bytes" for prefix in ("8639", "17463", "ab36", "1c238")
+]
 
 
 @pytest.mark.parametrize(
@@ -30,18 +33,12 @@ def test_the_hash_function_is_stable(word: str, hashed: int) -> None:
     assert word_hash(word.encode()) == hashed
 
 
-def same_hash(words: list[bytes]) -> list[bytes]:
-    """Those words whose hash another one has."""
-    by_hash: dict[int, list[bytes]] = {}
-    for word in words:
-        by_hash.setdefault(word_hash(word), []).append(word)
-    return [word for group in by_hash.values() if len(group) > 1 for word in group]
-
-
-@pytest.mark.parametrize("end", ["", " of more than fifteen bytes".replace(" ", "-")])
-def test_words_with_the_same_hash_are_ordered_by_their_bytes(compiled: ModuleType, end: str) -> None:
-    colliding = same_hash([f"{n:x}{end}".encode() for n in range(MANY)])
-    assert colliding
+@pytest.mark.parametrize("words", [SHORT_COLLISIONS, LONG_COLLISIONS], ids=["short", "long"])
+def test_words_with_the_same_hash_are_ordered_by_their_bytes(
+    compiled: ModuleType, words: list[str]
+) -> None:
+    colliding = [word.encode() for word in words]
+    assert len(set(map(word_hash, colliding))) == len(words) // 2
     text = b" ".join(sorted(colliding, reverse=True))
     packed = compiled.count([text], "whitespace")
     assert packed == python_kernel.count([text], "whitespace")
@@ -55,7 +52,7 @@ def test_words_with_the_same_hash_are_ordered_by_their_bytes(compiled: ModuleTyp
 def test_a_delta_with_colliding_words_in_the_wrong_order_is_rejected(
     compiled: ModuleType,
 ) -> None:
-    first, second = same_hash([f"{n:x}".encode() for n in range(MANY)])[:2]
+    first, second = (word.encode() for word in SHORT_COLLISIONS[:2])
     packed = delta.pack({first.decode(): 1, second.decode(): 1})
     lower, upper = sorted([first, second])
     assert packed.endswith(lower + upper)

@@ -31,7 +31,7 @@ states = st.builds(
 histories = st.lists(st.tuples(st.sampled_from("PPPN"), any_dot), max_size=30)
 # All examples share the same servers, but each one creates its own job.
 on_servers = settings(
-    max_examples=15,
+    max_examples=settings().max_examples // 5,
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 
@@ -40,7 +40,9 @@ on_servers = settings(
 
 
 @given(states, states, states)
-def test_merge_is_commutative_associative_and_idempotent(a: PNCounter, b: PNCounter, c: PNCounter) -> None:
+def test_merge_is_commutative_associative_and_idempotent(
+    a: PNCounter, b: PNCounter, c: PNCounter
+) -> None:
     assert a.merge(b) == b.merge(a)
     assert a.merge(b).merge(c) == a.merge(b.merge(c))
     assert a.merge(a) == a == a.merge(PNCounter())
@@ -177,7 +179,9 @@ def test_repair_merges_states_like_the_model(
 
 @on_servers
 @given(mine=histories, theirs=histories)
-def test_replicas_have_equal_digests_exactly_when_their_states_are_equal(new_job: Any, mine: list[Any], theirs: list[Any]) -> None:
+def test_replicas_have_equal_digests_exactly_when_their_states_are_equal(
+    new_job: Any, mine: list[Any], theirs: list[Any]
+) -> None:
     job = new_job()
     for name, history in (("h1", mine), ("h2", theirs), ("h3", theirs[::-1])):
         for side, dot in history:

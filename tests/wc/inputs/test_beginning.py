@@ -66,7 +66,9 @@ def rejection(path: Path, errors: str) -> str:
     ids=lambda value: value if isinstance(value, str) else "file",  # gzip data has a timestamp
 )
 @pytest.mark.parametrize("errors", ["strict", "replace"])
-def test_a_file_that_is_not_text_is_rejected_with_the_reason(tmp_path: Path, content: bytes, reason: str, errors: str) -> None:
+def test_a_file_that_is_not_text_is_rejected_with_the_reason(
+    tmp_path: Path, content: bytes, reason: str, errors: str
+) -> None:
     (tmp_path / "a").write_bytes(content)
     assert rejection(tmp_path / "a", errors).startswith(reason)
 
@@ -119,7 +121,9 @@ def test_text_may_start_like_a_binary_format(tmp_path: Path, start: str) -> None
         ),
     ],
 )
-def test_the_error_suggests_the_likely_encoding(tmp_path: Path, text: str, encoding: str, word: str) -> None:
+def test_the_error_suggests_the_likely_encoding(
+    tmp_path: Path, text: str, encoding: str, word: str
+) -> None:
     path, content = tmp_path / "a", text.encode(encoding)
     path.write_bytes(content)
     at = next(at for at, byte in enumerate(content) if byte > 127)

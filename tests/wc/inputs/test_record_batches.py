@@ -45,7 +45,9 @@ def test_batches_contain_whole_records(tmp_path: Path, line_end: str, begin: str
 @pytest.mark.parametrize(
     "codec", ["utf-8-sig", "utf-16", "utf-32", "utf-16-be", "cp1251", "cp932", "iso2022_jp"]
 )
-def test_a_spreadsheet_export_is_batched_in_any_encoding(tmp_path: Path, codec: str, line_end: str) -> None:
+def test_a_spreadsheet_export_is_batched_in_any_encoding(
+    tmp_path: Path, codec: str, line_end: str
+) -> None:
     """In cp932, the second byte of "л" is the same as the separator, "|"."""
     rows = ["Отчёт|", "id|Твит", "1|чай", '2|"л\nл"', "|", '3|л"', "|", "|", "|", ""]
     path = tmp_path / "tweets.csv"

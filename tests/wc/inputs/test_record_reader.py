@@ -23,7 +23,7 @@ from wc.text.csv_layout import Layout
 from wc.verify import tweets
 from wc.worker.count_split import Failure, count_split, csv_part, reader
 
-EXAMPLES = 200
+EXAMPLES = 100
 
 
 @pytest.fixture

@@ -120,7 +120,9 @@ def test_a_key_may_contain_a_double_colon(bucket: Bucket) -> None:
     assert storage.status(f"simplecache::{bucket.url('plain')}").size == 4
 
 
-def test_the_error_explains_how_to_provide_missing_credentials(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_explains_how_to_provide_missing_credentials(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     bucket.refuse = lambda _: (404, "NotFound")

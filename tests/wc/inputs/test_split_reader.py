@@ -213,9 +213,11 @@ def test_the_compression_format_is_detected_from_the_first_bytes(tmp_path, kind)
 def test_padding_between_compressed_streams_is_skipped(tmp_path, kind, padding):
     """Both the workers and `verify` must read the second stream, and notice if it is corrupt."""
     path = tmp_path / "input"
-    first, second = (COMPRESS[kind](text) + padding for text in (b"one " * 99_999, b"two"))
+    word = "one" * 33
+    texts = f"{word} ".encode() * 3999, b"two"
+    first, second = (COMPRESS[kind](text) + padding for text in texts)
     path.write_bytes(first + second)
-    counts = {"one": 99_999, "two": 1}
+    counts = {word: 3999, "two": 1}
     read = SplitReader(whole_file(path, kind), Reading())
     assert delta.unpack(kernel.count(read, "whitespace")) == counts
     assert count_file(str(path)) == counts

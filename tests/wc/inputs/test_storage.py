@@ -68,7 +68,9 @@ def url() -> Iterator[str]:
     server.server_close()
 
 
-def test_a_file_on_a_web_server_is_split_and_checked_for_changes(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_on_a_web_server_is_split_and_checked_for_changes(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     manifest = Manifest(17, expand(url, Reading()))
     splits = [split for _, split in manifest.splits(1, manifest.total)]
     texts = [b"".join(SplitReader(split, Reading())) for split in splits]  # type: ignore[arg-type]
@@ -130,7 +132,9 @@ assert storage.open_file(sys.argv[1]).read(3) == b"one"
 
 
 def test_a_program_exits_cleanly_right_after_reading_a_url(url: str) -> None:
-    subprocess.run([sys.executable, "-c", EXIT_DURING_CALLBACK, url], cwd=CHECKOUT, check=True, timeout=60)
+    subprocess.run(
+        [sys.executable, "-c", EXIT_DURING_CALLBACK, url], cwd=CHECKOUT, check=True, timeout=60
+    )
 
 
 def test_a_glob_is_expanded_in_an_fsspec_file_system() -> None:

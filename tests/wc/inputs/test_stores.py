@@ -57,7 +57,9 @@ def serve() -> Iterator[Callable[[Answer], str]]:
         server.server_close()
 
 
-def test_s3_folder_markers_are_skipped_but_empty_files_are_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_s3_folder_markers_are_skipped_but_empty_files_are_not(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The S3 console creates an empty object such as `in/sub/` for each new folder."""
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()

@@ -31,7 +31,9 @@ ROWS = "1,green tea,en\n2,tea,en\n"
         ('[{"text": "tea"}]\n', r"jq -r '\.\[\] \| \[.text\] \| @csv'"),
     ],
 )
-def test_an_invalid_csv_file_is_rejected_with_the_reason(tmp_path: Path, text: str, reason: str) -> None:
+def test_an_invalid_csv_file_is_rejected_with_the_reason(
+    tmp_path: Path, text: str, reason: str
+) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text(text, newline="")
     with pytest.raises(InputError, match=f"{path} .*{reason}"):

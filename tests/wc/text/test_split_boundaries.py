@@ -1,7 +1,7 @@
 """Split boundaries are moved so that they never cut a word or a character in two."""
 
 import re
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -27,11 +27,9 @@ def regions(data, size):
 
 
 def test_the_space_pattern_matches_the_same_characters_as_str_split():
-    for code in range(0x110000):
-        if 0xD800 <= code <= 0xDFFF:
-            continue
-        encoded = chr(code).encode()
-        assert bool(split_boundaries._SPACE.fullmatch(encoded)) == (not chr(code).split())
+    text = "".join(map(chr, chain(range(0xD800), range(0xE000, 0x110000))))
+    found = [match.group().decode() for match in split_boundaries._SPACE.finditer(text.encode())]
+    assert found == strategies.SPACES
 
 
 def test_the_character_pattern_agrees_with_pythons_utf8_decoder():

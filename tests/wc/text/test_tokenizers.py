@@ -11,8 +11,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from faultline.jobs.planning.specifying import WORD_RULES
-from tests.wc.support import csv_truth
-from tests.wc.support import strategies
+from tests.wc.support import csv_truth, strategies
 from wc.text.csv_header import BadRecord
 from wc.text.tokenizers import TOKENIZERS, tokenizer
 from wc.text.unicode_14 import later_character
@@ -91,7 +90,9 @@ def test_every_code_point_is_classified_by_its_unicode_category():
         ("\ufeffThe end.\ufeffThe \ufeff mill", "the end the mill", "The end. The mill"),
     ],
 )
-def test_newer_versions_handle_combining_marks_and_byte_order_marks(text: str, letters: str, whitespace: str | None, size: int) -> None:
+def test_newer_versions_handle_combining_marks_and_byte_order_marks(
+    text: str, letters: str, whitespace: str | None, size: int
+) -> None:
     for rules in (2, 3):
         assert words(f"letters-{rules}", text, size) == letters.split()
         assert words(f"whitespace-{rules}", text, size) == (whitespace or text).split()

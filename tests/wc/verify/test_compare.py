@@ -1,10 +1,11 @@
-"""One host recounts for all origins, and a replica names each word that differs from a table."""
+"""The commands that `verify` runs on the hosts, to recount a job and compare the counts."""
 
 import json
 from collections import Counter
 
 import pytest
 
+from tests.wc.stepping.cluster import stepped_cluster
 from wc.backends.redis.result_store import ResultStore
 from wc.verify import word_table
 
@@ -15,19 +16,22 @@ WORDS = Counter(" ".join(TEXTS).split())
 
 
 @pytest.fixture(scope="module")
-def counted(servers, tmp_path_factory):
-    """Two jobs with a file on each origin: `top` publishes a, b and d, `all` every word."""
+def counted(tmp_path_factory):
+    """A cluster with three finished jobs. The job `top` only publishes the words a, b and d."""
     folder = tmp_path_factory.mktemp("texts")
     for number, text in enumerate(TEXTS):
         (folder / f"{number}.txt").write_bytes(text.encode())
-    servers.start()
-    for name, publish in (("top", 3), ("all", 0)):
-        servers.submit(name, f"{folder}/*.txt", publish=publish)
-        servers.wait(name)
-    return servers
+    with stepped_cluster() as cluster:
+        cluster.start()
+        for name, publish in (("top", 3), ("all", 0), ("old", 0)):
+            cluster.submit(name, f"{folder}/*.txt", publish=publish)
+            cluster.wait(name)
+        for process in cluster.processes:
+            process.kill()  # so that no driver repairs the damage that the tests do
+        yield cluster
 
 
-def test_one_host_recounts_for_all(counted, tmp_path):
+def test_one_host_can_recount_the_files_of_all_hosts(counted, tmp_path):
     out = tmp_path / "table"
     options = ("--job", "all", "--out", str(out), "--sum", "h1", "h2", "h3")
     answer = counted.ask(counted.nodes[0], "recount", *options)
@@ -35,23 +39,21 @@ def test_one_host_recounts_for_all(counted, tmp_path):
     assert (answer["files"], answer["words"], answer["tokens"]) == (3, 5, 12)
 
 
-def test_an_outdated_manifest_is_refused(cluster, tmp_path):
-    # Given a replica that knows of a later revision of h2's files than its copy has
-    (tmp_path / "in.txt").write_text("a")
-    cluster.start()
-    cluster.submit("old", str(tmp_path / "in.txt"))
-    cluster.wait("old")
-    ResultStore(cluster.client("h1"), "old").seal("h2", 1, 1, 0)
+def test_recounting_from_an_outdated_manifest_is_refused(counted, tmp_path):
+    # Tell h1 about a newer revision of h2's file list than the copy that it has.
+    ResultStore(counted.client("h1"), "old").seal("h2", 1, 1, 0)
     options = ("--job", "old", "--out", str(tmp_path / "table"), "--sum", "h1", "h2")
     with pytest.raises(AssertionError, match="h2's manifest is out of date"):
-        cluster.ask(cluster.nodes[0], "recount", *options)
+        counted.ask(counted.nodes[0], "recount", *options)
 
 
 @pytest.mark.parametrize("job", ["top", "all"])
 @pytest.mark.parametrize(
     "change", [{}, {"a": 5}, {"c": 3}, {"\xe9": 0}, {"new": 1}, {"\xe9": 0, "new": 1}]
 )
-def test_a_table_gives_the_answer_of_one_object(counted, tmp_path, monkeypatch, job, change):
+def test_compare_finds_the_same_differences_in_a_table_as_in_a_json_object(
+    counted, tmp_path, monkeypatch, job, change
+):
     monkeypatch.setattr(word_table, "LINE_WORDS", 2)
     expected = +Counter(dict(WORDS) | change)
     (tmp_path / "table").write_bytes(b"".join(word_table.lines(expected)))
@@ -63,8 +65,8 @@ def test_a_table_gives_the_answer_of_one_object(counted, tmp_path, monkeypatch, 
     assert merged == [[word, change[word], WORDS[word]] for word in sorted(change)]
 
 
-def test_a_set_with_right_counts_of_the_wrong_words(counted, tmp_path):
-    # Given c in the place of d, which has the same count and comes first
+def test_publishing_the_wrong_one_of_two_tied_words_is_detected(counted, tmp_path):
+    """The words c and d have the same count, but only d belongs in the top three."""
     store = ResultStore(counted.client("h3"), "top")
     swap = counted.client("h3").pipeline()
     swap.zrem(store.keys.counts, "d").zadd(store.keys.counts, {"c": 2}).execute()

@@ -15,8 +15,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from tests.wc.support import csv_truth
-from tests.wc.support import strategies
+from tests.wc.support import csv_truth, strategies
 from wc.counts import delta, kernel
 from wc.verify import csv_dialect, file_text, serial_count
 from wc.verify import tweets as tweets_recount
