@@ -1,235 +1,192 @@
-"""Map-reduce on the cluster: the same bytes as one process gives, whatever breaks."""
+"""`fab map-reduce --engine cluster`, on one host with one worker.
+
+test_map_reduce_faults.py runs a job on several hosts.
+"""
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import signal
-import subprocess
-import sys
-from collections import Counter
-from collections.abc import Callable
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from psutil import process_iter
 
-from tests.end_to_end.conftest import Corpus
-from tests.end_to_end.support import (
-    admin,
-    answer_of,
-    applied,
-    count_of,
-    ended,
-    host_names,
-    jobs_on_disk,
-    same,
-    start,
-    until,
-)
-from tests.netns import CHECKOUT, TestCluster
+from provision.build.packages import install_in_cache
+from tests.end_to_end.support import ended, jobs_on_disk, start, until
+from tests.netns import TestCluster, netns_cluster
+from tests.provision.build import own_wheels
+from tests.wc.mapreduce import project, shipped_app
+from tests.wc.mapreduce.project import MAP, REDUCE, write
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
-APPS = CHECKOUT / "apps"
-#: In a fault's middle there has to be something left to do.
-SLOW_APP = """
-import time
-
-def map(place, line):
-    if place[1] == 0 or place[1] % 50 == 0:
-        time.sleep(0.01)
-    yield int(line) % 1000, int(line)
-
-def reduce(remainder, numbers):
-    time.sleep(0.002)
-    numbers = list(numbers)
-    yield sum(numbers), max(numbers)
-"""
-
-
-TASKS = ("--maps", "30", "--reduces", "12")
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
-def slow(public: Path) -> tuple[Path, dict[str, bytes]]:
-    """A folder with an app that takes its time and its numbers; and the output."""
-    folder = public / "slow"
-    folder.mkdir(mode=0o755)
-    (folder / "app.py").write_text(SLOW_APP)
-    (folder / "numbers").write_text("".join(f"{n * 7919 % 100_003}\n" for n in range(20_000)))
-    expected = sequential(folder / "app.py", f"{folder}/numbers", folder / "one", *TASKS)
-    return folder, expected
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+    workers = {"per_host": 1, "max_deliveries": 2}
+    folder = tmp_path_factory.mktemp("map-reduce")
+    with netns_cluster(folder, 1, workers=workers, repair={"interval_seconds": 0}) as cluster:
+        cluster.fab("provision")
+        yield cluster
+
+
+@pytest.fixture
+def wheels(cluster: TestCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make tinywheel the only package that pip can find, once the cluster is provisioned."""
+    own_wheels.index(tmp_path, monkeypatch, {"tinywheel": []})
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
 
 
 def parts(output: Path) -> dict[str, bytes]:
+    """Return the contents of every file in an output directory."""
     return {path.name: path.read_bytes() for path in output.iterdir()}
 
 
 def one_part(content: bytes) -> dict[str, bytes]:
+    """Return the files that a job with a single reduce task should write."""
     return {f"_CONTENTS-1-parts-{len(content)}-bytes": b"", "_SUCCESS": b"", "part-00000": content}
 
 
-def sequential(app: Path, pattern: str, output: Path, *options: str) -> dict[str, bytes]:
-    """What one process makes."""
-    given = ["--app", app, "--input", pattern, "--output", output, *options]
-    subprocess.run([sys.executable, "-m", "wc.mapreduce", *map(str, given)], check=True)
-    return parts(output)
-
-
-def options(app: Path, pattern: str, output: Path, *more: str) -> tuple[str, ...]:
+def options(app: Path, pattern: str, output: Path | str, *more: str) -> tuple[str, ...]:
     given = ("--app", app, "--input", pattern, "--output", output)
     return ("--engine", "cluster", *map(str, given), *more)
 
 
-def test_words_are_the_same_as_of_other_engines_and_of_start_job(
-    cluster: TestCluster, bible: Corpus, folder: Path
+def job(folder: Path, *more: str) -> tuple[str, ...]:
+    """Return the options to run app.py on the input in*, both of which are in ``folder``."""
+    return options(folder / "app.py", f"{folder}/in*", folder / "out", *more)
+
+
+def error_of(cluster: TestCluster, given: tuple[str, ...], code: int) -> str:
+    return cluster.json("map-reduce", *given, code=code)["error"]["message"]
+
+
+def unwrapped(text: str) -> str:
+    return " ".join(text.split())
+
+
+@pytest.mark.usefixtures("wheels")
+def test_a_job_with_files_and_packages_can_be_resumed_and_verified(
+    cluster: TestCluster, folder: Path, tmp_path: Path
 ) -> None:
-    app, more = APPS / "wordcount.py", ("--maps", "5", "--reduces", "3")
-    expected = sequential(app, bible.glob, folder / "one", *more)
-    given = options(app, bible.glob, folder / "words", *more, "--name", "mr-words")
-    done = cluster.fab("map-reduce", *given, "--json")
-    answer = json.loads(done.stdout)
-    tasks_done = re.findall(r"^h\d worker-\d +(\d+) ", done.stderr, re.MULTILINE)
-    assert sum(map(int, tasks_done)) >= answer["maps"] + 3  # speculation may repeat a task
-    assert parts(folder / "words") == expected
-    assert (answer["lines"], answer["reduces"], answer["differ"]) == (
-        sum(content.count(b"\n") for content in expected.values()), 3, []
-    )  # fmt: skip
-    assert cluster.json("verify", "--job", "mr-words")["verdict"] == "valid"
-    counts: Counter[str] = Counter()
-    for content in expected.values():
-        for line in content.decode().splitlines():
-            word, number = line.split("\t")
-            counts[word.lower()] += int(number)
-    letters = cluster.json(
-        "start-job", "--input", bible.glob, "--tokenizer", "letters", "--top", "all"
-    )
-    assert same(count_of(letters), counts)
-    # Only what is asked for is left
-    assert ".mr-words" not in jobs_on_disk(cluster)
-    assert "mr-words" in cluster.fab("verify", "--job", "mr-words").stdout
-    assert "only ran the map" in cluster.fab("verify", "--job", "mr-words-map", code=2).stdout
-    (folder / "words/part-00001").write_bytes(b"")
-    assert "part-00001" in cluster.fab("verify", "--job", "mr-words", code=1).stdout
-    found = cluster.json("verify", "--job", "mr-words", code=1)
-    assert (found["verdict"], found["differences"]) == ("invalid", ["part-00001"])
+    tmp_path.chmod(0o700)  # so that the worker can only use the uploaded copy of the app
+    app, data = shipped_app.create(tmp_path, folder), tmp_path / "data/skip.txt"
+    given = options(app, f"{folder}/*.txt", folder / "out", *shipped_app.OPTIONS, "--name", "mr")
+
+    # Press Ctrl-C during the map phase.
+    with cluster.hold("h1", "after-commit") as held:
+        process = start(cluster, *given, command="map-reduce")
+        held.wait()
+        os.killpg(process.pid, signal.SIGINT)
+        out, _ = ended(process, 130)
+    assert "the same command with --name mr" in unwrapped(out)
+
+    # The job cannot be resumed while one of the app's files is different.
+    original = data.read_text()
+    data.write_text("10,1\n")
+    assert "its files" in error_of(cluster, given, 2)
+    data.write_text(original)
+
+    # Changes to the options and the input are ignored, with a warning.
+    (folder / "added.txt").write_text("1,1\n")
+    changed = ["7" if word == "3" else word for word in given]
+    maps, speculation, added = cluster.json("map-reduce", *changed, "--no-speculation")["warnings"]
+    assert "--maps was ignored" in maps
+    assert "without --no-speculation" in speculation
+    assert f"{folder}/added.txt was added" in added
+    assert parts(folder / "out") == one_part(shipped_app.expected_output().encode())
+    assert "already exists" in error_of(cluster, given, 2)
+
+    # `verify` uses the job's copy of the app's files, and `delete-job` removes that copy.
+    app.with_name("helper.py").unlink()
+    data.write_text("10,1\n")
+    assert cluster.json("verify", "--job", "mr")["verdict"] == "valid"
+    cluster.fab("delete-job", "--job", "mr")
+    assert not list(cluster.folder("h1").glob("jobs/*mr*/app*"))
 
 
-def test_the_same_bytes_whatever_breaks(
-    cluster: TestCluster, slow: tuple[Path, dict[str, bytes]], folder: Path
-) -> None:
-    """Given a slow worker, a host that is cut off and killed workers in the map phase, and a killed
-    Redis and killed workers in the reduce phase."""
-    place, expected = slow
-    given = options(place / "app.py", f"{place}/numbers", folder / "out", *TASKS, "--name", "mr")
-    process = start(cluster, *given, "--json", command="map-reduce")
+def test_failed_tasks_are_reported_with_their_causes(cluster: TestCluster, folder: Path) -> None:
+    source = "import os\ndef map(place, line):\n    print('now', line)\n    yield eval(line), 1\n"
+    # Each of the first three files fills a map task. The 20 small files share the fourth task.
+    files = {
+        "in-error": "10\nint('x')".ljust(100),
+        "in-killed": "os.kill(os.getpid(), 9)".ljust(100),
+        "in-valid": "1".ljust(100),
+        **{f"in{number:02}": "os._exit(3)" if number == 7 else "1\n" for number in range(20)},
+    }
+    write(folder, {"app.py": source + REDUCE, **files})
+    done = cluster.fab("map-reduce", *job(folder, "--name", "fails", "--maps", "3"), code=1)
 
-    def kill(names: Callable[[str], bool]) -> None:
-        for host in host_names(cluster):
-            for name, pid in cluster.programs(host).items():
-                if names(name):
-                    os.kill(pid, signal.SIGKILL)
-
-    until(lambda: applied(admin(cluster, "h1"), "mr-map", "h1"))
-    cluster.fab("slow-worker", "--unmeasured", "--cpu", "2", "--host", "h1", "--for", "20")
-    cluster.fab("partition", "--isolate", "h3", "--for", "5")
-    kill(lambda name: name == "workers:worker-1")
-    until(lambda: applied(admin(cluster, "h1"), "mr", "h1"))
-    os.kill(cluster.programs("h2")["redis"], signal.SIGKILL)
-    kill(lambda name: name == "workers:worker-0")
-    answer = answer_of(process)
-    assert parts(folder / "out") == expected
-    assert answer["differ"] == []
-    cluster.fab("restore-worker")
-    cluster.fab("heal")
-    until(lambda: all(cluster.all_run(host.name) for host in cluster.inventory.hosts))
-
-
-def test_an_app_that_fails(cluster: TestCluster, folder: Path) -> None:
-    """Given an app that prints, and one record it does not understand. Expect its line, the file
-    and the record to be named, what it printed to be shown, and nothing to be left."""
-    app = folder / "app.py"
-    app.write_text(
-        "def map(place, line):\n    print('now', line)\n    yield int(line), 1\n\n"
-        "def reduce(number, ones):\n    yield sum(ones)\n"
-    )
-    (folder / "numbers").write_text("10\nx\n9\n")
-    given = options(app, f"{folder}/numbers", folder / "out", "--name", "mr-fails")
-    process = start(cluster, *given, command="map-reduce")
-    out, err = ended(process, 1)
-    where = f"{app}, line 3: map() failed on the record at {folder}/numbers, byte 3"
-    assert where in " ".join(out.split())
-    assert "fab logs --job mr-fails-map" in " ".join(err.split())
-    assert "now x" in cluster.fab("logs", "--job", "mr-fails-map").stdout
+    summary = unwrapped(done.stdout)
+    assert "4 splits" in summary
+    where = f"{folder}/app.py, line 4: map() failed on the record at {folder}/in-error, byte 3"
+    assert where in summary
+    assert "killed by SIGKILL" in summary
+    assert "exit code 3" in summary
+    assert f"{folder}/in07" in summary
+    assert "fab logs --job fails-map" in unwrapped(done.stderr)
+    assert "now int('x')" in cluster.fab("logs", "--job", "fails-map").stdout
     assert not (folder / "out").exists()
-    assert ".mr-fails" not in jobs_on_disk(cluster)
-    # If it may be skipped, the rest is done
-    given = options(app, f"{folder}/numbers", folder / "out", "--skip-bad-records", "1")
-    answer = cluster.json("map-reduce", *given)
-    assert (answer["lines"], len(answer["skipped"])) == (2, 1)
-    assert where in answer["skipped"][0]
-    (folder / "numbers").write_text("x\n")
-    given = options(app, f"{folder}/numbers", folder / "none", "--skip-bad-records", "1")
-    assert "nothing to reduce" in cluster.json("map-reduce", *given, code=1)["error"]["message"]
+    assert ".fails" not in jobs_on_disk(cluster)
 
 
-def test_checks_and_warnings_are_the_same_as_on_other_engines(
+def test_a_task_that_hangs_times_out(cluster: TestCluster, folder: Path) -> None:
+    source = "import time\ndef map(place, line): time.sleep(600)\n"
+    write(folder, {"app.py": source + REDUCE, "in": "text"})
+    done = cluster.fab("map-reduce", *job(folder, "--task-timeout", "0.1s"), code=1)
+    assert "timed out after 0.1 s" in unwrapped(done.stdout)
+    assert "--task-timeout" in done.stdout
+
+
+def test_input_options_and_warnings_work_as_on_other_engines(
     cluster: TestCluster, folder: Path
 ) -> None:
-    (folder / "in").write_bytes(b"\xef\xbb\xbfheader\n1\n2\n6 \xff\n")
+    """The app is given by a relative path, and reads an undeclared file that is next to it."""
     source = """
 from collections import namedtuple
+from pathlib import Path
+KEY = Path(__file__).with_name("key.txt").read_text()
 Row = namedtuple("Row", "number")
 def map(place, line):
-    if place[1]: yield "mean", Row(int(line[0]))
+    if place[1]: yield KEY, Row(int(line[0]))
+def combine(key, rows): return rows
 def reduce(key, rows): yield key, sum(row.number for row in rows) / len(list(rows))
 """
-    (app := folder / "app.py").write_text(source)
-    given = options(app, f"{folder}/in", folder / "out", "--encoding-errors", "replace")
-    answer = cluster.json("map-reduce", *given)
+    write(folder, {"app.py": source, "key.txt": "mean"})
+    (folder / "in").write_bytes(b"\xef\xbb\xbfheader\n1\nx\n2\n6 \xff\n")
+    app = Path(os.path.relpath(folder / "app.py", cluster.checkout))
+    more = ("--encoding-errors", "replace", "--skip-bad-records", "1")
+    answer = cluster.json("map-reduce", *options(app, f"{folder}/in", folder / "out", *more))
+
     assert parts(folder / "out") == one_part(b"mean\tmean\t3.0\n")
-    assert ["key twice" in warning for warning in answer["warnings"]] == [True]
+    (skipped,) = answer["skipped"]
+    assert f"line 7: map() failed on the record at {folder}/in, byte 12" in skipped
+    # A busy machine cannot add a warning about a slow reduce task, because there is only one.
+    about_record, about_key = answer["warnings"]
+    assert skipped in about_record
+    assert "key twice" in about_key
     assert cluster.json("verify", "--job", answer["job"])["verdict"] == "valid"
-    app.write_text(
-        f"{source}def combine(key, rows): yield Row(sum(r[0] for r in rows) / len(rows))"
-    )
-    given = options(app, f"{folder}/in", folder / "wrong", "--encoding-errors", "replace")
-    assert "changes the result" in cluster.json("map-reduce", *given, code=1)["error"]["message"]
 
 
-def test_tasks_that_hang_and_die(cluster: TestCluster, folder: Path) -> None:
-    app = folder / "app.py"
-    app.write_text("import os, time\n\ndef map(place, line):\n    eval(line)\n\nreduce = map\n")
-    for at, line in enumerate(("time.sleep(600)", "os.kill(os.getpid(), 9)", "os._exit(3)")):
-        (folder / f"{at}.txt").write_text(line)
-    given = options(app, f"{folder}/*.txt", folder / "out", "--task-timeout", "1s")
-    out, _ = ended(start(cluster, *given, command="map-reduce"), 1)
-    for reason in (
-        "timed out after 1 s",
-        "--task-timeout",
-        "killed by SIGKILL",
-        "exit code 3",
-    ):
-        assert reason in " ".join(out.split())
+def test_skipping_every_record_is_an_error(cluster: TestCluster, folder: Path) -> None:
+    write(folder, {"app.py": f"def map(place, line): yield int(line), 1\n{REDUCE}", "in": "x\n"})
+    assert "nothing to reduce" in error_of(cluster, job(folder, "--skip-bad-records", "1"), 1)
 
 
-def test_small_files_share_tasks_and_a_bad_one_is_named(cluster: TestCluster, folder: Path) -> None:
-    app = folder / "app.py"
-    app.write_text(
-        "import os\n\ndef map(place, line):\n    yield line, 1 if line != 'x' else os._exit(3)\n\n"
-        "def reduce(line, ones):\n    yield sum(ones)\n\ncombine = sum\n"
-    )
-    for number in range(90):
-        (folder / f"{number}.txt").write_text("x" if number == 70 else "a\n")
-    given = options(app, f"{folder}/*.txt", folder / "out")
-    out, _ = ended(start(cluster, *given, command="map-reduce"), 1)
-    assert f"{folder}/70.txt" in " ".join(out.split())
-    (folder / "70.txt").write_text("a")
-    assert cluster.json("map-reduce", *given)["maps"] == 3
-    assert parts(folder / "out")["part-00000"] == b"a\t90\n"
+def test_a_combiner_that_changes_the_result_is_rejected(cluster: TestCluster, folder: Path) -> None:
+    source = """
+def map(place, line): yield "mean", int(line)
+def reduce(key, numbers): yield sum(numbers) / len(numbers)
+combine = reduce
+"""
+    write(folder, {"app.py": source, "in": "1\n2\n6\n"})
+    assert "changes the result" in error_of(cluster, job(folder), 1)
 
 
+@pytest.mark.usefixtures("wheels")
 @pytest.mark.parametrize(
     ("app", "more", "reason"),
     [
@@ -239,70 +196,74 @@ def test_small_files_share_tasks_and_a_bad_one_is_named(cluster: TestCluster, fo
         ("map = reduce = len", ("--input", "/no/such"), "No files match /no/such"),
         ("map = reduce = len", ("--name", "x" * 61), "at most 60 characters"),
         ("map = len\ndef reduce(k, v): import nox", (), "line 2: ModuleNotFoundError: No module"),
+        ("pip = ['absentwheel']", (), "Cannot install absentwheel on h1."),
     ],
 )
-def test_what_is_refused_at_once(
+def test_usage_errors_are_reported_before_a_job_is_created(
     cluster: TestCluster, folder: Path, app: str, more: tuple[str, ...], reason: str
 ) -> None:
-    (folder / "app.py").write_text(app)
-    (folder / "in").write_text("text")
+    write(folder, {"app.py": app, "in": "text"})
     before = jobs_on_disk(cluster)
-    given = options(folder / "app.py", f"{folder}/in", folder / "out", *more)
-    assert reason in cluster.json("map-reduce", *given, code=2)["error"]["message"]
-    assert jobs_on_disk(cluster) == before
+    assert reason in error_of(cluster, job(folder, *more), 2)
+    assert jobs_on_disk(cluster) <= before
 
 
-def test_interrupted_and_taken_up_again(
-    cluster: TestCluster, slow: tuple[Path, dict[str, bytes]], folder: Path
+def test_cancelling_a_job_kills_its_subprocesses_and_removes_its_files(
+    cluster: TestCluster, folder: Path
 ) -> None:
-    """Given Ctrl-C in the map phase. Expect the same command to bring it to its end."""
-    place, expected = slow
-    more = (*TASKS, "--name", "mr-again")
-    given = options(place / "app.py", f"{place}/numbers", folder / "out", *more)
-    process = start(cluster, *given, command="map-reduce")
-    until(lambda: applied(admin(cluster, "h1"), "mr-again-map", "h1"))
-    os.killpg(process.pid, signal.SIGINT)
-    out, _ = ended(process, 130)
-    assert "the same command with --name mr-again" in " ".join(out.split())
-    changed = [word if word != "30" else "7" for word in given]
-    warnings = " ".join(cluster.json("map-reduce", *changed, "--no-speculation")["warnings"])
-    assert "--maps was ignored" in warnings
-    assert "without --no-speculation" in warnings
-    assert "input" not in warnings
-    assert parts(folder / "out") == expected
-    refused = cluster.json("map-reduce", *given, code=2)["error"]["message"]
-    assert "already exists" in refused
-
-
-def test_a_cancelled_job_leaves_nothing(cluster: TestCluster, folder: Path) -> None:
-    """Given an app that has started a program. Expect its end, and that of the files."""
     program = ["sleep", "4321.25"]
-    (folder / "app.py").write_text(
-        f"import subprocess\ndef map(place, line): subprocess.run({program})\nreduce = map"
-    )
-    (folder / "in").write_text("text")
-    given = options(folder / "app.py", f"{folder}/in", folder / "out", "--name", "mr-gone")
-    process = start(cluster, *given, command="map-reduce")
-    until(lambda: any(one.info["cmdline"] == program for one in process_iter(["cmdline"])))
-    cluster.fab("cancel-job", "--job", "mr-gone-map")
+    source = f"import subprocess\ndef map(place, line): subprocess.run({program})\n"
+    write(folder, {"app.py": source + REDUCE, "in": "text"})
+
+    def is_running() -> bool:
+        return any(process.info["cmdline"] == program for process in process_iter(["cmdline"]))
+
+    process = start(cluster, *job(folder, "--name", "gone"), command="map-reduce")
+    until(is_running)
+    cluster.fab("cancel-job", "--job", "gone-map")
     ended(process, 2)
-    until(lambda: all(one.info["cmdline"] != program for one in process_iter(["cmdline"])))
-    assert ".mr-gone" not in jobs_on_disk(cluster)
+    until(lambda: not is_running())
+    assert ".gone" not in jobs_on_disk(cluster)
 
 
-def test_output_can_be_collected_after_a_refused_upload(cluster: TestCluster, folder: Path) -> None:
-    # Given a destination that stops accepting files while the job runs
+def test_output_can_be_collected_after_a_failed_upload(cluster: TestCluster, folder: Path) -> None:
+    """The app makes its own destination read-only, after the checks at the start have passed."""
     folder.chmod(0o777)
     output = folder / "out"
-    (folder / "in").write_text(str(output))
-    (folder / "app.py").write_text(
-        "import os\ndef map(place, path):\n    os.makedirs(path, exist_ok=True)\n"
-        "    os.chmod(path, 0o555)\n    yield 'a', 1\ndef reduce(key, values): return values\n"
-    )
-    given = ["--engine", "cluster", "--app", f"{folder}/app.py", "--input", f"{folder}/in"]
-    given += ["--output", f"file://{output}", "--name", "mr-upload", "--no-speculation"]
-    # Expect the error to say how to collect the output, and that command to work
-    assert "--name mr-upload" in cluster.json("map-reduce", *given, code=2)["error"]["message"]
+    source = f"""
+import os
+def map(place, fields):
+    os.makedirs("{output}", mode=0o555, exist_ok=True)
+    yield fields[0], 1
+"""
+    # The input is another job's output, in which the tab is escaped.
+    project.run(folder, MAP + REDUCE, "--reduces=2", text="a\tb\n", output="first")
+    write(folder, {"app.py": source + REDUCE})
+    more = ("--reader", "fields", "--name", "upload")
+    given = options(folder / "app.py", f"{folder}/first", f"file://{output}", *more)
+
+    assert "--name upload" in error_of(cluster, given, 2)
     output.rmdir()
-    cluster.fab("map-reduce", *given)
-    assert parts(output) == one_part(b"a\t1\n")
+    assert cluster.json("map-reduce", *given)["warnings"] == []
+    assert parts(output) == one_part(b"a\\tb\t1\n")
+
+
+def test_an_empty_output_is_a_valid_input(cluster: TestCluster, folder: Path) -> None:
+    project.run(folder, MAP + REDUCE, text="", output="first")
+    given = options(folder / "app.py", f"{folder}/first", folder / "out", "--reader", "fields")
+    name = cluster.json("map-reduce", *given)["job"]
+    assert parts(folder / "out") == one_part(b"")
+    assert cluster.json("verify", "--job", name)["verdict"] == "valid"
+
+
+@pytest.mark.usefixtures("wheels")
+def test_a_local_engine_installs_the_apps_packages(cluster: TestCluster, tmp_path: Path) -> None:
+    app = shipped_app.create(tmp_path / "app", tmp_path)
+    given = ("--engine", "processes", "--app", str(app), "--input", f"{tmp_path}/*.txt")
+    cluster.json("map-reduce", *given, *shipped_app.OPTIONS, "--output", f"{tmp_path}/out")
+    assert parts(tmp_path / "out") == one_part(shipped_app.expected_output().encode())
+    install_in_cache(["tinywheel"], pytest.fail)  # reports nothing, because the package is cached
+
+    app.write_text("pip = ['absentwheel']")
+    message = error_of(cluster, (*given, "--output", f"{tmp_path}/failed"), 2)
+    assert "absentwheel, which could not be installed on this machine." in message

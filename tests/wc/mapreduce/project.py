@@ -1,4 +1,4 @@
-"""A user's directory with an app and its input."""
+"""Write an app and its input to a directory, and run it in the test's own process."""
 
 import json
 from contextlib import chdir

@@ -1,4 +1,4 @@
-"""The apps that come along, against other programs that do the same."""
+"""The bundled apps, compared with other programs that do the same job."""
 
 from __future__ import annotations
 
@@ -11,31 +11,32 @@ from typing import Any
 
 import pytest
 
-from tests.end_to_end.conftest import BIBLE, require_bible
+from tests.end_to_end.conftest import require_bible
 from tests.netns import CHECKOUT
 from wc.mapreduce.__main__ import main
-
-ENGINES = ("sequential", "processes", "dask")
 
 
 @pytest.fixture(scope="module")
 def bible(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The whole text as one file."""
+    """The Gospel of Matthew, as a single file."""
     require_bible()
     path = tmp_path_factory.mktemp("bible") / "kjv.txt"
-    path.write_bytes(subprocess.check_output(["bible", "-f", BIBLE], stdin=subprocess.DEVNULL))
+    path.write_bytes(
+        subprocess.check_output(["bible", "-f", "mat1:1-28:20"], stdin=subprocess.DEVNULL)
+    )
     return path
 
 
 @pytest.fixture
 def output(tmp_path: Path) -> Iterator[Path]:
-    """Where there is nothing yet; and nothing else may be left beside it."""
+    """Yield a path for the output, and check that no temporary files are left next to it."""
     (tmp_path / "out").mkdir()
     yield tmp_path / "out" / "words"
-    assert {path.name for path in (tmp_path / "out").iterdir()} <= {"words", "kept"}
+    assert {path.name for path in (tmp_path / "out").iterdir()} <= {"words"}
 
 
 def run(app: str, source: object, output: Path, *words: str, code: int = 0) -> dict[str, Any]:
+    """Run a bundled app, and return its JSON result."""
     answers: list[str] = []
     given = ["--app", f"{CHECKOUT}/apps/{app}.py", "--input", str(source), "--output", str(output)]
     assert main([*given, *words, "--json"], answers.append) == code
@@ -47,26 +48,23 @@ def lines(output: Path) -> list[bytes]:
     return [line for part in parts for line in part.read_bytes().splitlines(keepends=True)]
 
 
-def test_words_are_counted_whoever_does_the_tasks(bible: Path, tmp_path: Path) -> None:
-    """Given 5 map and 3 reduce tasks. Expect the same bytes of each engine, and the right counts;
-    without combining as well."""
-    text = bible.read_text()[:100_000]
-    part = tmp_path / "part.txt"
-    part.write_text(text)
-    expected = Counter("".join(c if c.isalpha() else " " for c in text).split())
+def test_wordcount_gives_the_same_parts_in_one_process_or_several(
+    bible: Path, tmp_path: Path
+) -> None:
+    expected = Counter("".join(c if c.isalpha() else " " for c in bible.read_text()).split())
     found = []
-    for engine in ENGINES:
+    for engine in ("sequential", "processes"):
         output = tmp_path / engine
-        answer = run("wordcount", part, output, "--maps", "5", "--reduces", "3", "--engine", engine)
+        answer = run("wordcount", bible, output, "--maps=5", "--reduces=3", "--engine", engine)
         assert (answer["maps"], answer["reduces"], answer["lines"]) == (5, 3, len(expected))
         assert (output / "_SUCCESS").exists()
         found.append({part.name: part.read_bytes() for part in output.glob("part-*")})
-    assert all(parts == found[0] for parts in found)
-    rows = (line.decode().rstrip("\n").split("\t") for line in lines(tmp_path / ENGINES[0]))
+    assert found[0] == found[1]
+    rows = (line.decode().rstrip("\n").split("\t") for line in lines(tmp_path / "sequential"))
     assert {word: int(count) for word, count in rows} == expected
 
 
-def test_grep(bible: Path, output: Path) -> None:
+def test_grep_agrees_with_the_grep_command(bible: Path, output: Path) -> None:
     run("grep", bible, output, "--arg", "pattern=[Ww]hale")
     expected = subprocess.run(
         ["grep", "-Hn", "[Ww]hale", bible], capture_output=True, text=True, check=True
@@ -75,7 +73,7 @@ def test_grep(bible: Path, output: Path) -> None:
     assert "".join(":".join(fields) for fields in found) == expected.stdout != ""
 
 
-def test_sort(bible: Path, output: Path) -> None:
+def test_sort_agrees_with_the_sort_command(bible: Path, output: Path) -> None:
     run("sort", bible, output, "--reduces", "3")
     environment = {"LC_ALL": "C"}
     expected = subprocess.run(["sort", bible], capture_output=True, check=True, env=environment)
@@ -92,7 +90,7 @@ def test_sort_leaves_tabs_and_backslashes_alone(tmp_path: Path, output: Path) ->
     assert lines(output) == [b"a\n", b"b\tC:\\new\n"]
 
 
-def test_an_inverted_index(tmp_path: Path, output: Path) -> None:
+def test_index_lists_the_files_that_contain_each_word(tmp_path: Path, output: Path) -> None:
     texts = {"a.txt": "one two\ntwo", "b.txt": "two three", "c.txt": "one"}
     index: dict[str, list[str]] = defaultdict(list)
     for name, text in texts.items():
@@ -104,20 +102,26 @@ def test_an_inverted_index(tmp_path: Path, output: Path) -> None:
     assert found == {word: "\t".join(paths) for word, paths in index.items()}
 
 
-def test_a_join_a_log_and_the_greatest(tmp_path: Path, output: Path) -> None:
+def test_join_pairs_the_rows_that_share_a_key(tmp_path: Path, output: Path) -> None:
     (tmp_path / "left.tsv").write_text("1\tann\n2\tbob\n2\tbea\n")
     (tmp_path / "right.tsv").write_text("2\toslo\n2\tbern\n3\trome\n")
-    run("join", f"{tmp_path}/*.tsv", tmp_path / "joined")
-    assert lines(tmp_path / "joined") == [
+    run("join", f"{tmp_path}/*.tsv", output)
+    assert lines(output) == [
         b"2\tbea\tbern\n", b"2\tbob\tbern\n", b"2\tbea\toslo\n", b"2\tbob\toslo\n"
     ]  # fmt: skip
+
+
+def test_weblog_adds_up_requests_by_path_and_status(tmp_path: Path, output: Path) -> None:
     request = '10.0.0.1 - - [18/Dec/2026:10:00:00 +0000] "GET /{} HTTP/1.1" {} {}\n'
     rows = [("a", 200, 10), ("a", 200, 5), ("a", 404, "-"), ("b", 200, 1)]
     (tmp_path / "access.log").write_text("".join(request.format(*row) for row in rows) + "bad\n")
-    run("weblog", tmp_path / "access.log", tmp_path / "requests")
-    assert lines(tmp_path / "requests") == [
+    run("weblog", tmp_path / "access.log", output)
+    assert lines(output) == [
         b"/a\t200\t2\t15\n", b"/a\t404\t1\t0\n", b"/b\t200\t1\t1\n"
     ]  # fmt: skip
+
+
+def test_top_keeps_the_highest_counts(tmp_path: Path, output: Path) -> None:
     (tmp_path / "words.txt").write_text("a\t3\nb\t20\nc\t5\n")
     run("top", tmp_path / "words.txt", output, "--arg", "count=2", "--maps", "2")
     assert lines(output) == [b"\tb\t20\n", b"\tc\t5\n"]

@@ -40,7 +40,7 @@ def reduce(key, v): {reduce or combine}
         ("x", "yield random.choice(list(v))", ""),
     ],
 )
-def test_a_correct_combiner_is_not_accused(tmp_path, value, combine, reduce):
+def test_a_correct_combiner_causes_no_warning(tmp_path, value, combine, reduce):
     run(tmp_path, app(value, combine, reduce), text=TEXT, warns=[])
 
 

@@ -1,4 +1,4 @@
-"""Keys and values as bytes: the same back, and in the same order."""
+"""The binary encoding of keys and values is reversible, and preserves their order."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner, max_size=4).map(tup
 
 
 @given(VALUES)
-def test_what_is_decoded_is_what_was_encoded(value: Any) -> None:
+def test_decoding_returns_the_original_value(value: Any) -> None:
     found = decode(encode(value))
     assert repr(found) == repr(value)
 
 
 @given(st.one_of(*(st.tuples(kind, kind) for kind in (st.text(), st.binary(), NUMBERS))))
-def test_bytes_are_in_the_order_of_values(pair: tuple[Any, Any]) -> None:
+def test_encoded_values_sort_like_the_originals(pair: tuple[Any, Any]) -> None:
     one, other = pair
-    if one != other:  # 0.0 is equal to -0.0, whose bytes come first
+    if one != other:  # equal values can have different encodings, such as 0.0 and -0.0
         assert (encode(one) < encode(other)) == (one < other)
         assert (encode((one, "x")) < encode((other, "a"))) == (one < other)
     else:
         assert encode((one, "a")) < encode((other, "x"))
 
 
-def test_kinds_and_the_length_of_tuples_have_an_order_as_well() -> None:
+def test_values_of_different_types_have_a_fixed_order() -> None:
     values = [b"z", "a", "a\0", "a\0b", "aa", (), ("a",), ("a", 1), ("b",), -math.inf, -1e99]
     values += [-(2**99), -1, -0.5, 0, 0.5, 7, 7.0, 2.0**64, 2**64 + 1, 2**99, math.inf, math.nan]
     assert sorted(map(encode, reversed(values))) == list(map(encode, values))
 
 
 @pytest.mark.parametrize("value", [None, True, ["a"], {"a": 1}, ("a", None), 2**2048])
-def test_what_is_refused(value: Any) -> None:
+def test_unsupported_values_are_rejected(value: Any) -> None:
     with pytest.raises(NotEncodable):
         encode(value)

@@ -1,4 +1,4 @@
-"""Apps that are written the way people write them for other frameworks."""
+"""Loading apps, including those that follow the conventions of other frameworks."""
 
 import os
 import subprocess
@@ -8,6 +8,7 @@ import pytest
 
 from tests.netns import CHECKOUT
 from tests.wc.mapreduce.project import MAP, REDUCE, run, write
+from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.loading import environment, packages
 from wc.mapreduce.loading.source import AppSource
@@ -47,8 +48,8 @@ def test_module_level_code_sees_the_arguments(tmp_path, setup):
     ],
 )
 def test_returning_a_single_result_is_refused(tmp_path, function, body):
+    """The app is at fault rather than the record, so --skip-bad-records must not hide this."""
     source = f"{MAP}{REDUCE}def {function}(key, value):\n    if not key: return []\n    {body}"
-    # Expect a refusal even if bad records may be skipped, because the record is not at fault
     message = run(tmp_path, source, "--skip-bad-records", "5", code=1)
     assert message.startswith(f"{tmp_path}/app.py, line 7: {function}() returned")
     assert "yield" in message
@@ -78,24 +79,26 @@ def test_the_builtin_map_still_works(tmp_path):
         ("200", "404", "int(404 == int(A)), A", []),
     ],
 )
-def test_an_argument_that_is_mistaken_for_its_default_type(tmp_path, default, value, use, warns):
+def test_using_a_string_argument_as_a_bool_or_number_gets_a_warning(
+    tmp_path, default, value, use, warns
+):
     source = f"arguments = dict(a={default})\nA = arguments['a']\n{MAP}"
     run(tmp_path, f"{source}def reduce(key, values): yield {use}", f"--arg=a={value}", warns=warns)
 
 
-def test_an_argument_that_names_a_file_outside_the_copy(tmp_path):
+def test_a_relative_path_to_an_undeclared_file_in_an_argument_gets_a_warning(tmp_path):
     write(tmp_path, {"stop": "", "declared": ""})
     source = f"files = ['declared']\narguments = dict(a='', b='')\n{MAP}{REDUCE}"
     run(tmp_path, source, "--arg=a=stop", "--arg=b=declared", warns=[f"pass {tmp_path}/stop"])
 
 
 @pytest.mark.parametrize("module", ["random", "msgspec", "wc"])
-def test_a_module_that_cannot_be_replaced_is_reported(tmp_path, module):
+def test_a_local_module_that_is_hidden_by_one_of_our_imports_gets_a_warning(tmp_path, module):
     write(tmp_path, {f"{module}.py": "", "json.py": "", "mine.py": f"import {module}"})
     run(tmp_path, f"import mine\n{MAP}{REDUCE}", warns=[f"instead of {tmp_path}/{module}.py"])
 
 
-def test_a_package_that_cannot_be_replaced_is_reported(tmp_path):
+def test_pinning_another_version_of_one_of_our_dependencies_gets_a_warning(tmp_path):
     write(tmp_path, {"site/msgspec-0.1.dist-info/METADATA": "Name: msgspec\nVersion: 0.1\n"})
     source = f"pip = ['msgspec==0.1']\n{MAP}{REDUCE}"
     run(tmp_path, source, "--packages=site", warns=["instead of 0.1"])
@@ -114,23 +117,19 @@ def test_a_two_letter_string_is_not_a_pair(tmp_path):
 
 @pytest.mark.parametrize("engine", ["sequential", "processes"])
 def test_the_hash_seed_and_unrelated_files_do_not_affect_a_job(tmp_path, engine):
-    # Given an app that imports a neighbouring module, next to an unrelated random.py
+    """The app imports the standard `random` module, although there is a random.py next to it."""
     source = f"import random\nfrom helper import map\n{REDUCE}"
     helper = "def map(place, line): yield hash(line), 1"
     write(tmp_path, {"app.py": source, "helper.py": helper, "random.py": "1 / 0", "in": "a"})
-    # If it runs with a random seed
     words = [sys.executable, "-m", "wc.mapreduce", "--engine", engine]
     words += ["--app", "app.py", "--input", "in", "--output", "out"]
     variables = os.environ | {"PYTHONPATH": str(CHECKOUT), "PYTHONHASHSEED": "random"}
     subprocess.run(words, cwd=tmp_path, env=variables, check=True)
-    # Expect the hash for the seed 0
-    words = [sys.executable, "-c", "print(hash('a'), 1, sep='\t')"]
-    expected = subprocess.check_output(words, env=os.environ | {"PYTHONHASHSEED": "0"})
-    assert (tmp_path / "out/part-00000").read_bytes() == expected
+    assert (tmp_path / "out/part-00000").read_text() == f"{hash_with_seed_zero('a')}\t1\n"
 
 
 def test_an_app_with_files_runs_in_a_copy_of_them(tmp_path):
-    # Given an app in another directory that declares one directory, and mentions two more files
+    """The copy has the files that the app declares, imports or mentions, but not the file `y`."""
     files = {"data/x": "", "lib/__init__.py": "def f(n):\n return 1 // int(n)", "stop": "", "y": ""}
     write(tmp_path / "src", files)
     source = f"""
@@ -141,10 +140,9 @@ def map(place, line):
     assert os.path.samefile(os.path.dirname(__file__), ".")
     yield tuple(sorted(glob.glob("[a-z]*") + glob.glob("data/*"))), lib.f(line)
 {REDUCE}"""
-    # Expect it to see exactly those
     found = run(tmp_path, source, app="src/app.py", text="1")
     assert found.split() == ["app.py", "data", "data/x", "lib", "stop", "1"]
-    # Expect an error in a module to name the original file
+    # An error names the original file rather than the copy.
     message = run(tmp_path, source, app="src/app.py", text="0", output="failed", code=1)
     assert message.startswith(f"{tmp_path}/src/lib/__init__.py, line 2: map() failed")
 
@@ -177,13 +175,12 @@ def test_versions_and_extras_are_checked(tmp_path, monkeypatch):
     assert packages.missing(["Demo>=2", "demo<2", "demo[fast]"]) == ["demo<2", "demo[fast]"]
 
 
-def test_a_worker_does_not_run_without_an_undeclared_file(tmp_path):
-    # Given an app that would carry on without its file
+def test_a_worker_that_lacks_an_undeclared_file_explains_how_to_declare_it(tmp_path):
+    """This app would otherwise run without its file, and silently give a different result."""
     text = "from pathlib import Path\nSTOP = (Path(__file__).parent / 'data' / 'stop').exists()\n"
     write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
     app = AppSource.read(f"{tmp_path}/app.py")
     job = MapReduceJob(app.path, app.text, {}, "", {}, 1, tmp_path, workspace=app.workspace({}))
-    # If the worker does not have the file, expect to be told how to declare it
     (tmp_path / "data/stop").unlink()
     with environment.restored():
         assert 'files = ["data/stop"]' in job.problem()

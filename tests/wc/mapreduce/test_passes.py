@@ -43,7 +43,9 @@ def first(items):
         ("v = iter(v)\n for a in v: break\n yield sum(v)", "8"),
     ],
 )
-def test_each_pass_sees_what_its_author_meant(tmp_path, monkeypatch, batch, body, expected):
+def test_each_pass_over_the_values_restarts_or_continues_as_expected(
+    tmp_path, monkeypatch, batch, body, expected
+):
     monkeypatch.setattr(values, "BATCH", batch)
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[]).split() == expected.split()
@@ -58,7 +60,7 @@ def test_each_pass_sees_what_its_author_meant(tmp_path, monkeypatch, batch, body
         ("next(v)\n yield sum(v) + sum(v)", "app.py, line 5"),
     ],
 )
-def test_an_unclear_pass_continues_with_a_warning(tmp_path, body, where):
+def test_an_ambiguous_second_pass_continues_the_first_with_a_warning(tmp_path, body, where):
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[where]) == "8\n"
 
@@ -67,8 +69,8 @@ def test_values_that_do_not_fit_in_memory_can_be_read_twice(tmp_path, monkeypatc
     monkeypatch.setattr(values, "MEMORY_BYTES", 100_000)
     tracemalloc.start()
     try:
-        items = values.stored((encode(f"{number:1000}") for number in range(20_000)), tmp_path)
-        assert sum(map(int, items)) == sum(map(int, items)) == sum(range(20_000))
+        items = values.stored((encode(f"{number:2000}") for number in range(10_000)), tmp_path)
+        assert sum(map(int, items)) == sum(map(int, items)) == sum(range(10_000))
         assert tracemalloc.get_traced_memory()[1] < 5_000_000
     finally:
         tracemalloc.stop()

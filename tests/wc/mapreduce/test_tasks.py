@@ -1,4 +1,4 @@
-"""Records, splits, sorted runs, and what happens when an app or a file is bad."""
+"""Reading records, running tasks, and handling errors in the app or its input."""
 
 from __future__ import annotations
 
@@ -33,10 +33,8 @@ from wc.mapreduce.readers import READERS, SPLITTABLE, place, records
 
 
 @pytest.mark.parametrize("reader", sorted(READERS.keys() - {"fields"}))
-def test_each_line_is_in_one_split(tmp_path: Path, reader: str) -> None:
-    """Given files with and without a last newline, an empty one, one with CRLF, and two joined ones
-    with byte order marks, cut into any number of splits. Expect all lines of the clean text once,
-    and their places to be true."""
+def test_each_line_is_read_once_with_the_right_position(tmp_path: Path, reader: str) -> None:
+    """The files cover a missing final newline, no content, CRLF and repeated byte order marks."""
     mark = "\ufeff"
     texts = {"a": "one\n\ntwo\nthree", "b": "x" * 40 + "\n", "c": "", "d": "é\nf\n", "e": "g\nh\n"}
     for name, text in texts.items():
@@ -66,7 +64,7 @@ def test_each_line_is_in_one_split(tmp_path: Path, reader: str) -> None:
 
 
 @given(st.lists(st.lists(st.tuples(st.binary(max_size=5), st.binary(max_size=5))), min_size=1))
-def test_sorted_runs_come_back(
+def test_sorted_runs_can_be_written_and_read_back(
     tmp_path_factory: pytest.TempPathFactory, parts: list[list[Any]]
 ) -> None:
     path = tmp_path_factory.mktemp("runs") / "run"
@@ -77,7 +75,9 @@ def test_sorted_runs_come_back(
     assert found == [sorted(part) for part in parts]
 
 
-def test_more_runs_than_are_merged_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_runs_are_merged_in_several_passes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(runs, "MAX_RUNS", 3)
 
     def blocks(number: int) -> Iterator[list[runs.Pair]]:
@@ -89,8 +89,7 @@ def test_more_runs_than_are_merged_at_once(tmp_path: Path, monkeypatch: pytest.M
     assert merged == expected
 
 
-def test_a_damaged_run_is_noticed(tmp_path: Path) -> None:
-    """Given any byte changed, or the end missing. Expect it to be known before any pair of it."""
+def test_a_corrupt_or_truncated_run_never_yields_wrong_pairs(tmp_path: Path) -> None:
     path = tmp_path / "run"
     file = BytesIO()
     runs.write(file, [[(b"key", b"value")], [(b"more", b"")]])
@@ -103,13 +102,12 @@ def test_a_damaged_run_is_noticed(tmp_path: Path) -> None:
             try:
                 found += [pair for block in runs.read(path, number) for pair in block]
             except runs.DamagedRun as error:
-                assert "run is missing or corrupt" in str(error)  # noqa: PT017 - one of both may be whole
+                assert "run is missing or corrupt" in str(error)  # noqa: PT017 - one part may be intact
         assert set(found) < {(b"key", b"value"), (b"more", b"")}
 
 
-def test_what_map_tasks_made_is_made_again_if_it_is_lost(tmp_path: Path) -> None:
-    """Given one file that is damaged and one that is gone. Expect their map tasks, and no other, to
-    be done again, also for an app that catches every exception."""
+def test_only_map_tasks_with_lost_or_corrupt_output_are_rerun(tmp_path: Path) -> None:
+    """This must work even if the app's reduce function catches every exception."""
     (tmp_path / "text").write_text("a b\nb c\nc d\nd a\n")
     source = """
 def map(place, line):
@@ -140,7 +138,7 @@ def reduce(word, ones):
 
 @pytest.mark.parametrize("reader", ["lines", "numbered-lines", "chunk", "file"])
 @pytest.mark.parametrize("end", ["\r", "\r\n"])
-def test_every_line_end(tmp_path: Path, reader: str, end: str) -> None:
+def test_cr_and_crlf_are_read_as_newlines(tmp_path: Path, reader: str, end: str) -> None:
     (tmp_path / "text").write_bytes(end.join(["\ufeffb a", "a", ""]).encode())
     (tmp_path / "app.py").write_text(
         "def map(place, text):\n    for line in text.splitlines(): yield line, text.count('\\r')\n"
@@ -151,7 +149,9 @@ def test_every_line_end(tmp_path: Path, reader: str, end: str) -> None:
     assert lines(tmp_path / "out") == [b"a\t0\n", b"b a\t0\n"]
 
 
-def test_paths_as_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tildes_and_braces_in_paths_are_expanded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (home := tmp_path / "lab[2]").mkdir()
     monkeypatch.setenv("HOME", str(home))
     for name in "abc":
@@ -166,7 +166,7 @@ def test_a_compressed_file_is_one_chunk(tmp_path: Path) -> None:
     assert lines(tmp_path / "out") == [b"a\t2\n", b"b\t1\n"]
 
 
-def test_an_app_that_is_not_deterministic_is_found_out(tmp_path: Path) -> None:
+def test_a_repeated_task_detects_a_nondeterministic_app(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("a\n")
     source = "import time\ndef map(p, line): yield line, time.monotonic_ns()\nreduce = map"
     (split,) = (
@@ -181,8 +181,7 @@ def test_an_app_that_is_not_deterministic_is_found_out(tmp_path: Path) -> None:
     assert (job.folder / "0").read_bytes() == first
 
 
-def test_tasks_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Given a map task whose file and notes are empty, because they were not synced
+def test_tasks_recover_from_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "text").write_text("a\n")
     source = "def map(p, line): yield line, 1\ndef reduce(word, ones): yield sum(ones)"
     (split,) = (
@@ -193,19 +192,22 @@ def test_tasks_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     job.make_folder()
     assert synced == ["job", tmp_path.name]
     job.map("0")
+    # A map task's files are not synced, so a power cut can leave them empty.
     for name in ("0", "notes/0"):
         (job.folder / name).write_bytes(b"")
     assert job.notes() == {}
-    # If it runs again; expect the app not to be blamed for the difference
+    # The second attempt replaces them, and does not report the app as nondeterministic.
     job.map("0")
     assert [(one["same"], one["again"]) for one in job.notes()["0"]] == [(True, True)]
-    # Expect the name of a part to be on disk before its task is committed
+    # A reduce task syncs the output directory before it finishes.
     job.reduce(0)
     assert synced[-1] == "output"
     assert (job.output / "part-00000").read_text() == "a\t1\n"
 
 
-def test_more_than_is_kept_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_map_output_that_does_not_fit_in_memory_is_spilled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(map_output, "MAX_BYTES", 1000)
     words = [f"w{number % 7}" for number in range(95)]
     (tmp_path / "words").write_text("\n".join(words))
@@ -213,7 +215,7 @@ def test_more_than_is_kept_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert [line.decode() for line in lines(tmp_path / "sorted")] == ["w\t95\n"]
     run("sort", tmp_path / "words", tmp_path / "lines")
     assert b"".join(lines(tmp_path / "lines")).decode().split() == sorted(words)
-    # A combine that leaves nothing, and would fail for nothing.
+    # This combiner drops every value, and would fail if it were called again with none.
     (tmp_path / "app.py").write_text(
         "def map(p, line): yield line, 'x' * 600\nreduce = map\n"
         "def combine(key, values): return [] if next(values) else 0"
@@ -222,8 +224,7 @@ def test_more_than_is_kept_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert main([*given, "--output", f"{tmp_path}/none"]) == 0
 
 
-def test_compressed_and_small_files(tmp_path: Path) -> None:
-    """Given a compressed file, and small ones that share map tasks."""
+def test_small_files_share_map_tasks_alongside_a_compressed_file(tmp_path: Path) -> None:
     for number in range(100):
         (tmp_path / f"{number:03}.txt").write_text(f"n{number % 3} all\n")
     (tmp_path / "more.txt").write_bytes(gzip.compress(b"all\n" * 50))
@@ -233,9 +234,9 @@ def test_compressed_and_small_files(tmp_path: Path) -> None:
     assert (found[b"all\n"], found[b"n0 all\n"], found.total()) == (50, 34, 150)
 
 
-def test_a_bad_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Given an app that fails for a record. Expect app, line, file and place to be named, and
-    nothing to be left; and if it may be skipped, the rest."""
+def test_a_bad_record_is_reported_with_its_position_or_skipped(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "app.py").write_text(
         "def map(place, line):\n    yield int(line), 1\n\ndef reduce(key, ones):\n    yield ()\n"
     )
@@ -280,7 +281,7 @@ def test_a_bad_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Non
         ),
     ],
 )
-def test_what_is_refused(
+def test_mistakes_in_an_app_are_explained(
     tmp_path: Path, app: str, words: list[str], reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "app.py").write_text(app)
@@ -291,8 +292,8 @@ def test_what_is_refused(
     assert not (tmp_path / "out").exists()
 
 
-FORMS = {
-    "a mark and a dataclass": """\ufeff
+UNUSUAL_APPS = {
+    "byte order mark and dataclass": """\ufeff
 from dataclasses import dataclass, fields
 @dataclass
 class Pair:
@@ -307,7 +308,7 @@ def map(place, line):
     yield from zip(*numpy.unique([line], return_counts=True))
 combine = sum
 """,
-    "a wrong annotation, and a package that is never imported": """
+    "undefined annotation and unused import": """
 def map(place: Place, word):
     yield word, 1
 def plot():
@@ -316,8 +317,8 @@ def plot():
 }
 
 
-@pytest.mark.parametrize("source", FORMS.values(), ids=FORMS)
-def test_forms_of_apps(tmp_path: Path, source: str) -> None:
+@pytest.mark.parametrize("source", UNUSUAL_APPS.values(), ids=UNUSUAL_APPS)
+def test_unusual_but_valid_apps_run(tmp_path: Path, source: str) -> None:
     (tmp_path / "app.py").write_text(source + "def reduce(word, ones): yield sum(ones)")
     (tmp_path / "words").write_text("b\na\nb\n")
     given = ["--app", f"{tmp_path}/app.py", "--input", f"{tmp_path}/words"]
@@ -327,7 +328,7 @@ def test_forms_of_apps(tmp_path: Path, source: str) -> None:
 
 @pytest.mark.parametrize("combine", ["", "\ncombine = sum"])
 def test_a_skipped_record_leaves_no_pairs(tmp_path: Path, combine: str) -> None:
-    """Given a record whose second pair has a value of a wrong type."""
+    """The record `b` yields a valid pair before it yields an invalid one."""
     (tmp_path / "app.py").write_text(
         "def map(place, line):\n    yield line, 1\n    yield line, None if line == 'b' else 2\n"
         f"def reduce(line, numbers): yield sum(numbers){combine}"
@@ -338,8 +339,8 @@ def test_a_skipped_record_leaves_no_pairs(tmp_path: Path, combine: str) -> None:
     assert lines(tmp_path / "out") == [b"a\t3\n"]
 
 
-def test_what_an_app_prints_is_not_in_the_json(tmp_path: Path) -> None:
-    """Given intermediate files on another file system, and a program that prints."""
+def test_printing_in_an_app_does_not_corrupt_the_json_result(tmp_path: Path) -> None:
+    """This also checks that --folder can be on a different file system from the output."""
     (tmp_path / "app.py").write_text(
         "import os\nprint('one')\ndef map(place, line): yield line, os.system('echo two')\n"
         "def reduce(line, codes): yield from codes"
@@ -359,7 +360,9 @@ def test_what_an_app_prints_is_not_in_the_json(tmp_path: Path) -> None:
     assert names == {"_CONTENTS-1-parts-4-bytes", "_SUCCESS", "part-00000"}
 
 
-def test_an_input_that_changes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_job_fails_if_its_input_changes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "app.py").write_text(
         "def map(place, line): open(place[0], 'a').write('b'); return []\nreduce = map"
     )
@@ -369,12 +372,12 @@ def test_an_input_that_changes(tmp_path: Path, capsys: pytest.CaptureFixture[str
     assert f"{tmp_path}/text changed after the job was planned" in capsys.readouterr().err
 
 
-def test_no_such_file(tmp_path: Path) -> None:
+def test_a_glob_without_matches_is_an_error(tmp_path: Path) -> None:
     answer = run("sort", tmp_path / "*.no", tmp_path / "out", code=2)
     assert "No files match" in answer["error"]["message"]
 
 
-def test_an_output_is_never_written_over(tmp_path: Path) -> None:
+def test_an_existing_or_unwritable_output_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "out").mkdir()
     answer = run("sort", __file__, tmp_path / "out", code=2)
     assert "already exists" in answer["error"]["message"]
@@ -391,8 +394,7 @@ def test_a_job_with_the_same_process_id_keeps_its_folder(tmp_path: Path) -> None
     assert theirs.exists()
 
 
-def test_the_courses_files(tmp_path: Path) -> None:
-    """Given two map and two reduce tasks. Expect what is between them under the course's names."""
+def test_keep_writes_intermediate_files_with_the_names_from_the_mit_lab(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("b a\nb\n")
     options = ("--maps", "2", "--reduces", "2", "--keep", f"{tmp_path}/kept")
     run("wordcount", tmp_path / "text", tmp_path / "out", *options)
@@ -418,7 +420,7 @@ print(sum(1 for _ in runs.merge(made, folder)))
 
 
 def test_many_runs_of_tiny_pairs_need_little_memory(tmp_path: Path) -> None:
-    """As of the empty line, which a large text has millions of times."""
+    """Sorting a large text produces millions of these pairs, one for each empty line."""
     pairs = [(encode(""), encode(()))] * 12_000
     for number in range(190):
         with (tmp_path / str(number)).open("wb") as file:
@@ -477,7 +479,8 @@ def test_options_without_an_effect_are_reported(tmp_path: Path) -> None:
     project.run(tmp_path, source, "--maps=4", text=gzip.compress(b"a\n"), warns=["--maps 4"])
 
 
-def test_a_version_2_job_keeps_its_rules(tmp_path: Path) -> None:
+def test_a_job_from_version_2_keeps_its_old_behaviour(tmp_path: Path) -> None:
+    """Offsets skip the byte order mark, named tuples become tuples, and values are read once."""
     (tmp_path / "text").write_text("\ufeffa\n")
     source = """
 from collections import namedtuple

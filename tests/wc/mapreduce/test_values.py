@@ -17,7 +17,8 @@ FROM_JSON = "import json\ndef map(place, line): yield json.loads(line)\n"
 @pytest.mark.parametrize("combine", ["", "def combine(key, values): yield from values"])
 @pytest.mark.parametrize("maps", ["1", "7"])
 def test_ints_and_floats_are_grouped_and_sorted_by_value(tmp_path, monkeypatch, combine, maps):
-    # Given mixed numbers that do not fit in memory
+    """Values keep their types, and a key is a float if any of its occurrences was a float."""
+    # Make the pairs spill to disk.
     monkeypatch.setattr("wc.mapreduce.job.MAX_BYTES", 2000)
     monkeypatch.setattr(map_output, "MAX_BYTES", 2000)
     numbers = [-2.5, -2, 0, 0.0, 0.5, 3, 4, 4.0, 7.0, 10]
@@ -26,7 +27,6 @@ def test_ints_and_floats_are_grouped_and_sorted_by_value(tmp_path, monkeypatch, 
     source = f"{FROM_JSON}def reduce(key, values): yield tuple(values)\n{combine}"
     text = "\n".join(map(json.dumps, pairs))
     found = run(tmp_path, source, "--maps", maps, "--reduces", "3", text=text)
-    # Expect values to keep their types, and a key to be a float if it ever was one
     groups = defaultdict(list)
     for key, value in sorted(pairs, key=lambda pair: (pair[1], isinstance(pair[1], float))):
         groups[key].append(value)
@@ -56,14 +56,13 @@ def test_unescaped_fields_do_not_break_lines():
 
 
 def test_one_jobs_output_is_the_next_jobs_input(tmp_path):
-    # Given an output with special characters, in which some parts are empty
+    """The first output has special characters in its fields and name, and some empty parts."""
     pairs = [["C:\new", "a\tb"], ["C:\\new", "end\r"], ["\ufeff", ""]]
     first = f"{FROM_JSON}def reduce(key, values): yield tuple(values)"
     run(tmp_path, first, "--reduces", "5", text="\n".join(map(json.dumps, pairs)), output="[1]")
-    # Expect the next job to read the original fields
     second = f"reader = 'fields'\ndef map(place, row): yield {pairs}.index(list(row)), 1\n{REDUCE}"
     assert run(tmp_path, second, input="[1]/") == "0\t1\n1\t1\n2\t1\n"
-    # Expect an incomplete output to be refused
+    # An incomplete output is rejected.
     for name in ("_SUCCESS", "part-00001"):
         (tmp_path / "[1]" / name).unlink()
         assert f"{name} is missing" in run(tmp_path, second, input="[1]", output="no", code=2)
@@ -75,7 +74,7 @@ def test_the_fields_reader_refuses_unknown_escapes(tmp_path):
 
 
 @pytest.mark.parametrize("source", ["first", "first/part-*"])
-def test_an_output_without_its_end_is_refused(tmp_path, source):
+def test_a_truncated_output_is_rejected_as_input(tmp_path, source):
     run(tmp_path, MAP + REDUCE, "--reduces=2", text="\n".join("abcdefg"), output="first")
     last = tmp_path / "first/part-00001"
     last.write_bytes(last.read_bytes()[:-4])

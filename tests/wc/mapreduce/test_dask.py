@@ -1,0 +1,228 @@
+"""Run jobs on a real Dask cluster, whose workers do not have faultline installed."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+
+import pytest
+from moto.core.models import DEFAULT_ACCOUNT_ID
+from moto.moto_server.werkzeug_app import create_backend_app
+from moto.s3.models import s3_backends
+from werkzeug.serving import make_server
+
+from tests.netns import poll
+from tests.wc.mapreduce import project, workers
+from tests.wc.mapreduce.workers import BackgroundJob, has_exited, run_app
+
+pytestmark = pytest.mark.cluster
+
+S3 = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
+LOOPBACK = ("--host", "127.0.0.1", "--no-dashboard", "--dashboard-address", "127.0.0.1:0")
+
+
+class DaskCluster:
+    """A scheduler and at most one worker. Either is restarted on demand if a test has killed it."""
+
+    def __init__(self, directory: Path, variables: dict[str, str]) -> None:
+        self.venv = directory / "venv"
+        self.packages = workers.create_venv(self.venv)
+        self.address = ""
+        self.worker_home = directory
+        self._variables = variables
+        self._homes = (directory / f"process-{number}" for number in count())
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    @property
+    def options(self) -> tuple[str, ...]:
+        return "--engine", "dask", "--address", self.address
+
+    def start_scheduler(self) -> None:
+        if "scheduler" not in self._processes:
+            self.kill("worker")
+            log = self._spawn("scheduler", "--port", "0") / "log"
+            pattern = re.compile(r"tcp://127\.0\.0\.1:[1-9]\d*(?=\D)")
+            poll(lambda: pattern.search(log.read_text()))
+            self.address = pattern.findall(log.read_text())[0]
+
+    def start_worker(self) -> None:
+        if "worker" not in self._processes:
+            self.worker_home = self._spawn("worker", "--no-nanny", "--nthreads=2", self.address)
+            poll(lambda: "Registered to" in (self.worker_home / "log").read_text())
+
+    def kill(self, name: str) -> None:
+        """Kill the scheduler or the worker. Task processes must exit without our help."""
+        if process := self._processes.pop(name, None):
+            process.kill()
+            process.wait()
+
+    def close(self) -> None:
+        self.kill("worker")
+        self.kill("scheduler")
+
+    def _spawn(self, name: str, *arguments: str) -> Path:
+        home = next(self._homes)
+        home.mkdir()
+        inherited = ("PATH", "HOME", "PYTHONPYCACHEPREFIX")
+        environment = {key: os.environ[key] for key in inherited if key in os.environ}
+        environment |= self._variables | {"TMPDIR": str(home), "WORKER_HOME": str(home)}
+        # The profiler would otherwise use CPU time even while the cluster is idle.
+        environment["DASK_DISTRIBUTED__WORKER__PROFILE__ENABLED"] = "False"
+        command = [self.venv / "bin/python", "-m", f"distributed.cli.dask_{name}", *LOOPBACK]
+        with (home / "log").open("w") as log:
+            self._processes[name] = subprocess.Popen(
+                [*command, *arguments], cwd=home, env=environment, stdout=log, stderr=log
+            )
+        return home
+
+
+@pytest.fixture(scope="module")
+def s3_variables() -> Iterator[dict[str, str]]:
+    """Start a mock S3 server, and return the environment variables that select it."""
+    server = make_server("127.0.0.1", 0, create_backend_app("s3"), threaded=True)
+    threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+    yield {
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.port}",
+        "AWS_ALLOW_HTTP": "true",
+        "AWS_ACCESS_KEY_ID": "test",
+        "AWS_SECRET_ACCESS_KEY": "test",
+        "AWS_DEFAULT_REGION": "us-east-1",
+    }
+    server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(
+    tmp_path_factory: pytest.TempPathFactory, s3_variables: dict[str, str]
+) -> Iterator[DaskCluster]:
+    with closing(DaskCluster(tmp_path_factory.mktemp("dask"), s3_variables)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def without_workers(shared_cluster: DaskCluster) -> DaskCluster:
+    shared_cluster.close()
+    shared_cluster.start_scheduler()
+    return shared_cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster: DaskCluster) -> DaskCluster:
+    shared_cluster.start_scheduler()
+    shared_cluster.start_worker()
+    return shared_cluster
+
+
+def test_jobs_wait_for_a_worker_share_it_and_survive_its_death(
+    without_workers: DaskCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, options = without_workers, without_workers.options
+    convert, text = "hang_once() or word.upper()", "a\nb\na\n"
+    with BackgroundJob(tmp_path / "upper", convert, text, *options) as job:
+        # Without any workers, a job says that it is waiting, and eventually times out.
+        with monkeypatch.context() as patch:
+            patch.setenv("FAULTLINE_WORKER_TIMEOUT", "1")
+            message = run_app(tmp_path / "impatient", "word", "a\n", *options, code=2)
+        assert "no workers after 1 s" in message
+        poll(lambda: "has no workers" in job.log)
+        cluster.start_worker()
+        task = job.wait_for_task()
+
+        # A second job on the same worker uses its own helper.py. Its first attempt fails.
+        convert = "1 / 0 if is_first_call() else word.lower()"
+        output = run_app(tmp_path / "lower", convert, "Ab\n", *options)
+        assert output == workers.expected_output({"ab": 1}, cluster.venv)
+
+        # The first job's task dies with its worker, and runs again on a new one.
+        cluster.kill("worker")
+        poll(lambda: has_exited(task))
+        cluster.start_worker()
+        job.finish()
+    output = (tmp_path / "upper/out/part-00000").read_text()
+    assert output == workers.expected_output({"A": 2, "B": 1}, cluster.venv)
+    poll(lambda: not workers.has_app_files(cluster.worker_home))
+
+
+def test_a_failed_job_is_reported_and_leaves_no_files(cluster: DaskCluster, tmp_path: Path) -> None:
+    message = run_app(tmp_path, "os._exit(3)", "a\n", *cluster.options, code=1)
+    assert "on worker tcp://127.0.0.1" in message
+    assert "exit code 3 while running map task 0" in message
+    poll(lambda: not workers.has_app_files(cluster.worker_home))
+
+
+def test_a_missing_dependency_is_reported_with_the_worker_that_lacks_it(
+    cluster: DaskCluster, tmp_path: Path
+) -> None:
+    hidden = (cluster.packages / "msgspec").rename(cluster.venv / "hidden")
+    try:
+        message = run_app(tmp_path, "word", "a\n", *cluster.options, code=2)
+    finally:
+        hidden.rename(cluster.packages / "msgspec")
+    assert "on worker tcp://127.0.0.1" in message
+    assert f"{cluster.venv}/bin/python -m pip install msgspec" in message
+
+
+def test_intermediate_files_pass_through_the_object_store(
+    cluster: DaskCluster,
+    s3_variables: dict[str, str],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for name, value in s3_variables.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    bucket = S3.create_bucket("shuffle", "us-east-1")
+    S3.put_object("shuffle", "text", b"a\nb\na\nc\nd\na\n")
+    first = f"""
+import glob
+def map(place, line):
+    with open("{tmp_path}/seen", "a") as log:
+        log.write(line)
+    yield line, 1
+def reduce(word, counts):
+    assert not glob.glob("{tmp_path}/.words*/0"), "the map output is on the controller"
+    yield sum(counts)
+"""
+    options = (*cluster.options, "--maps=3", "--reduces=2")
+    project.run(tmp_path, first, *options, input="s3://shuffle/text", output="s3://shuffle/words")
+
+    assert sorted((tmp_path / "seen").read_text()) == list("aaabcd"), "a map task ran twice"
+    names = ("_CONTENTS-2-parts-16-bytes", "_SUCCESS", "part-00000", "part-00001")
+    assert set(bucket.keys) == {"text", *(f"words/{name}" for name in names)}
+    # The next job can read the output from the store.
+    second = f"reader = 'fields'\ndef map(place, fields): yield fields[1], 1\n{project.REDUCE}"
+    assert project.run(tmp_path, second, input="s3://shuffle/words") == "1\t3\n3\t1\n"
+
+
+def test_the_worker_cleans_up_if_the_command_is_killed(
+    cluster: DaskCluster, tmp_path: Path
+) -> None:
+    with BackgroundJob(tmp_path, "hang_once()", "a\n", *cluster.options) as job:
+        task = job.wait_for_task()
+        job.process.kill()
+    poll(lambda: has_exited(task))
+    poll(lambda: not workers.has_app_files(cluster.worker_home))
+
+
+def test_the_job_and_its_tasks_stop_if_the_scheduler_is_killed(
+    cluster: DaskCluster, tmp_path: Path
+) -> None:
+    with BackgroundJob(tmp_path, "hang_once()", "a\n", *cluster.options) as job:
+        task = job.wait_for_task()
+        cluster.kill("scheduler")
+        poll(lambda: has_exited(task))
+        job.finish(2)
+    (message,) = job.log.splitlines()  # without any of Dask's own tracebacks
+    assert f"scheduler at {cluster.address} disconnected" in message
+
+
+def test_an_invalid_address_is_reported(tmp_path: Path) -> None:
+    options = ("--engine", "dask", "--address", "nonsense://127.0.0.1:1")
+    assert "tcp://HOST:PORT" in run_app(tmp_path, "word", "a\n", *options, code=2)

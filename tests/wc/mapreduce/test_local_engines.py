@@ -1,0 +1,29 @@
+"""The engines that run tasks in child processes on this machine."""
+
+import pytest
+
+from tests.netns import poll
+from tests.wc.mapreduce import shipped_app
+from tests.wc.mapreduce.workers import BackgroundJob, has_exited, run_app
+
+
+def test_local_dask_writes_the_same_output_as_other_engines(tmp_path):
+    assert shipped_app.run(tmp_path, "dask") == shipped_app.expected_output()
+
+
+def test_an_exception_in_a_task_process_is_reported(tmp_path):
+    message = run_app(tmp_path, "int(word)", "x\n", "--engine=processes", code=1)
+    assert "map() failed" in message
+    assert "ValueError" in message
+
+
+def test_empty_input_gives_empty_output(tmp_path):
+    assert run_app(tmp_path, "word", "", "--engine=processes") == ""
+
+
+@pytest.mark.cluster
+def test_tasks_die_with_the_command(tmp_path):
+    with BackgroundJob(tmp_path, "hang_once()", "a\n", "--engine=processes") as job:
+        task = job.wait_for_task()
+        job.process.kill()
+    poll(lambda: has_exited(task))

@@ -1,0 +1,147 @@
+"""Run jobs on Spark, both locally and on a worker that does not have faultline installed.
+
+Java takes several seconds to start, so a single Java process acts as the master, the worker and
+the driver of every job. The worker still starts a separate process for its executor.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.netns import poll
+from tests.wc.mapreduce import shipped_app, workers
+from tests.wc.mapreduce.workers import run_app
+from tests.wc.support.cluster import Port
+from wc.mapreduce.engines import spark_driver
+
+#: Spark is too large for the test environment, so scripts/test installs it in this directory.
+SPARK = os.environ.get("FAULTLINE_SPARK", "")
+VARIABLES = {
+    # The -XX options make short-lived Java processes cheaper.
+    "JDK_JAVA_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+IgnoreUnrecognizedVMOptions"
+    " -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
+    " -Dspark.ui.enabled=false -Dspark.master.rest.enabled=false",
+    "SPARK_LOCAL_IP": "127.0.0.1",
+    "SPARK_LOCAL_HOSTNAME": "127.0.0.1",
+}
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.needs("default-jre-headless"),
+    pytest.mark.filterwarnings("ignore:PySpark does not yet fully support"),
+    pytest.mark.skipif(
+        not (SPARK or importlib.util.find_spec("pyspark")), reason="needs Spark: run scripts/test"
+    ),
+]
+
+
+@dataclass
+class Java:
+    """The shared Java process. Its `python3` is in ``venv``, and its files are under ``home``."""
+
+    gateway: Any
+    home: Path
+    venv: Path
+
+    def start_daemon(self, name: str, *arguments: str) -> None:
+        """Run one of Spark's daemons in a thread, until Java exits."""
+        words = ["--host", "127.0.0.1", "--webui-port", "0", *arguments]
+        array = self.gateway.new_array(self.gateway.jvm.String, len(words))
+        for index, word in enumerate(words):
+            array[index] = word
+        main = getattr(self.gateway.jvm, f"org.apache.spark.deploy.{name}").main
+
+        def serve() -> None:
+            with suppress(Exception):
+                main(array)
+
+        threading.Thread(target=serve, daemon=True).start()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _environment() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        if SPARK:
+            patch.syspath_prepend(SPARK)
+        for name, value in VARIABLES.items():
+            patch.setenv(name, value)
+        yield
+
+
+@pytest.fixture(scope="module")
+def shared_java(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Java]:
+    home, venv = tmp_path_factory.mktemp("spark"), tmp_path_factory.mktemp("venv")
+    workers.create_venv(venv)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTHONPATH", raising=False)
+        patch.setenv("PATH", f"{venv}/bin", prepend=os.pathsep)
+        patch.setenv("SPARK_LOCAL_DIRS", str(home))
+        patch.setenv("WORKER_HOME", str(home))
+        with spark_driver.connect("local[1]") as context:
+            patch.undo()
+            gateway = context._gateway
+            context.stop()
+            yield Java(gateway, home, venv)
+
+
+@pytest.fixture
+def java(shared_java: Java, monkeypatch: pytest.MonkeyPatch) -> Java:
+    """Make PySpark connect to the shared Java process, instead of starting a new one."""
+    parameters = shared_java.gateway.gateway_parameters
+    monkeypatch.setenv("PYSPARK_GATEWAY_PORT", str(parameters.port))
+    monkeypatch.setenv("PYSPARK_GATEWAY_SECRET", parameters.auth_token)
+    return shared_java
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.mark.usefixtures("java")
+def test_local_spark_writes_the_same_output_as_other_engines(tmp_path: Path) -> None:
+    assert shipped_app.run(tmp_path, "spark") == shipped_app.expected_output()
+
+
+@pytest.mark.usefixtures("java")
+def test_an_unusable_python_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYSPARK_PYTHON", "/missing/python")
+    message = run_app(tmp_path, "word", "a\n", "--engine=spark", "--address=local[1]", code=2)
+    assert "cannot use `/missing/python`" in message
+    assert "\n" not in message
+
+
+def test_a_job_on_a_cluster_survives_a_killed_python_worker(java: Java, tmp_path: Path) -> None:
+    port = Port()
+    address = f"spark://127.0.0.1:{port.number}"
+    java.start_daemon("master.Master", "--port", str(port.number))
+    poll(lambda: is_listening(port.number))
+    port.release()
+    resources = ("--cores", "1", "--memory", "1g", "--work-dir", str(java.home / "work"))
+    java.start_daemon("worker.Worker", "--port", "0", *resources, address)
+
+    convert = "kill_worker_once() or word.upper()"
+    output = run_app(tmp_path, convert, "a\nb\na\n", "--engine=spark", f"--address={address}")
+    assert output == workers.expected_output({"A": 2, "B": 1}, java.venv)
+    poll(lambda: workers.has_exited(workers.first_task(tmp_path)))
+    poll(lambda: not workers.has_app_files(java.home))
+
+
+def test_an_address_without_a_port_is_reported(tmp_path: Path) -> None:
+    options = ("--engine=spark", "--address=spark://127.0.0.1")
+    assert "spark://HOST:PORT" in run_app(tmp_path, "word", "a\n", *options, code=2)
+
+
+def test_missing_java_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("JAVA_HOME", "/missing")
+    assert "requires Java" in run_app(tmp_path, "word", "a\n", "--engine=spark", code=2)

@@ -1,0 +1,134 @@
+"""Helpers for tests whose tasks run on workers that do not have faultline installed."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import sysconfig
+import venv
+from pathlib import Path
+
+import psutil
+
+from tests.netns import CHECKOUT, poll
+from tests.wc.mapreduce import project
+from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
+
+#: Counts words, and describes the process that it runs in. helper.py converts each word.
+APP = """\
+import os, sys
+import helper
+files = ["helper.py", "suffix.txt"]
+def map(place, line):
+    yield helper.convert(line) + open("suffix.txt").read(), 1
+def reduce(word, counts):
+    yield sum(counts), hash("a"), sys.prefix, int(__file__.startswith(os.environ["WORKER_HOME"]))
+"""
+#: Functions for `convert` to call. The first call to either of them creates the file `task-pid`.
+HELPER = """\
+import os, signal, time
+
+def is_first_call():
+    try:
+        os.symlink(str(os.getpid()), "{directory}/task-pid")
+    except FileExistsError:
+        return False
+    return True
+
+def hang_once():
+    if is_first_call():
+        time.sleep(3600)
+
+def kill_worker_once():
+    if is_first_call():
+        os.kill(os.getppid(), signal.SIGKILL)
+        time.sleep(3600)
+
+def convert(word):
+    return {convert}
+"""
+
+
+def create_venv(path: Path) -> Path:
+    """Create a venv with our dependencies and a broken `wc`. Return its site-packages."""
+    venv.create(path, symlinks=True)
+    (packages,) = path.glob("lib/*/site-packages")
+    for package in Path(sysconfig.get_path("purelib")).iterdir():
+        if not re.search(r"faultline|^wc$|\.pth$", package.name):
+            (packages / package.name).symlink_to(package)
+    (packages / "wc.py").write_text("raise SystemExit('This is an old faultline.')")
+    return packages
+
+
+def write_app(directory: Path, convert: str, text: str) -> None:
+    """Write the app and its input, next to some modules that must never be imported."""
+    decoys = dict.fromkeys(("random.py", "dask.py", "pyspark.py"), "raise SystemExit('Shadowed.')")
+    helper = HELPER.format(directory=directory, convert=convert)
+    files = {"wc.py": APP, "helper.py": helper, "suffix.txt": "!", "in": text}
+    project.write(directory, decoys | files)
+
+
+def run_app(directory: Path, convert: str, text: str, *options: str, code: int = 0) -> str:
+    """Run the app from this process, and return its output or its error message."""
+    write_app(directory, convert, text)
+    return project.run(directory, APP, *options, app="wc.py", text=text, code=code)
+
+
+def expected_output(counts: dict[str, int], worker_venv: Path) -> str:
+    """Return the output of tasks that use hash seed 0, and the worker's Python and app files."""
+    process = f"{hash_with_seed_zero('a')}\t{worker_venv}\t1"
+    return "".join(f"{word}!\t{count}\t{process}\n" for word, count in counts.items())
+
+
+class BackgroundJob:
+    """Runs the app with `python -m wc.mapreduce`, and kills that command when the block ends."""
+
+    def __init__(self, directory: Path, convert: str, text: str, *options: str) -> None:
+        write_app(directory, convert, text)
+        self.directory = directory
+        command = [sys.executable, "-P", "-m", "wc.mapreduce", *options]
+        command += ["--app", "wc.py", "--input", "in", "--output", "out"]
+        variables = {"PYTHONPATH": str(CHECKOUT), "PYTHONHASHSEED": "0", "TMPDIR": str(directory)}
+        with (directory / "log").open("w") as log:
+            self.process = subprocess.Popen(
+                command, cwd=directory, env=os.environ | variables, stdout=log, stderr=log
+            )
+
+    def __enter__(self) -> BackgroundJob:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    @property
+    def log(self) -> str:
+        return (self.directory / "log").read_text()
+
+    def wait_for_task(self) -> int:
+        """Wait until a task calls hang_once(), and return the task's PID."""
+        poll(lambda: (self.directory / "task-pid").is_symlink() or self.process.poll() is not None)
+        assert self.process.poll() is None, self.log
+        return first_task(self.directory)
+
+    def finish(self, code: int = 0) -> None:
+        assert self.process.wait(240) == code, self.log
+
+
+def first_task(directory: Path) -> int:
+    """Return the PID of the task that called hang_once() or kill_worker_once() first."""
+    return int(os.readlink(directory / "task-pid"))
+
+
+def has_exited(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
+def has_app_files(worker_home: Path) -> bool:
+    # Unlike Path.rglob(), os.walk() tolerates directories that are being deleted.
+    return any("helper.py" in files for _, _, files in os.walk(worker_home))
