@@ -110,7 +110,7 @@ def test_a_job_with_files_and_packages_can_be_resumed_and_verified(
 
 def test_failed_tasks_are_reported_with_their_causes(cluster: TestCluster, folder: Path) -> None:
     source = "import os\ndef map(place, line):\n    print('now', line)\n    yield eval(line), 1\n"
-    # Each of the first three files fills a map task. The 20 small files share the fourth task.
+    # Each of the three padded files gets its own map task, and the 20 small files share a fourth.
     files = {
         "in-error": "10\nint('x')".ljust(100),
         "in-killed": "os.kill(os.getpid(), 9)".ljust(100),
@@ -164,7 +164,6 @@ def reduce(key, rows): yield key, sum(row.number for row in rows) / len(list(row
     assert parts(folder / "out") == one_part(b"mean\tmean\t3.0\n")
     (skipped,) = answer["skipped"]
     assert f"line 7: map() failed on the record at {folder}/in, byte 12" in skipped
-    # A busy machine cannot add a warning about a slow reduce task, because there is only one.
     about_record, about_key = answer["warnings"]
     assert skipped in about_record
     assert "key twice" in about_key
@@ -194,7 +193,7 @@ combine = reduce
         ("map = reduce = len", ("--arg", "x=1"), "no argument named x"),
         ("map = reduce = len", ("--keep", "/tmp/x"), "--keep cannot be used with --engine"),
         ("map = reduce = len", ("--input", "/no/such"), "No files match /no/such"),
-        ("map = reduce = len", ("--name", "x" * 61), "at most 60 characters"),
+        ("map = reduce = len", ("--name", "rejected".ljust(61, "x")), "at most 60 characters"),
         ("map = len\ndef reduce(k, v): import nox", (), "line 2: ModuleNotFoundError: No module"),
         ("pip = ['absentwheel']", (), "Cannot install absentwheel on h1."),
     ],
@@ -203,9 +202,9 @@ def test_usage_errors_are_reported_before_a_job_is_created(
     cluster: TestCluster, folder: Path, app: str, more: tuple[str, ...], reason: str
 ) -> None:
     write(folder, {"app.py": app, "in": "text"})
-    before = jobs_on_disk(cluster)
-    assert reason in error_of(cluster, job(folder, *more), 2)
-    assert jobs_on_disk(cluster) <= before
+    named = more if "--name" in more else ("--name", "rejected", *more)
+    assert reason in error_of(cluster, job(folder, *named), 2)
+    assert not [name for name in jobs_on_disk(cluster) if "rejected" in name]
 
 
 def test_cancelling_a_job_kills_its_subprocesses_and_removes_its_files(
@@ -248,12 +247,21 @@ def map(place, fields):
     assert parts(output) == one_part(b"a\\tb\t1\n")
 
 
-def test_an_empty_output_is_a_valid_input(cluster: TestCluster, folder: Path) -> None:
+def test_a_job_without_records_has_an_empty_output_that_can_be_verified(
+    cluster: TestCluster, folder: Path
+) -> None:
     project.run(folder, MAP + REDUCE, text="", output="first")
     given = options(folder / "app.py", f"{folder}/first", folder / "out", "--reader", "fields")
     name = cluster.json("map-reduce", *given)["job"]
     assert parts(folder / "out") == one_part(b"")
     assert cluster.json("verify", "--job", name)["verdict"] == "valid"
+
+    # `verify` cannot check the map job on its own, and it notices a damaged part.
+    assert "only ran the map" in cluster.fab("verify", "--job", f"{name}-map", code=2).stdout
+    (folder / "out/part-00000").write_bytes(b"damaged")
+    assert "part-00000" in cluster.fab("verify", "--job", name, code=1).stdout
+    found = cluster.json("verify", "--job", name, code=1)
+    assert (found["verdict"], found["differences"]) == ("invalid", ["part-00000"])
 
 
 @pytest.mark.usefixtures("wheels")
@@ -262,7 +270,8 @@ def test_a_local_engine_installs_the_apps_packages(cluster: TestCluster, tmp_pat
     given = ("--engine", "processes", "--app", str(app), "--input", f"{tmp_path}/*.txt")
     cluster.json("map-reduce", *given, *shipped_app.OPTIONS, "--output", f"{tmp_path}/out")
     assert parts(tmp_path / "out") == one_part(shipped_app.expected_output().encode())
-    install_in_cache(["tinywheel"], pytest.fail)  # reports nothing, because the package is cached
+    # The package has been cached, so a later job does not report another installation.
+    install_in_cache(["tinywheel"], report=pytest.fail)
 
     app.write_text("pip = ['absentwheel']")
     message = error_of(cluster, (*given, "--output", f"{tmp_path}/failed"), 2)

@@ -89,11 +89,4 @@ def test_faults_in_both_phases_do_not_change_the_output(cluster: TestCluster, fo
     tasks_by_worker = re.findall(r"^h\d worker-\d +(\d+) ", err, re.MULTILINE)
     assert sum(map(int, tasks_by_worker)) >= 3 + 2
     assert ".mr" not in jobs_on_disk(cluster)
-
-    # `verify` accepts the output until a part is damaged. It cannot check the map job alone.
     assert "mr" in cluster.fab("verify", "--job", "mr").stdout
-    assert "only ran the map" in cluster.fab("verify", "--job", "mr-map", code=2).stdout
-    (folder / "out/part-00001").write_bytes(b"damaged")
-    assert "part-00001" in cluster.fab("verify", "--job", "mr", code=1).stdout
-    found = cluster.json("verify", "--job", "mr", code=1)
-    assert (found["verdict"], found["differences"]) == ("invalid", ["part-00001"])

@@ -122,7 +122,7 @@ def test_a_read_error_is_propagated():
 
 def test_memory_use_does_not_grow_with_the_input():
     """Counting 16 MB of text with few distinct words must take less than 8 MB."""
-    piece = b"".join(b"%063d " % n for n in range(1024))  # long words, as tracing is slow
+    piece = b"".join(b"%063d " % n for n in range(1024))  # few long words keep this fast
     tracemalloc.start()
     try:
         counting.count(repeat(piece, 256), "whitespace")

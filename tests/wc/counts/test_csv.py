@@ -72,7 +72,7 @@ def test_words_that_contain_whitespace_are_normalized(compiled: ModuleType) -> N
 
 
 @pytest.mark.parametrize(("last", "missing"), [(False, 3), (True, 1)])
-def test_only_the_last_part_drops_empty_rows(
+def test_trailing_empty_rows_are_only_dropped_in_the_last_split(
     compiled: ModuleType, last: bool, missing: int
 ) -> None:
     data = "\ufeffCafé\nid;body\n;\n1;a\n;\n;\n".encode()

@@ -1,4 +1,4 @@
-"""Compressed files with large windows, with and without enough memory."""
+"""Decompressing files that declare a large history window, with and without enough memory."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def with_large_window(kind: str, text: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(("kind", "needed"), WINDOWS)
-def test_a_window_only_needs_memory_as_it_fills(kind, needed, monkeypatch) -> None:
+def test_a_large_window_only_needs_memory_for_the_actual_text(kind, needed, monkeypatch) -> None:
     text = b"one two " * 2 * MIB
     small, large = with_large_window(kind, b"one "), with_large_window(kind, text)
     # There is less free memory than the window needs, but enough for the text.

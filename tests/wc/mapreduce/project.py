@@ -1,8 +1,11 @@
 """Write an app and its input to a directory, and run it in the test's own process."""
 
 import json
+import math
 from contextlib import chdir
+from unittest import mock
 
+from wc.mapreduce import summary
 from wc.mapreduce.standalone.command import main
 
 MAP = "def map(place, line):\n    yield line, 1\n"
@@ -33,7 +36,8 @@ def run(
     write(directory, {app: source})
     (directory / "in").write_bytes(text if isinstance(text, bytes) else text.encode())
     answers = []
-    with chdir(directory):
+    # A busy machine must not trigger the warning about a slow reduce task.
+    with chdir(directory), mock.patch.object(summary, "SLOW_SECONDS", math.inf):
         words = ["--app", app, "--input", input, "--output", output, "--json", *options]
         assert main(words, answers.append) == code, answers
     if code:

@@ -74,7 +74,13 @@ def test_a_combiner_that_may_be_an_approximation_gets_a_warning(tmp_path):
     run(tmp_path, source, text=TEXT, warns=["combine() changes the result"])
 
 
-def test_the_sample_grows_if_keys_are_rare(tmp_path):
+def test_a_wrong_combiner_is_found_in_an_input_that_is_larger_than_the_sample(tmp_path):
+    text = "".join(f"key {number**2} {'padding' * 200}\n" for number in range(300))
+    message = run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
+    assert "combine() changes the result" in message
+
+
+def test_the_sample_grows_if_keys_rarely_repeat(tmp_path):
     text = "".join(f"k{number % 2000} {number**2}\n" for number in range(6000))
     run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
 

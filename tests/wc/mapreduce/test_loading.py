@@ -64,7 +64,7 @@ def test_returning_a_collection_works(tmp_path, result):
     assert run(tmp_path, source) == "a\t1\nb\t2\n"
 
 
-def test_the_builtin_map_still_works(tmp_path):
+def test_an_app_that_defines_map_can_still_call_the_builtin_map(tmp_path):
     source = f"{MAP}def reduce(key, values): yield ','.join(map(str, values))"
     assert run(tmp_path, source, text="a\na\n") == "a\t1,1\n"
 
@@ -110,7 +110,7 @@ def test_an_ambiguous_path_in_an_argument_is_refused(tmp_path):
     assert "absolute" in run(tmp_path, source, "--arg", "stop=stop", app="src/app.py", code=2)
 
 
-def test_a_two_letter_string_is_not_a_pair(tmp_path):
+def test_yielding_a_two_letter_string_is_not_mistaken_for_a_pair(tmp_path):
     source = "def map(place, line): yield line\ndef reduce(key, values): yield from values"
     assert "yield key, value" in run(tmp_path, source, text="NY\n", code=1)
 
@@ -163,12 +163,18 @@ def test_invalid_declarations_are_refused(tmp_path, declaration, reason):
     assert reason in run(tmp_path, f"{declaration}\n{MAP}{REDUCE}", code=1)
 
 
+def test_an_error_in_a_module_from_the_working_directory_names_that_module(tmp_path):
+    write(tmp_path, {"parsing.py": "def map(place, line):\n    yield int(line), 1"})
+    message = run(tmp_path, f"from parsing import map\n{REDUCE}", app="src/app.py", code=1)
+    assert message.startswith(f"{tmp_path}/parsing.py, line 2: map() failed")
+
+
 def test_ordinary_variables_can_be_named_files_and_pip(tmp_path):
     source = f"files = ['left']\npip = 0.5\ndef map(place, line): yield files[0], pip\n{REDUCE}"
     assert run(tmp_path, source) == "left\t0.5\n"
 
 
-def test_versions_and_extras_are_checked(tmp_path, monkeypatch):
+def test_the_versions_and_extras_of_required_packages_are_checked(tmp_path, monkeypatch):
     metadata = "Name: demo\nVersion: 2.0\nRequires-Dist: no-such-package; extra == 'fast'\n"
     write(tmp_path, {"demo-2.0.dist-info/METADATA": metadata})
     monkeypatch.syspath_prepend(tmp_path)

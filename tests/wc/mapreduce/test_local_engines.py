@@ -17,6 +17,12 @@ def test_an_exception_in_a_task_process_is_reported(tmp_path):
     assert "ValueError" in message
 
 
+def test_a_crash_is_noticed_even_if_a_fork_of_the_task_lives_on(tmp_path):
+    """The fork keeps the task's connection open, so the engine cannot wait for it to close."""
+    convert = "os._exit(3) if os.fork() else time.sleep(3600)"
+    assert "exit code 3" in run_app(tmp_path, convert, "a\n", "--engine=processes", code=1)
+
+
 def test_empty_input_gives_empty_output(tmp_path):
     assert run_app(tmp_path, "word", "", "--engine=processes") == ""
 

@@ -386,7 +386,7 @@ def test_an_existing_or_unwritable_output_is_rejected(tmp_path: Path) -> None:
     assert "/proc/no: No such file" in answer["error"]["message"]
 
 
-def test_a_job_with_the_same_process_id_keeps_its_folder(tmp_path: Path) -> None:
+def test_another_jobs_folder_is_not_deleted_if_it_has_the_same_pid(tmp_path: Path) -> None:
     """Jobs in different containers can share a process ID and an output directory."""
     theirs = tmp_path / f".out.{os.getpid()}" / "notes"
     theirs.mkdir(parents=True)
@@ -442,12 +442,12 @@ def test_a_pickled_job_does_not_depend_on_the_version_of_python(tmp_path: Path) 
     assert Unpickler(BytesIO(pickle.dumps(job))).load() == job
 
 
-def test_skipping_everything_is_an_error(tmp_path: Path) -> None:
+def test_skipping_every_record_is_an_error(tmp_path: Path) -> None:
     source = f"def map(place, line):\n    if place[1] and int(line): yield 1, 1\n{project.REDUCE}"
     message = project.run(tmp_path, source, "--skip-bad-records=9", text="header\na\nb\n", code=1)
     assert "skipped 2 records" in message
     assert "ValueError" in message
-    text = "header\n0\n0\na\n"  # A filter may simply match nothing.
+    text = "header\n0\n0\na\n"  # Empty output is fine if most records are valid.
     assert not project.run(tmp_path, source, "--skip-bad-records=9", text=text, warns=["Skipped"])
 
 

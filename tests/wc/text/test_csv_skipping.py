@@ -78,7 +78,9 @@ def test_an_uncertain_header_is_rejected(text: str, message: str) -> None:
         ('id,text\n1,"\n,\n"\n2, \n', ["\n,\n", "", ""]),
     ],
 )
-def test_records_are_not_skipped(text: str, expected: list[str]) -> None:
+def test_records_that_resemble_titles_or_empty_rows_are_counted(
+    text: str, expected: list[str]
+) -> None:
     assert words(text) == expected
 
 
