@@ -10,7 +10,6 @@ import errno
 import math
 import os
 import re
-import subprocess
 import time
 from abc import ABC, abstractmethod
 from pathlib import Path
@@ -123,6 +122,8 @@ class Hierarchy(ABC):
         ``cluster`` must not be the name of a real cluster, because its groups are removed
         afterwards. Raises GroupError if limits cannot be set.
         """
+        import subprocess  # noqa: PLC0415 - keeps worker startup fast
+
         group = f"{cluster}/rehearsal"
         child = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
         try:

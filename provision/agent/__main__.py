@@ -5,6 +5,7 @@ agent exits with code 1. It also writes the error to standard error for the shel
 provision and destroy hosts.
 """
 
+import gc
 import json
 import sys
 from collections.abc import Iterator
@@ -27,3 +28,4 @@ def main(folder: str) -> None:
 
 if __name__ == "__main__":
     main(sys.argv[1])
+    gc.freeze()  # skip the garbage collection at exit, which takes a tenth of a typical request

@@ -5,6 +5,7 @@ Run this as root, because only root can read the admin password. The result is p
 
 from __future__ import annotations
 
+import gc
 import os
 import pwd
 import shlex
@@ -218,4 +219,5 @@ def main(argv: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # skip redis-py's modules in later collections, especially the one at exit
     sys.exit(main())
