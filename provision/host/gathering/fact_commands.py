@@ -74,7 +74,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
     """Return the facts to gather from a host. `managed` lists the paths to inspect."""
     folder = inventory.folder(host)
     paths = " ".join(shlex.quote(path) for path in managed)
-    python, etc = f"{folder}/env/bin/python", f"{folder}/etc"
+    etc = f"{folder}/etc"
     base = server_commands.python(inventory)
     owners = "root|root" if inventory.cluster.one_user else "%u|%g"
     return [
@@ -128,13 +128,19 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
             f"{is_damaged(folder)} && echo yes",
             lambda text: "yes" in text,
         ),
-        Fact(
-            "library",
-            f"{python} -P -m {server_commands.admin(inventory)} check --config {etc}/wc.json"
-            + ("" if server_commands.is_raft(inventory) else f" --redis-config {etc}/redis.conf"),
-            facts.library,
-        ),
+        Fact("library", _library_command(inventory, host), facts.library),
     ]
+
+
+def _library_command(inventory: Inventory, host: Host) -> str:
+    """Return the command that checks a host's Redis. It is slow, so other hosts skip it."""
+    if host not in inventory.redis_hosts:
+        return ":"
+    folder, module = inventory.folder(host), server_commands.admin(inventory)
+    command = f"{folder}/env/bin/python -P -m {module} check --config {folder}/etc/wc.json"
+    if server_commands.is_raft(inventory):
+        return command
+    return f"{command} --redis-config {folder}/etc/redis.conf"
 
 
 def disk_script(folder: str) -> str:
