@@ -1,0 +1,57 @@
+"""Give a test cluster a ready-made Python environment.
+
+Unpacking and compiling the hosts' packages takes about two seconds of CPU time, which is half the
+cost of provisioning a host. Each test process therefore does it once, and clusters get a copy.
+"""
+
+import atexit
+import os
+import platform
+import shutil
+import subprocess
+import sys
+import tempfile
+from functools import cache
+from pathlib import Path
+
+from provision.build.wheels import Platform, bundle
+from provision.connect.placement import MARK
+from provision.host.operations import MACHINE_LOCK
+
+PYTHON = os.path.realpath(sys._base_executable)
+#: The lock keeps another cluster's `fab destroy` from removing the base directory in the meantime.
+CREATE_FOLDER = """
+[ -d {base} ] || {{ mkdir -p {base} && touch {base}/{mark}; }}
+mkdir -p {cluster}/env && touch {cluster}/{mark}
+"""
+
+
+def preinstall(cluster):
+    """Copy the environment into a netns or SSH cluster, so that provisioning finds it installed.
+
+    This does nothing if the cluster's directory exists. If the hosts need a different environment,
+    provisioning installs that one as usual.
+    """
+    host = cluster.inventory.hosts[0]
+    folder = Path(cluster.inventory.cluster_folder(host))
+    # Environments for other interpreters have different names.
+    if folder.exists() or not PYTHON.startswith("/usr/bin/"):
+        return
+    original = _installed_environment()
+    script = CREATE_FOLDER.format(base=host.data, cluster=folder, mark=MARK)
+    subprocess.run([*MACHINE_LOCK.split(), "sh", "-ec", script], check=True, umask=0o022)
+    copy = folder / "env" / original.name
+    subprocess.run(["cp", "-a", original, copy], check=True)
+    for path in (copy / "bin").iterdir():  # scripts contain the path of their interpreter
+        if not path.is_symlink():
+            path.write_bytes(path.read_bytes().replace(bytes(original), bytes(copy)))
+
+
+@cache
+def _installed_environment():
+    folder = Path(tempfile.mkdtemp(prefix="faultline-environment-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    built = bundle(Platform(sys.version_info[:3], platform.machine()))
+    (folder / "bundle.pyz").write_bytes(built.content)
+    subprocess.run([PYTHON, "-I", folder / "bundle.pyz", folder / built.name], check=True)
+    return folder / built.name
