@@ -1,4 +1,4 @@
-"""Hosts with disks of their own, for tests."""
+"""Helpers for test hosts that have a dedicated disk (`[cluster] disk`)."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tests.netns import TestCluster
 
 
 def give_disks(cluster: TestCluster, size: str | None) -> None:
-    """Set `[cluster] disk`, or remove it. Skips the test on a machine without loop devices."""
+    """Set `[cluster] disk`, or remove it if `size` is None. Skip the test without loop devices."""
     require_disks()
     cluster.edit(lambda document: document["cluster"].update(disk=size))
 
 
 def devices(cluster: TestCluster) -> list[str]:
-    """Return the files of the cluster's loop devices."""
+    """Return the backing files of the cluster's loop devices."""
     files = []
     for path in Path("/sys/block").glob("loop*/loop/backing_file"):
         with suppress(OSError):  # another test has just freed it
@@ -27,7 +27,11 @@ def devices(cluster: TestCluster) -> list[str]:
 
 
 def killed_in_copy(command: str, folder: Path, copies: int = 1) -> None:
-    """Run a command, and kill it in that call of `cp`, which leaves rubbish as its target."""
+    """Run a shell command, and kill it during its `copies`-th call to `cp`.
+
+    A fake `cp` is installed in `folder`. The interrupted call leaves a partial copy that contains
+    the word "half".
+    """
     (folder / "calls").write_text("")
     (folder / "cp").write_text(
         f"#!/bin/sh\necho >>{folder}/calls\n"

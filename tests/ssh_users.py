@@ -1,4 +1,4 @@
-"""Users of SSH hosts as people have them: not root, with sudo that warns and shells that print."""
+"""Realistic SSH users: they are not root, their shell prints a greeting, and sudo warns."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.netns import unique_name
 
-#: By shell: the file that it reads at every command, and what a person may have in there.
+#: The file that each shell reads before every command, and typical content for that file.
 RC_FILES = {
     "bash": (".bashrc", "echo 'Welcome to the cluster'\necho careful >&2\nPATH=$HOME/bin:$PATH\n"),
     "tcsh": (".tcshrc", "echo 'Welcome to the cluster'\nset path = ($HOME/bin $path)\n"),
@@ -28,14 +28,14 @@ exec /usr/bin/sudo "$@"
 
 @contextmanager
 def sudo_user(shell: str, public_key: str) -> Iterator[str]:
-    """A user who may use sudo without a password and logs in with the key; removed after."""
+    """Create a temporary user with an SSH key and passwordless sudo, and yield the user's name."""
     name = f"fl-{unique_name()}"
-    home = Path(tempfile.mkdtemp(dir="/var/tmp"))  # pytest's own folders are root's
+    home = Path(tempfile.mkdtemp(dir="/var/tmp"))  # only root can enter pytest's folders
     rule = Path("/etc/sudoers.d") / name
     try:
         program = shutil.which(shell)
         assert program, f"{shell} is not installed"
-        # "*": no password, where sshd would take useradd's own "!" for a locked account.
+        # The password "*" matches nothing. sshd would treat the default, "!", as a locked account.
         options = ["--system", "--no-create-home", "--password", "*", "--shell", program]
         subprocess.run(["useradd", *options, "--home-dir", home, name], check=True)
         file, text = RC_FILES[shell]
@@ -53,6 +53,6 @@ def sudo_user(shell: str, public_key: str) -> Iterator[str]:
         yield name
     finally:
         rule.unlink(missing_ok=True)
-        # Its last session may still be ending, for which userdel would refuse.
+        # Without --force, userdel refuses while the user's last session is still closing.
         subprocess.run(["userdel", "--force", name], check=False, capture_output=True)
         shutil.rmtree(home)

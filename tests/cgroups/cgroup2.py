@@ -1,8 +1,8 @@
-"""A directory with the rules of cgroup v2, as far as we depend on them.
+"""A fake cgroup v2 file system, for machines that only have cgroup v1.
 
-It holds V2 to the order the kernel demands: hand controllers down first, no processes in inner
-groups, leaf first when removing. It limits nothing; that a limit has its effect is shown on real
-kernels, here under v1 and in the virtual machines under v2.
+It enforces the kernel's rules about order: a parent must enable a controller before its children
+use it, only leaf groups may contain processes, and children are removed first. It does not limit
+CPU time.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ FILES = ("cgroup.procs", "cgroup.controllers", "cgroup.subtree_control")
 
 
 class Cgroup2(V2):
-    """V2 whose file operations go through the rules. `refused` lists what the rules forbade."""
+    """A V2 backend on the fake file system. `refused` lists the operations that broke a rule."""
 
     def __init__(self, root: Path, controllers: str = "cpu memory") -> None:
         super().__init__(root)
@@ -41,7 +41,10 @@ class Cgroup2(V2):
         self._fill(path, (path.parent / "cgroup.subtree_control").read_text())
 
     def _invalid(self, group: Path) -> bool:
-        """Whether a group above has processes and gives cpu: it is threaded, and we cannot be."""
+        """Return True if an ancestor has both processes and enabled controllers.
+
+        The kernel then treats that ancestor as threaded, and its descendants become unusable.
+        """
         above = [one for one in group.parents if self.root in one.parents]
         return any(
             (one / "cgroup.procs").read_text() and (one / "cgroup.subtree_control").read_text()
@@ -62,12 +65,12 @@ class Cgroup2(V2):
         if not path.exists():
             raise self._refuse(errno.ENOENT, path)
         if path.name == "cgroup.subtree_control":
-            name, given = text.lstrip("+-"), path.read_text().split()
+            name, enabled = text.lstrip("+-"), path.read_text().split()
             if name not in (group / "cgroup.controllers").read_text().split():
                 raise self._refuse(errno.ENOENT, path)
             if self._invalid(group):
                 raise self._refuse(errno.EOPNOTSUPP, path)
-            left = [one for one in given if one != name]
+            left = [one for one in enabled if one != name]
             path.write_text(" ".join([*left, name] if text[0] == "+" else left))
             for child in filter(Path.is_dir, group.iterdir()):
                 (child / "cgroup.controllers").write_text(path.read_text())

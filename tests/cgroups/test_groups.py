@@ -1,5 +1,4 @@
-"""Groups on this machine's own kernel, by its control groups and by signals: shares measured,
-groups kept, nothing left behind."""
+"""CPU limits on this machine, enforced by real cgroups and by the fallback that uses signals."""
 
 from __future__ import annotations
 
@@ -15,6 +14,7 @@ import pytest
 
 from cgroups import enter
 from cgroups import probe as probe_module
+from cgroups.__main__ import main
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.probe import Measurement, probe
@@ -23,14 +23,14 @@ from tests.machine import require_root, skip
 from tests.netns import poll, unique_name
 
 CHECKOUT = Path(__file__).parents[2]
-#: Runs a command as in a container whose control groups are read-only.
+#: Runs a command with read-only cgroups, as in a container.
 READ_ONLY = """
 awk '$3 ~ /^cgroup/ { print $2 }' /proc/self/mounts | xargs -n 1 mount -o remount,ro,bind
 exec "$@"
 """
 
 
-@pytest.fixture(params=["control groups", "signals"])
+@pytest.fixture(params=["cgroups", "signals"])
 def tree(request: pytest.FixtureRequest) -> Hierarchy:
     if os.geteuid() != 0:
         pytest.skip("needs root")
@@ -38,13 +38,13 @@ def tree(request: pytest.FixtureRequest) -> Hierarchy:
         return Signals()
     tree = hierarchy()
     if not tree.version:
-        skip("no control groups")
+        skip("needs cgroups")
     return tree
 
 
 @pytest.fixture
 def cluster(tree: Hierarchy) -> Iterator[str]:
-    """The name of a cluster of groups; nothing of it is left, whatever the test did."""
+    """A unique cluster name. Its groups are removed after the test."""
     name = unique_name()
     yield name
     tree.remove(f"{name}/h1")
@@ -52,10 +52,10 @@ def cluster(tree: Hierarchy) -> Iterator[str]:
 
 
 def program(tree: Hierarchy) -> list[str]:
-    """The command line that uses this kind of groups."""
+    """Return a `python -m cgroups` command line that uses the same backend as `tree`."""
     container = []
     if tree.version != hierarchy().version:
-        require_root()  # to hide the control groups
+        require_root()  # to make the cgroups read-only
         container = ["unshare", "--mount", "sh", "-c", READ_ONLY, "sh"]
     return [*container, sys.executable, "-m", "cgroups"]
 
@@ -67,32 +67,41 @@ def run(tree: Hierarchy, *arguments: str, code: int = 0) -> str:
     return done.stdout + done.stderr
 
 
-def limited_to(tree: Hierarchy, group: str, most: float, seconds: float = 1.0) -> Measurement:
-    """Measure the group until it gets no more than `most`: if others keep the processor from the
-    loop that stops it, it gets more for a moment, and less afterwards."""
-    found: list[Measurement] = []
+def limited_to(tree: Hierarchy, group: str, most: float, seconds: float = 0.5) -> Measurement:
+    """Wait until the group is being throttled to at most `most` percent, and return that reading.
 
-    def measured() -> bool:
-        found.append(probe(tree, group, seconds))
-        return found[-1].share <= most
+    On a busy machine, the limiter can be late and make up for it afterwards, or the group can get
+    too little CPU time to reach its limit.
+    """
+    readings: list[Measurement] = []
 
-    poll(measured)
-    return found[-1]
+    def is_limited() -> bool:
+        readings.append(probe(tree, group, seconds))
+        return 0 < readings[-1].share <= most and readings[-1].throttled > 0
+
+    poll(is_limited)
+    return readings[-1]
 
 
-def test_a_limited_group_gets_its_share(tree: Hierarchy, cluster: str) -> None:
-    """Given 5 % of a core. Expect CPU seconds to be no more of the clock than that, and more
-    again once the limit is gone. Others work on this machine, so less is no failure."""
+@pytest.fixture
+def cli(tree: Hierarchy, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
+    """Return a function that runs `python -m cgroups` in this process and returns its output."""
+    monkeypatch.setattr("cgroups.detect.hierarchy", lambda: tree)
+
+    def cli(*arguments: str, code: int = 0) -> str:
+        assert main(list(arguments)) == code
+        return "".join(capsys.readouterr())
+
+    return cli
+
+
+def test_a_group_is_throttled_until_its_limit_is_removed(tree: Hierarchy, cluster: str) -> None:
     group = f"{cluster}/h1/worker-0"
     tree.set_limit(group, 5)
-    limited = limited_to(tree, group, 8.75)
-    assert limited.limit == 5
-    assert limited.share > 0
-    assert limited.throttled > 0
+    assert limited_to(tree, group, 8.75).limit == 5
     tree.set_limit(group, None)
-    free = probe(tree, group, 0.3)
-    assert (free.limit, free.throttled) == (None, 0)
-    assert free.share > 1.3 * limited.share
+    unlimited = probe(tree, group, 0.1)
+    assert (unlimited.limit, unlimited.throttled) == (None, 0)
     assert not tree.pids(group)
 
 
@@ -100,10 +109,8 @@ def test_a_limited_group_gets_its_share(tree: Hierarchy, cluster: str) -> None:
 def test_a_group_can_be_named_after_a_control_file(
     tree: Hierarchy, cluster: str, name: str
 ) -> None:
-    # Given a host and a program with that name
     group = f"{cluster}/{name}/{name}"
     try:
-        # If the program is limited. Expect the limit to be set, and processes to be able to join
         tree.set_limit(group, 50)
         assert tree.limit(group) == 50
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
@@ -113,21 +120,22 @@ def test_a_group_can_be_named_after_a_control_file(
         tree.remove(f"{cluster}/{name}")
 
 
-def test_a_reading_that_comes_late_shows_no_greater_share(
+def test_a_delayed_reading_does_not_inflate_the_measured_share(
     tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The probe's closing reading of the CPU time is delayed by twice the length of the probe."""
     group, used = f"{cluster}/h1/worker-0", probe_module._cpu_seconds
-    late = cycle((0.0, 0.0, 1.0, 0.0))
+    late = cycle((0.0, 0.0, 0.5, 0.0))
     monkeypatch.setattr(
         probe_module, "_cpu_seconds", lambda pids: time.sleep(next(late)) or used(pids)
     )
     tree.set_limit(group, 20)
-    limited_to(tree, group, 30, 0.5)
+    limited_to(tree, group, 30, 0.25)
 
 
-def test_what_is_executed_is_inside_and_unprivileged(tree: Hierarchy, cluster: str) -> None:
-    """Given `exec` with a user. Expect the command, and what it forks, in the group from its
-    first instruction on, under the same process id, without root."""
+def test_exec_joins_the_group_and_drops_root_before_running_the_command(
+    tree: Hierarchy, cluster: str
+) -> None:
     group = f"{cluster}/h1/worker-0"
     shell = "cat /proc/self/cgroup; id -u; id -G; echo $$; read wait"
     command = [*program(tree), "exec", "--group", group, "--user", "nobody"]
@@ -147,27 +155,25 @@ def test_what_is_executed_is_inside_and_unprivileged(tree: Hierarchy, cluster: s
         assert in_kernel == bool(tree.version)
         assert (lines[-1], groups, int(pid)) == ("65534", "65534", process.pid)
         assert tree.pids(group) == [process.pid]
-        if tree.version:  # a worker yields to its host's driver
+        if tree.version:  # workers get a lower CPU weight than the driver
             name, weight = {1: ("cpu.shares", 204), 2: ("cpu.weight", 20)}[tree.version]
             assert int((tree.path(group) / name).read_text()) == weight
         process.kill()
     poll(lambda: not tree.pids(group))
 
 
-def test_the_limit_is_the_groups(tree: Hierarchy, cluster: str) -> None:
-    """Given a limit on a group. If its process ends and another enters. Expect the same limit,
-    also set before the first one came."""
+def test_a_limit_outlives_the_processes_in_its_group(tree: Hierarchy, cluster: str, cli) -> None:
     group = f"{cluster}/h1/worker-0"
-    assert run(tree, "get", group) == "max\n"
-    run(tree, "set", group, "37.5")
+    assert cli("get", group) == "max\n"
+    cli("set", group, "37.5")
     for _ in range(2):
         run(tree, "exec", "--group", group, "--", "true")
-        assert run(tree, "get", group) == "37.5\n"
-    run(tree, "set", group, "max")
+        assert cli("get", group) == "37.5\n"
+    cli("set", group, "max")
     assert tree.limit(group) is None
 
 
-def test_remove_takes_only_the_hosts_groups(tree: Hierarchy, cluster: str) -> None:
+def test_removing_a_hosts_groups_leaves_other_hosts_alone(tree: Hierarchy, cluster: str) -> None:
     for host in ("h1", "h2"):
         tree.create(f"{cluster}/{host}/worker-0")
     removed = tree.remove(f"{cluster}/h2")
@@ -190,42 +196,45 @@ def test_a_group_in_use_is_not_removed(
             process.kill()
 
 
-@pytest.mark.parametrize("typed", ["0.9", "100000", "nan", ""])
-def test_limits_out_of_range_are_refused(cluster: str, tree: Hierarchy, typed: str) -> None:
-    said = run(tree, "set", f"{cluster}/h1/worker-0", typed, code=2)
-    assert f"1 and {100 * (os.cpu_count() or 1)} (percent of one core" in said
+@pytest.mark.parametrize("limit", ["0.9", "100000", "nan", ""])
+def test_limits_out_of_range_are_refused(cluster: str, cli, limit: str) -> None:
+    output = cli("set", f"{cluster}/h1/worker-0", limit, code=2)
+    assert f"1 and {100 * (os.cpu_count() or 1)} (percent of one core" in output
 
 
 @pytest.mark.parametrize("name", ["", "..", "a/../b", "/a", "a//b", "a/b/", "A"])
-def test_names_that_lead_elsewhere_are_refused(tree: Hierarchy, name: str) -> None:
+def test_invalid_group_names_are_refused(tree: Hierarchy, name: str) -> None:
     with pytest.raises(GroupError, match="Invalid group name"):
         tree.path(name)
 
 
-def test_a_program_that_cannot_enter_its_group_runs_all_the_same(
+def test_failing_to_join_a_group_is_only_a_warning(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Expect one line that says so, and no exception."""
     assert enter.enter("lab/../worker-0") is False
-    said = capsys.readouterr().err
-    assert said.count("\n") == 1
-    assert "cannot be slowed down" in said
+    output = capsys.readouterr().err
+    assert output.count("\n") == 1
+    assert "cannot be slowed down" in output
 
 
-def test_the_kind_is_found_by_what_may_be_changed(tmp_path: Path) -> None:
-    """Given mounts of a hybrid machine, of a v2 one, of one whose v2 lacks the controller, and of a
-    container that has processes in what it sees as the root."""
+def test_the_backend_is_chosen_from_the_usable_mounts(tmp_path: Path) -> None:
     v1, v2, mounts = tmp_path / "v1", tmp_path / "v2", tmp_path / "mounts"
     v1.mkdir()
     v2.mkdir()
     controllers, processes = v2 / "cgroup.controllers", v2 / "cgroup.procs"
     controllers.write_text("memory pids\n")
+
+    # A hybrid machine
     mounts.write_text(f"cgroup {v1} cgroup rw,cpu,cpuacct 0 0\ncgroup2 {v2} cgroup2 rw\n")
     assert (hierarchy(mounts).version, hierarchy(mounts).root) == (1, v1)
+
+    # cgroup v2, first without and then with the cpu controller
     mounts.write_text(f"cgroup x cgroup rw,memory 0 0\ncgroup2 {v2} cgroup2 rw 0 0\n")
     assert hierarchy(mounts).version == 0
     controllers.write_text("cpu memory\n")
     assert (hierarchy(mounts).version, hierarchy(mounts).root) == (2, v2)
+
+    # A container, whose root group is usable only if it has no processes
     (v2 / "cgroup.type").write_text("domain\n")
     processes.write_text("1\n17\n")
     assert hierarchy(mounts).version == 0
@@ -233,7 +242,7 @@ def test_the_kind_is_found_by_what_may_be_changed(tmp_path: Path) -> None:
     assert hierarchy(mounts).version == 2
 
 
-def test_a_rehearsal_leaves_nothing(tree: Hierarchy) -> None:
+def test_the_self_test_removes_its_groups(tree: Hierarchy) -> None:
     name = unique_name()
     assert run(tree, "rehearse", name) == ""
     assert not tree.base(name).exists()

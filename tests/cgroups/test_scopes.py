@@ -56,17 +56,15 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         pytest.param(0, {"busctl": BUSCTL.replace("echo", "exit 1;")}, False, True, id="refused"),
     ],
 )
-def test_a_process_gets_a_scope_where_that_helps(
+def test_a_process_moves_to_its_own_scope_if_that_helps_it_survive_a_logout(
     machine: Path, uid: int, files: dict[str, str], moved: bool, killed: bool
 ) -> None:
-    # Given a user and the machine's settings
+    """`killed` says whether a logout would still kill the process afterwards."""
     for name, text in files.items():
         (machine / name).write_text(text)
-    # If the user's process tries to leave its login
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "geteuid", lambda: uid)
         scopes.leave_login(PID, "lab")
-    # Expect a scope with the cluster's name, and a correct prediction of what a logout does
     assert ("/faultline-lab-" in (machine / f"{PID}/cgroup").read_text()) == moved
     login = scopes.login_of(PID)
     assert bool(login and login.kills_at_logout()) == killed

@@ -1,10 +1,9 @@
-"""Limits by signals, on real processes: who is slowed, and that nobody stays stopped."""
+"""The fallback that limits CPU time with SIGSTOP and SIGCONT, tested on real processes."""
 
 from __future__ import annotations
 
 import os
 import signal
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -32,7 +31,7 @@ def group() -> Iterator[str]:
 @pytest.fixture
 def busy(group: str) -> Iterator[psutil.Popen]:
     """A busy process in the group, with a busy child."""
-    command = [sys.executable, "-c", "import os\nos.fork()\nwhile True: pass"]
+    command = ["sh", "-c", "spin() { while :; do :; done; }; spin & spin"]
     with psutil.Popen(command, start_new_session=True) as process:
         TREE.enter(group, process.pid)
         poll(process.children)
@@ -41,8 +40,11 @@ def busy(group: str) -> Iterator[psutil.Popen]:
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def keepers(group: str) -> list[psutil.Process]:
-    """The limit's guard and its loop, which have the group's folder open."""
+def limiters(group: str) -> list[psutil.Process]:
+    """Return the limiter's guard and loop processes, in that order.
+
+    Both have the group's folder open.
+    """
     found = {}
     for process in psutil.process_iter():
         with suppress(OSError, psutil.NoSuchProcess):
@@ -53,67 +55,68 @@ def keepers(group: str) -> list[psutil.Process]:
     return sorted(found, key=lambda process: found[process] in pids)
 
 
-def works(process: psutil.Process) -> None:
-    """Wait until the process has used CPU time."""
+def wait_for_progress(process: psutil.Process) -> None:
+    """Wait until the process has used more CPU time."""
     before = sum(process.cpu_times()[:2])
     poll(lambda: sum(process.cpu_times()[:2]) > before)
 
 
-def test_children_share_the_limit_also_without_their_parent(busy: psutil.Popen, group: str) -> None:
-    """Given a busy process and its child, and a file of a process whose id is another's now. Expect
-    the first two to get no more than the limit together, and the other never to be in the group."""
+def test_a_child_shares_the_limit_even_after_its_parent_dies(
+    busy: psutil.Popen, group: str
+) -> None:
     (child,) = busy.children()
     TREE.set_limit(group, 20)
-    other = TREE.path(group) / f"{os.getpid()}-{processes.look(os.getpid()).start - 1}"
-    other.touch()
+    # This membership file is stale: its start time belongs to an earlier process with our PID.
+    stale = TREE.path(group) / f"{os.getpid()}-{processes.look(os.getpid()).start - 1}"
+    stale.touch()
     assert sorted(limited_to(TREE, group, 26).pids) == [busy.pid, child.pid]
-    assert not other.exists()
+    assert not stale.exists()
     busy.kill()
     busy.wait()
     assert TREE.pids(group) == [child.pid]
     poll(lambda: child.status() == psutil.STATUS_STOPPED)
-    works(child)
+    wait_for_progress(child)
 
 
 @pytest.mark.parametrize("killed", ["guard", "loop", "both"])
-def test_nobody_stays_stopped(busy: psutil.Popen, group: str, killed: str) -> None:
-    """Given a limit, and what keeps it killed while the group stands still. Expect the limit to be
-    kept by others: at once, or from the next use of the group on."""
+def test_killing_the_limiter_does_not_leave_the_group_stopped(
+    busy: psutil.Popen, group: str, killed: str
+) -> None:
+    """The guard and the loop restart each other. If both die, joining the group restarts them."""
     TREE.set_limit(group, 5)
-    poll(lambda: len(keepers(group)) == 2)
-    before = keepers(group)
+    poll(lambda: len(limiters(group)) == 2)
+    before = limiters(group)
     poll(lambda: busy.status() == psutil.STATUS_STOPPED)
     for process in {"guard": before[:1], "loop": before[1:], "both": before}[killed]:
         process.kill()
     if killed == "both":
         poll(lambda: not TREE.is_enforced(group))
         TREE.enter(group, busy.pid)
-    poll(lambda: len(keepers(group)) == 2 and keepers(group) != before)
+    poll(lambda: len(limiters(group)) == 2 and limiters(group) != before)
     assert TREE.is_enforced(group)
-    works(busy)
+    wait_for_progress(busy)
     limited_to(TREE, group, 8.75)
     TREE.set_limit(group, None)
-    assert not keepers(group)
+    assert not limiters(group)
     assert busy.status() != psutil.STATUS_STOPPED
 
 
-def test_a_paused_process_stays_paused(busy: psutil.Popen, group: str) -> None:
-    """Given a slow process that is paused. Expect it to stand still while others of the group go
-    on, and to be slow again when it is resumed."""
-    tree = process_tree.of(processes.look(busy.pid))
+def test_the_limiter_does_not_resume_a_paused_process(busy: psutil.Popen, group: str) -> None:
+    tree, (child,) = process_tree.of(processes.look(busy.pid)), busy.children()
     TREE.set_limit(group, 10)
     for _ in range(3):
         tree.pause()
         used = busy.cpu_times()
         for _ in range(3):
-            works(busy.children()[0])
+            wait_for_progress(child)
         assert busy.cpu_times() == used
         tree.resume()
-        works(busy)
-        limited_to(TREE, group, 20, 0.3)
-    # If the limit ends first, expect it to be paused still
+        wait_for_progress(busy)
+    limited_to(TREE, group, 20, 0.3)
+
+    # Removing the limit does not resume it either.
     tree.pause()
     TREE.set_limit(group, None)
     assert busy.status() == psutil.STATUS_STOPPED
     tree.resume()
-    works(busy)
+    wait_for_progress(busy)

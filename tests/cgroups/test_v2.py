@@ -1,4 +1,4 @@
-"""The order of steps under cgroup v2, against a directory that enforces the kernel's rules."""
+"""The cgroup v2 backend, tested against a fake file system that enforces the kernel's rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.cgroups.cgroup2 import Cgroup2
 GROUP = "lab/h1/worker-0"
 
 
-def test_without_systemd_the_base_is_below_the_root(tmp_path: Path) -> None:
+def test_without_systemd_groups_are_created_under_the_root(tmp_path: Path) -> None:
     tree = Cgroup2(tmp_path)
     tree.enter(GROUP, 7)
     tree.set_limit(GROUP, 50)
@@ -28,9 +28,8 @@ def test_without_systemd_the_base_is_below_the_root(tmp_path: Path) -> None:
     assert not tree.refused
 
 
-def test_under_systemd_the_units_own_processes_make_room(tmp_path: Path) -> None:
-    """Given a delegated unit with supervisord in it. Expect supervisord in a leaf, workers in
-    groups beside it, and nothing touched above the unit."""
+def test_under_systemd_groups_are_created_inside_the_unit(tmp_path: Path) -> None:
+    """Only leaf groups may contain processes, so supervisord is moved to a leaf of its own."""
     tree = Cgroup2(tmp_path)
     unit = tmp_path / "system.slice/faultline-lab.service"
     tree._put(tmp_path / "cgroup.subtree_control", "+cpu")
@@ -53,9 +52,11 @@ def test_under_systemd_the_units_own_processes_make_room(tmp_path: Path) -> None
     assert not tree.refused
 
 
-def test_a_unit_that_has_become_threaded_is_put_right(tmp_path: Path) -> None:
-    """Given a unit to which cpu was handed down with supervisord still in it, which the kernel
-    allows, and then no group below it can hold processes. Expect it to be mended."""
+def test_a_unit_that_has_become_threaded_is_repaired(tmp_path: Path) -> None:
+    """This happens if the cpu controller is enabled while supervisord is still in the unit's group.
+
+    The kernel allows it, but then no group below the unit can contain processes.
+    """
     tree = Cgroup2(tmp_path)
     unit = tmp_path / "system.slice/faultline-lab.service"
     tree._put(tmp_path / "cgroup.subtree_control", "+cpu")
@@ -71,7 +72,7 @@ def test_a_unit_that_has_become_threaded_is_put_right(tmp_path: Path) -> None:
     assert not tree.refused
 
 
-def test_removal_is_leaf_first_and_spares_the_unit(tmp_path: Path) -> None:
+def test_removal_starts_at_the_leaves_and_spares_other_clusters(tmp_path: Path) -> None:
     tree = Cgroup2(tmp_path)
     for number in range(2):
         tree.create(f"lab/h1/worker-{number}")
@@ -82,14 +83,16 @@ def test_removal_is_leaf_first_and_spares_the_unit(tmp_path: Path) -> None:
     assert not tree.refused
 
 
-def test_a_controller_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_a_missing_cpu_controller_is_reported(tmp_path: Path) -> None:
     tree = Cgroup2(tmp_path, controllers="memory")
     with pytest.raises(GroupError, match=r"Cannot write '\+cpu' to .*subtree_control"):
         tree.set_limit(GROUP, 50)
 
 
 def test_only_names_that_can_clash_are_escaped(tmp_path: Path) -> None:
-    """Expect `tasks` to keep its directory, where an older version may have left a limit."""
+    """`tasks` is not a control file in v2, and an older version may have set a limit under that
+    name.
+    """
     tree = Cgroup2(tmp_path)
     tree.set_limit("lab/tasks/cpu.max", 50)
     assert (tmp_path / "faultline-lab/tasks/_cpu.max/cpu.max").read_text() == "2000 4000"

@@ -1,31 +1,27 @@
-"""Clusters shared by the tests of a group; each has a unique name and is destroyed after."""
-
-from __future__ import annotations
-
-from collections.abc import Iterator
+"""Clusters that are shared by several test files."""
 
 import pytest
 
-from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
+from tests.netns import netns_cluster, poll, ssh_cluster
+from tests.provision.support import MINIMAL, provision, wait_for_programs
 
 
 @pytest.fixture(scope="package")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """Two provisioned netns hosts, with as few programs as there can be."""
-    few = {"workers": {"per_host": 1}, "repair": {"interval_seconds": 0}}
-    with netns_cluster(tmp_path_factory.mktemp("netns"), hosts=2, **few) as cluster:
-        cluster.fab("provision")
+def cluster(tmp_path_factory):
+    """Two provisioned hosts in network namespaces, for the "provision" xdist group."""
+    with netns_cluster(tmp_path_factory.mktemp("netns"), hosts=2, **MINIMAL) as cluster:
+        provision(cluster)
+        # supervisord reports a program as running even before it has read its configuration.
         for host in cluster.inventory.hosts:
-            # supervisord calls a program running that has not read its configuration yet.
             for program in ("driver", "commands", "worker-0"):
                 log = cluster.folder(host.name) / f"log/{program}.log"
                 poll(lambda log=log: log.exists() and ": ready" in log.read_text())
-            poll(lambda name=host.name: cluster.all_run(name))
+        wait_for_programs(cluster)
         yield cluster
 
 
 @pytest.fixture(scope="package")
-def over_ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """Two hosts behind real sshds, not provisioned. Keys are beside the inventory."""
+def over_ssh(tmp_path_factory):
+    """Two unprovisioned SSH hosts, for the "ssh" xdist group. Keys are next to the inventory."""
     with ssh_cluster(tmp_path_factory.mktemp("ssh"), hosts=2) as cluster:
         yield cluster

@@ -1,45 +1,83 @@
-"""`provision` notices firewalls between hosts, and does not mistake anything else for one."""
+"""Provisioning reports firewalls between hosts, and does not mistake other failures for them."""
 
-from __future__ import annotations
-
-from pathlib import Path
+from contextlib import contextmanager
+from dataclasses import replace
 
 import pytest
 
-from provision.agent.programs import stopping
-from tests.netns import netns_cluster
+from provision.connect.hosts import Hosts
+from provision.connectivity import survey
+from provision.connectivity.ports import check_ports
+from provision.inventory.model import Host
+from provision.report import Reporter, StepCounts
+from tests.provision.support import provision
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
 
-def test_only_a_firewall_fails_provisioning(tmp_path: Path) -> None:
-    with netns_cluster(tmp_path, redis={"replication": "wait"}, workers={"per_host": 1}) as cluster:
+@pytest.fixture(autouse=True)
+def _short_probes(monkeypatch):
+    """Only dropped packets time out, because the kernel answers all other probes immediately."""
+    monkeypatch.setattr(survey, "QUICK_SECONDS", 0.1)
+    monkeypatch.setattr(survey, "PATIENT_SECONDS", 0.5)
 
-        def notes(*options: str) -> str:
-            return " ".join(cluster.json("provision", *options).get("notes", []))
 
-        def iptables(host: str, rule: str) -> None:
-            cluster.fab("exec", "--host", host, f"iptables {rule}")
+@contextmanager
+def firewall(cluster, host, rule):
+    cluster.connector(host).run(f"iptables -w -A INPUT {rule}")
+    try:
+        yield
+    finally:
+        cluster.connector(host).run(f"iptables -w -D INPUT {rule}")
 
-        # If a host does not exist yet, expect success with a note
-        assert "h3 (not provisioned)" in notes("--limit", "h1,h2")
-        cluster.fab("provision")
 
-        # If a partition is active, expect the same
-        cluster.fab("partition", "--isolate", "h3", "--for", "600", "--unmeasured")
-        assert "h3 (active partition fault)" in notes("--check")
+def check(inventory, *names):
+    """Run only the port check on the named hosts. Return each host's error, and the notes."""
+    counts, reporter = {name: StepCounts() for name in names}, Reporter(names, None)
+    with Hosts(inventory) as hosts:
+        check_ports(hosts, counts, names, reporter, dry_run=False)
+    return {name: counts[name].error for name in names}, " ".join(reporter.notes)
+
+
+def with_sentinel(inventory):
+    """Make the check expect a Sentinel on each host. None is running, so its port is closed."""
+    return replace(inventory, redis=replace(inventory.redis, replication="wait"))
+
+
+def test_a_firewall_that_imitates_a_closed_port_fails_provisioning(cluster):
+    with firewall(cluster, "h2", "-s 198.18.0.1 -p tcp --dport 6379 -j REJECT"):
+        error = provision(cluster, failing=["h2"]).hosts["h2"].error
+    assert "h1 cannot connect to h2 at 198.18.0.2:6379" in error
+    assert "Allow TCP port 6379" in error
+
+
+def test_a_firewall_that_drops_sentinel_traffic_is_reported(cluster):
+    with firewall(cluster, "h2", "-s 198.18.0.1 -p tcp --dport 26379 -j DROP"):
+        errors, _ = check(with_sentinel(cluster.inventory), "h1", "h2")
+    assert errors["h1"] == ""
+    assert "h1 cannot connect to h2 at 198.18.0.2:26379" in errors["h2"]
+
+
+def test_a_closed_port_is_only_a_note_and_excluded_hosts_are_not_probed(cluster):
+    """The blocked link leads from h2 to itself, so it is outside a run with `--limit h1`."""
+    with firewall(cluster, "h2", "-s 198.18.0.2 -p tcp --dport 26379 -j DROP"):
+        errors, notes = check(with_sentinel(cluster.inventory), "h1")
+    assert errors == {"h1": ""}
+    assert "h1, h2 (not listening on port 26379)" in notes
+
+
+def test_an_unprovisioned_host_is_only_a_note(cluster):
+    hosts = (cluster.inventory.host("h1"), Host("h3", "198.18.0.3"))
+    errors, notes = check(replace(cluster.inventory, hosts=hosts), "h1")
+    assert errors == {"h1": ""}
+    assert "h3 (not provisioned)" in notes
+
+
+def test_an_active_partition_is_only_a_note(cluster):
+    cluster.fab("partition", "--isolate", "h2", "--for", "600", "--unmeasured")
+    try:
+        errors, notes = check(cluster.inventory, "h1", "h2")
+    finally:
         cluster.fab("heal")
-
-        # Given one firewall that drops packets, and another that imitates a closed port
-        iptables("h2", "-A INPUT -s 198.18.0.3 -p tcp --dport 26379 -j DROP")
-        iptables("h3", "-A INPUT -s 198.18.0.2 -p tcp --dport 6379 -j REJECT")
-        # Expect errors that name the hosts and ports
-        hosts = cluster.json("provision", code=1)["hosts"]
-        assert not hosts["h1"]["failed"]
-        assert "h3 cannot connect to h2 at 198.18.0.2:26379" in hosts["h2"]["error"]
-        assert "h2 cannot connect to h3 at 198.18.0.3:6379" in hosts["h3"]["error"]
-        assert "Allow TCP port 6379" in hosts["h3"]["error"]
-
-        # If --limit excludes the blocked links, and a port really is closed, expect only a note
-        stopping.stop(str(cluster.folder("h3")), ["sentinel"])
-        assert "h3 (not listening on port 26379)" in notes("--limit", "h1")
+    assert errors == {"h1": "", "h2": ""}
+    assert "h2 (active partition fault)" in notes

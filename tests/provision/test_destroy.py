@@ -1,6 +1,7 @@
-"""What destroy does not remove, it says; what provision did not make, it does not touch."""
+"""`fab destroy` removes only what provisioning created, and reports anything it cannot remove.
 
-from __future__ import annotations
+These tests take the shared cluster apart, so they must be the last to use it.
+"""
 
 import os
 import pwd
@@ -8,107 +9,104 @@ import shutil
 import signal
 import subprocess
 from contextlib import suppress
-from pathlib import Path
 
 import pytest
 
 from provision.host import namespaces
-from tests.netns import TestCluster, netns_cluster, poll
+from tests.netns import SECONDS, netns_cluster
+from tests.provision.support import provision, wait_for_programs
 
-#: They come last: the cluster is gone after them.
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
 
-def test_without_a_terminal_it_does_not_take_silence_for_yes(cluster: TestCluster) -> None:
+def test_destroy_requires_yes_when_there_is_no_terminal(cluster):
+    wait_for_programs(cluster)
     before = cluster.programs("h1")
     assert "--yes" in cluster.fab("destroy", code=2).stderr
     assert cluster.programs("h1") == before
 
 
-def test_a_host_that_left_the_inventory(cluster: TestCluster) -> None:
-    """Given a host that is taken out of the inventory. Expect provision to say that it goes on
-    running, and destroy to find it, and to leave the others alone."""
+def test_a_folder_that_provisioning_did_not_create_is_left_alone(tmp_path):
+    with netns_cluster(tmp_path, hosts=1) as cluster:
+        folder = cluster.folder("h1")
+        first_created = next(path for path in (folder, *folder.parents) if path.parent.exists())
+        (folder / "jobs").mkdir(parents=True)
+        precious = folder / "jobs/precious"
+        precious.write_text("mine")
+        try:
+            error = provision(cluster, failing=["h1"]).hosts["h1"].error
+            assert "not created by faultline" in error
+            error = cluster.json("destroy", "--yes", code=1)["hosts"]["h1"]["error"]
+            assert f"{folder} was not created by faultline" in error
+            assert precious.read_text() == "mine"
+        finally:
+            shutil.rmtree(folder.parent)
+            with suppress(OSError):  # the base directory may contain other clusters
+                first_created.rmdir()
+
+
+def test_a_host_that_was_removed_from_the_inventory_is_destroyed_as_an_orphan(cluster):
     orphan = cluster.folder("h2")
-    cluster.fab("start-job", "--input", str(Path(__file__)), "--name", "earlier")
+    cluster.fab("start-job", "--input", __file__, "--name", "earlier")
     cluster.edit(lambda document: document["hosts"].pop())
-    (note,) = cluster.json("provision")["notes"]
+
+    # Provisioning only warns about the orphan.
+    (note,) = provision(cluster).notes
     assert note.startswith("h2 (198.18.0.2)")
     assert "fab destroy --orphans" in note
     assert orphan.exists()
-    answer = cluster.json("destroy", "--orphans", "--yes")
-    assert answer["hosts"].keys() == {"h2"}
-    assert answer["hosts"]["h2"]["failed"] == 0
+
+    assert cluster.json("destroy", "--orphans", "--yes")["hosts"].keys() == {"h2"}
     assert not orphan.exists()
     assert f"fl-{cluster.name}-h2" not in namespaces.of_cluster(cluster.name)
-    # Expect nothing to be known of it any more, and nothing to be left to do
-    again = cluster.json("provision")
-    assert "notes" not in again
-    assert [host["changed"] for host in again["hosts"].values()] == [0]
-    # Expect a job of before to be complete, and a command that needs the host to name it
+    again = provision(cluster)
+    assert (again.changed, again.notes) == (0, [])
+
+    # A job that ran on both hosts is still complete, but cannot be updated without h2.
     assert cluster.json("start-job", "--name", "earlier")["complete"]
     assert cluster.json("verify", "--job", "earlier")["verdict"] == "valid"
-    refused = cluster.fab("start-job", "--update", "--name", "earlier", code=2).stderr
-    assert "no longer in the inventory (h2)" in refused
+    error = cluster.fab("start-job", "--update", "--name", "earlier", code=2).stderr
+    assert "no longer in the inventory (h2)" in error
 
 
-def test_what_cannot_be_removed(cluster: TestCluster) -> None:
-    """Given something in a host's folder that cannot be removed. Expect destroy to say so and exit
-    1, and once the cause is gone to know what is left as its own, and to remove it."""
-    folder = cluster.folder("h1")
-    busy = folder / "jobs/busy"
-    busy.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "faultline-test", busy], check=True)
+def test_destroy_copes_with_a_mount_point_and_with_processes_outside_supervisord(cluster):
+    wait_for_programs(cluster)
+    folder, user = cluster.folder("h1"), cluster.inventory.worker_user
+
+    # A `python -m wc` command is killed, but a mounted file system is reported and left intact.
+    os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)  # or it would run the command
+    reads_stdin = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
+    reads_stdin += ["--config", folder / "etc/wc.json"]
+    (mount_point := folder / "jobs/busy").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "faultline-test", mount_point], check=True)
     try:
-        (busy / "precious").touch()
-        error = cluster.json("destroy", "--yes", code=1)["hosts"]["h1"]["error"]
+        (mount_point / "precious").touch()
+        with subprocess.Popen(reads_stdin, user=user, cwd="/", stdin=subprocess.PIPE) as command:
+            error = cluster.json("destroy", "--yes", code=1)["hosts"]["h1"]["error"]
+            assert command.wait(SECONDS) == -signal.SIGKILL
         assert "Could not remove directories and users" in error
-        assert f"{busy}" in error
-        assert (busy / "precious").exists()
+        assert str(mount_point) in error
+        assert (mount_point / "precious").exists()
     finally:
-        subprocess.run(["umount", busy], check=True)
+        subprocess.run(["umount", mount_point], check=True)
     assert (folder / ".faultline").exists()
-    cluster.fab("destroy", "--yes")
+
+    # The next run finishes the job. It waits for an unrelated process of the cluster's user to
+    # exit, and ignores a sandbox that uses the same user ID.
+    exits_late = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 1"]
+    in_sandbox = ["unshare", "--pid", "--fork", "setpriv", "--reuid", user, "sh", "-c", "echo; cat"]
+    with (
+        subprocess.Popen(
+            in_sandbox, cwd="/", stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as sandbox,
+        subprocess.Popen(exits_late, user=user, cwd="/") as unrelated,
+    ):
+        sandbox.stdout.readline()
+        cluster.fab("destroy", "--yes")
+        assert (unrelated.wait(), sandbox.poll()) == (0, None)
     assert not folder.parent.exists()
+    assert user not in [entry.pw_name for entry in pwd.getpwall()]
+    assert not namespaces.of_cluster(cluster.name)
 
-
-def test_destroy_outlasts_processes_that_supervisord_did_not_start(tmp_path: Path) -> None:
-    """Our own command is killed, another process is awaited, and a sandbox is left alone."""
-    with netns_cluster(tmp_path, hosts=1, workers={"per_host": 1}) as cluster:
-        cluster.fab("provision")
-        folder, user = cluster.folder("h1"), cluster.inventory.worker_user
-        poll(lambda: cluster.all_run("h1"))
-        os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)
-        endless = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
-        endless += ["--config", folder / "etc/wc.json"]
-        lingering = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 2"]
-        sandbox = ["unshare", "--pid", "--fork", "setpriv", "--reuid", user, "cat"]
-        with (
-            subprocess.Popen(sandbox, cwd="/", stdin=subprocess.PIPE) as stranger,
-            subprocess.Popen(endless, user=user, cwd="/", stdin=subprocess.PIPE) as command,
-            subprocess.Popen(lingering, user=user, cwd="/") as other,
-        ):
-            cluster.fab("destroy", "--yes")
-            assert (command.wait(), other.wait(), stranger.poll()) == (-signal.SIGKILL, 0, None)
-        assert user not in [entry.pw_name for entry in pwd.getpwall()]
-        assert not namespaces.of_cluster(cluster.name)
-
-
-def test_a_folder_that_provision_did_not_make(tmp_path: Path) -> None:
-    """Given files of somebody else where a host's folder would be. Expect provision to refuse, and
-    destroy to leave them alone and to say so."""
-    with netns_cluster(tmp_path, hosts=1) as cluster:
-        folder = cluster.folder("h1")
-        made = next(path for path in (folder, *folder.parents) if path.parent.exists())
-        (folder / "jobs").mkdir(parents=True)
-        theirs = folder / "jobs/precious"
-        theirs.write_text("mine")
-        try:
-            answer = cluster.json("provision", code=1)
-            assert "not created by faultline" in answer["hosts"]["h1"]["error"]
-            answer = cluster.json("destroy", "--yes", code=1)
-            assert f"{folder} was not created by faultline" in answer["hosts"]["h1"]["error"]
-            assert theirs.read_text() == "mine"
-        finally:
-            shutil.rmtree(folder.parent)
-            with suppress(OSError):  # other clusters have theirs in it
-                made.rmdir()
+    # Another run finds nothing to remove.
+    assert cluster.json("destroy", "--yes")["hosts"]["h1"]["changed"] == 0

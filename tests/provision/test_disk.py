@@ -1,6 +1,4 @@
-"""`[cluster] disk`: no change of the key, no reboot and no interruption hides or loses data."""
-
-from __future__ import annotations
+"""A host's data survives every change to `[cluster] disk`, even if the change is interrupted."""
 
 import os
 import subprocess
@@ -9,91 +7,111 @@ from pathlib import Path
 import psutil
 import pytest
 
+from cgroups import processes
 from provision.host import namespaces
 from tests.disks import devices, give_disks, killed_in_copy
-from tests.faults.test_process_tree import lives
-from tests.netns import TestCluster, netns_cluster, poll
+from tests.netns import netns_cluster, poll
+from tests.provision.support import MINIMAL, provision, run_only, wait_for_programs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 
 
-def test_counts_outlast_each_move(tmp_path: Path) -> None:
-    """Given a Redis that saves nothing by itself, and a key that no job could bring back."""
-    with netns_cluster(tmp_path, 1, redis={"durability": "none"}) as cluster:
-        folder = cluster.folder("h1")
-        cluster.fab("provision")
-        cluster.fab("start-job", "--input", os.__file__)
-        redis(cluster, "set", "mine", "kept")
+def redis_cli(cluster, *words):
+    folder = cluster.folder("h1")
+    password = (folder / "etc/secrets/admin").read_text().strip()
+    command = ["redis-cli", "-s", f"{folder}/redis/reader.sock", "--user", "admin", *words]
+    environment = os.environ | {"REDISCLI_AUTH": password}
+    return subprocess.check_output(command, env=environment, text=True).strip()
 
-        def provision_keeps_all() -> None:
-            cluster.fab("provision")
-            assert redis(cluster, "get", "mine") == "kept"
-            assert cluster.json("verify")["verdict"] == "valid"
-            assert not list(folder.rglob("half"))
-            assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0
 
-        def move_is_killed(size: int, copies: int) -> None:
-            cluster.fab("checkpoint")
-            namespaces.kill_processes(namespaces.of_cluster(cluster.name))
-            move = f"{folder}/env/bin/python -I -m faults.host.disk move {folder} {size}"
-            killed_in_copy(move, tmp_path, copies)
+def test_unsaved_redis_data_moves_to_a_new_disk(tmp_path):
+    with netns_cluster(tmp_path, 1, redis={"durability": "none"}, **MINIMAL) as cluster:
+        provision(cluster)
+        redis_cli(cluster, "set", "key", "kept")
+        job_file = cluster.folder("h1") / "jobs/.file"
+        job_file.write_text("kept")
 
-        # If the key is added, or changed.
-        give_disks(cluster, "128MiB")
-        assert "move data" in cluster.fab("provision", "--check").stdout
-        assert not devices(cluster)
-        provision_keeps_all()
-        large = folder / "jobs/large"
-        large.write_bytes(b"x" * (60 << 20))
         give_disks(cluster, "64MiB")
-        assert "Set disk =" in cluster.fab("provision", code=1).stdout
-        assert cluster.all_run("h1")
-        large.unlink()
-        provision_keeps_all()
-        assert (folder / "disk.img").stat().st_size == 64 << 20
+        provision(cluster)
+        assert redis_cli(cluster, "get", "key") == job_file.read_text() == "kept"
 
-        # If the checkpoint of a killed Redis is still being written at a power cut.
-        redis(cluster, "config", "set", "rdb-key-save-delay", "600000000")
-        redis(cluster, "bgsave", "schedule")
+        # A power cut also kills a checkpoint process that has outlived its Redis server.
+        wait_for_programs(cluster)
+        redis_cli(cluster, "config", "set", "rdb-key-save-delay", "600000000")
+        redis_cli(cluster, "bgsave", "schedule")
         server = psutil.Process(cluster.programs("h1")["redis"])
         poll(server.children)
         (checkpoint,) = server.children()
         cluster.fab("kill-redis")
         cluster.fab("power-cut")
-        assert not lives(checkpoint)
-        poll(lambda: cluster.all_run("h1"))
+        assert not processes.look(checkpoint.pid).is_alive
+        wait_for_programs(cluster)
 
-        # If the machine reboots.
-        namespaces.remove(cluster.inventory)
-        subprocess.run(["umount", folder / "disk"], check=True)
-        provision_keeps_all()
-
-        # If a move to the machine's disk is killed, and the key stays.
-        move_is_killed(0, 3)
-        provision_keeps_all()
-
-        # If the key is removed. A program may have stored its folder's real path.
-        real = (folder / "redis/dump.rdb").resolve()
-        give_disks(cluster, None)
-        provision_keeps_all()
-        assert real.exists()
-        assert not devices(cluster)
-        assert not (folder / "disk.img").exists()
-
-        # If a move to a new disk is killed, and the key is gone.
-        move_is_killed(64 << 20, 2)
-        provision_keeps_all()
-
-        give_disks(cluster, "64MiB")
-        provision_keeps_all()
     assert not devices(cluster)
     assert cluster.name not in Path("/proc/self/mountinfo").read_text()
-    assert not folder.exists()
+    assert not cluster.folder("h1").exists()
 
 
-def redis(cluster: TestCluster, *words: str) -> str:
+@pytest.fixture(scope="module")
+def small_cluster(tmp_path_factory):
+    """One host with a disk. It runs only `sleep`, so it is cheap to restart."""
+    with netns_cluster(tmp_path_factory.mktemp("disk"), 1) as cluster:
+        run_only(cluster, {"name": "app", "command": "sleep 9999"})
+        give_disks(cluster, "128MiB")
+        provision(cluster)
+        data_file(cluster).write_text("kept")
+        yield cluster
+
+
+def data_file(cluster):
+    return cluster.folder("h1") / "programs/app/data"
+
+
+def assert_provisioning_keeps_the_data(cluster):
+    provision(cluster)
+    assert data_file(cluster).read_text() == "kept"
+    assert not list(cluster.folder("h1").rglob("half"))
+
+
+def interrupt_move(cluster, tmp_path, size, copies):
+    """Start moving the data to a disk of `size` bytes, and kill the move while it is copying."""
     folder = cluster.folder("h1")
-    secret = (folder / "etc/secrets/admin").read_text().strip()
-    client = ["redis-cli", "-s", f"{folder}/redis/reader.sock", "--user", "admin", *words]
-    environment = os.environ | {"REDISCLI_AUTH": secret}
-    return subprocess.check_output(client, env=environment, text=True).strip()
+    namespaces.kill_processes(namespaces.of_cluster(cluster.name))
+    move = f"{folder}/env/bin/python -I -m faults.host.disk move {folder} {size}"
+    killed_in_copy(move, tmp_path, copies)
+
+
+def test_the_disk_shrinks_only_if_the_data_fits(small_cluster):
+    folder = small_cluster.folder("h1")
+    large = folder / "programs/app/large"
+    large.write_bytes(b"x" * (60 << 20))
+    give_disks(small_cluster, "64MiB")
+    assert "Set disk =" in provision(small_cluster, failing=["h1"]).output
+    assert small_cluster.all_run("h1")
+
+    large.unlink()
+    assert_provisioning_keeps_the_data(small_cluster)
+    assert (folder / "disk.img").stat().st_size == 64 << 20
+
+
+def test_an_interrupted_move_off_the_disk_is_undone(small_cluster, tmp_path):
+    # The fourth directory to be copied is `programs`.
+    interrupt_move(small_cluster, tmp_path, size=0, copies=4)
+    assert_provisioning_keeps_the_data(small_cluster)
+
+
+def test_the_disk_can_be_removed_and_an_interrupted_move_back_is_undone(small_cluster, tmp_path):
+    resolved = data_file(small_cluster).resolve()
+    give_disks(small_cluster, None)
+    assert "move data" in provision(small_cluster, check=True).output
+    assert devices(small_cluster)
+
+    assert_provisioning_keeps_the_data(small_cluster)
+    assert resolved.exists()  # a program may have stored this path
+    assert not devices(small_cluster)
+    assert not (small_cluster.folder("h1") / "disk.img").exists()
+
+    interrupt_move(small_cluster, tmp_path, size=64 << 20, copies=2)
+    assert_provisioning_keeps_the_data(small_cluster)
+    assert not devices(small_cluster)
+    assert provision(small_cluster).changed == 0

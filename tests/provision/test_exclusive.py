@@ -1,32 +1,40 @@
-"""One run at a time for each cluster, by a socket's name that ends with the process."""
+"""Only one provision or destroy command can use a cluster at a time."""
 
 from __future__ import annotations
 
 import socket
-import threading
+import time
 
 import pytest
 
+from provision import exclusive, own_namespaces
 from provision.exclusive import ProvisionError, cluster_lock
 from tests.netns import unique_name
 
 
-def test_a_second_run_is_refused() -> None:
+def test_a_second_run_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
     name = unique_name()
     refused = pytest.raises(ProvisionError, match=f"Another provision .* cluster {name}")
     with cluster_lock(name), refused, cluster_lock(name):
         pass
-    # Expect another cluster, and the next run, not to be kept from anything
-    with cluster_lock(name), cluster_lock(unique_name()):
-        pass
 
 
-def test_what_a_killed_run_leaves_for_a_moment_is_waited_for() -> None:
-    # Given the name in the hands of somebody who lets go of it soon, as the child of a killed run
+def test_the_lock_blocks_neither_other_clusters_nor_later_runs() -> None:
+    name = unique_name()
+    for _ in range(2):
+        with cluster_lock(name), cluster_lock(unique_name()):
+            pass
+
+
+def test_a_run_waits_for_a_lock_that_is_about_to_be_released(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A child of a killed run can keep the lock's socket open for a moment."""
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 600)
     name = unique_name()
     with socket.socket(socket.AF_UNIX) as holder:
-        holder.bind(f"\0faultline/{name}")
-        threading.Timer(0.05, holder.close).start()
-        # If the next run begins; expect it not to be refused
+        holder.bind(f"\0faultline/{own_namespaces.owner()}{name}")
+        monkeypatch.setattr(time, "sleep", lambda _: holder.close())
         with cluster_lock(name):
-            pass
+            assert holder.fileno() == -1

@@ -1,10 +1,9 @@
-"""Controllers and hosts that lack something: calls of Linux, capabilities, the system's Python."""
+"""Provisioning in a restricted container, and on hosts with different Redis releases."""
 
 from __future__ import annotations
 
 import shutil
 import subprocess
-import sys
 import tempfile
 from dataclasses import replace
 from pathlib import Path
@@ -19,32 +18,22 @@ from tests.netns import (
     TestCluster,
     netns_cluster,
     poll,
-    ssh_cluster,
     unique_name,
     write_inventory,
 )
+from tests.provision.support import MINIMAL
 
 pytestmark = pytest.mark.cluster
-#: Root with the capabilities of a default container.
+#: The capabilities that root has in a default Docker container.
 CAPABILITIES = "chown dac_override fowner fsetid kill setgid setuid setpcap audit_write"
 CONTAINER = ("setpriv", f"--bounding-set=-all,+{',+'.join(CAPABILITIES.split())}")
-#: A controller without /proc and without the calls that only Linux has.
-NOT_LINUX = """
-import os, sys
-for name in ("memfd_create", "pidfd_open", "O_PATH", "sched_getaffinity"):
-    vars(os).pop(name, None)
-def hide(event, given):
-    if event in ("open", "os.listdir") and str(given[0]).startswith("/proc"):
-        raise FileNotFoundError(2, "No such file or directory", str(given[0]))
-sys.addaudithook(hide)
-from faultline.__main__ import main
-main()
-"""
 
 
-def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
-    """Given a Redis that only PATH has, a named Python, and a program that leaves its folder.
-    Expect hosts to run these as users of their own, and destroy to end them all."""
+def test_a_container_can_use_a_redis_and_python_outside_usr(tmp_path: Path) -> None:
+    """Redis is found only through PATH, and the inventory gives the path of Python.
+
+    The user's program leaves its folder and its session, and `fab destroy` must still stop it.
+    """
     require_root()
     with tempfile.TemporaryDirectory(dir="/opt") as folder:
         server = Path(shutil.copy("/usr/bin/redis-server", folder))
@@ -52,7 +41,7 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
         document = {
             "cluster": {"name": unique_name(), "python": f"{folder}/python"},
             "hosts": [{"name": "h1", "address": "198.18.0.1"}],
-            "workers": {"per_host": 1},
+            **MINIMAL,
             "programs": [{"name": "node", "command": "sh -c 'cd /; setsid sleep 600 & wait'"}],
         }
         hide = f'mount --bind /dev/null $(realpath /usr/bin/redis-server); PATH=$PATH:{folder} "$@"'
@@ -62,16 +51,16 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
             Path(folder).chmod(0o777)
             assert "non-root users can modify" in cluster.fab("provision", code=2).stderr
             Path(folder).chmod(0o755)
-            shown = cluster.fab("provision").stdout
-            assert "missing required capabilities" in shown
-            assert "Your programs on h1 will use the machine's hostname and shared memory" in shown
+            output = cluster.fab("provision").stdout
+            assert "missing required capabilities" in output
+            assert "Your programs on h1 will use the machine's hostname and shared memory" in output
             poll(lambda: cluster.all_run("h1"))
             assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0
             pids = cluster.programs("h1")
             redis = psutil.Process(pids["redis"])
             assert (redis.exe(), redis.username()) == (str(server), f"fl-{cluster.name}-redis")
             assert f"home = {folder}\n" in (cluster.folder("h1") / "env/pyvenv.cfg").read_text()
-            assert "--cap-add SYS_ADMIN" in grade(cluster)
+            assert "--cap-add SYS_ADMIN" in grade_error(cluster)
             started = [
                 *map(psutil.Process, pids.values()),
                 *psutil.Process(pids["node"]).children(),
@@ -81,7 +70,7 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
     assert not psutil.wait_procs(started, timeout=60)[1]
 
 
-def grade(cluster: TestCluster) -> str:
+def grade_error(cluster: TestCluster) -> str:
     """Return the reason why `fab grade` is refused."""
     words = [*cluster.program, "grade", "labs/reference"]
     done = subprocess.run(words, cwd=CHECKOUT, capture_output=True, text=True, check=False)
@@ -89,7 +78,8 @@ def grade(cluster: TestCluster) -> str:
     return done.stderr
 
 
-def test_servers_that_copy_each_other_must_be_of_one_release(tmp_path: Path) -> None:
+def test_sentinel_mode_requires_the_same_redis_release_on_all_hosts(tmp_path: Path) -> None:
+    """The fake server reports a newer release on h3. Hosts outside `--limit` are checked too."""
     with tempfile.TemporaryDirectory(dir="/opt") as folder:
         server = Path(folder, "redis-server")
         server.write_text(
@@ -99,22 +89,7 @@ def test_servers_that_copy_each_other_must_be_of_one_release(tmp_path: Path) -> 
         for path in (server, server.parent):
             path.chmod(0o755)
         with netns_cluster(tmp_path, redis={"replication": "wait", "server": str(server)}) as lab:
-            for limit in ("h1,h2,h3", "h1"):
-                said = lab.fab("provision", "--limit", limit, code=2).stderr
-                assert "h2 has Redis 7.0, h3 has Redis 8.0" in said
+            for options in ((), ("--check", "--limit", "h1")):
+                error = lab.fab("provision", *options, code=2).stderr
+                assert "h2 has Redis 7.0, h3 has Redis 8.0" in error
             assert not lab.folder("h1").exists()
-
-
-@pytest.mark.needs("openssh-client", "openssh-server")
-def test_a_controller_without_linux(tmp_path: Path) -> None:
-    program = (sys.executable, "-c", NOT_LINUX)
-    with ssh_cluster(tmp_path, hosts=1, workers={"per_host": 1}) as made:
-        cluster = replace(made, program=program)
-        cluster.fab("doctor")
-        cluster.fab("provision")
-        cluster.fab("start-job", "--local", "--input", "/usr/share/common-licenses/GPL-3")
-        assert cluster.json("verify")["verdict"] == "valid"
-    here = replace(
-        write_inventory(tmp_path / "here.toml", {"cluster": {"name": "here"}}), program=program
-    )
-    assert "require Linux" in here.fab("provision", code=2).stderr

@@ -1,4 +1,4 @@
-"""Namespaces of an ordinary user; tests/end_to_end/test_without_root.py makes some."""
+"""Namespaces for a user who is not root. See also tests/end_to_end/test_without_root.py."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ import pytest
 from provision import own_namespaces
 
 
-def test_the_setting_that_forbids_them_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given a kernel setting with the value that forbids them, as Ubuntu 24.04 has one."""
-    now = Path("/proc/sys/kernel/pid_max").read_text().strip()
-    monkeypatch.setattr(own_namespaces, "SETTINGS", (("kernel.pid_max", now, "7"),))
+def test_the_advice_names_the_sysctl_that_forbids_user_namespaces(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Ubuntu 24.04 has such a setting. Here, kernel.pid_max stands in for it."""
+    current = Path("/proc/sys/kernel/pid_max").read_text().strip()
+    monkeypatch.setattr(own_namespaces, "SETTINGS", (("kernel.pid_max", current, "7"),))
     assert "`sudo sysctl -w kernel.pid_max=7`" in own_namespaces.remedy()
     monkeypatch.setattr(own_namespaces, "SETTINGS", (("kernel.pid_max", "0", "7"),))
     assert "sysctl" not in own_namespaces.remedy()

@@ -1,4 +1,4 @@
-"""An SSH host comes back after a reboot. The tests stand in for the kernel and for systemd."""
+"""An SSH host recovers from a reboot. The tests play the parts of the kernel and systemd."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from provision.host import namespaces, templates
 from provision.inventory.model import Inventory
 from tests.disks import devices, give_disks
 from tests.netns import SECONDS, TestCluster, poll, ssh_cluster, start_sshd
+from tests.provision.support import MINIMAL, provision
 
 pytestmark = [
     pytest.mark.cluster,
@@ -29,14 +30,13 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """One SSH host with a disk, and a Redis that saves nothing."""
+    """One SSH host with a dedicated disk, and a Redis server that does not save its data."""
     if os.path.isdir("/run/systemd/system"):
         pytest.skip("systemd would start the host's programs outside its namespace")
-    tables = {"redis": {"durability": "none"}, "workers": {"per_host": 1}}
+    tables = {"redis": {"durability": "none"}, **MINIMAL}
     with ssh_cluster(tmp_path_factory.mktemp("reboot"), 1, **tables) as cluster:
         give_disks(cluster, "64MiB")
-        done = cluster.fab("provision")
-        assert re.search("systemd .* h1.* reboot", done.stdout + done.stderr)
+        assert re.search("systemd .* h1.* reboot", provision(cluster).output)
         yield cluster
         supervisord = processes.look(
             int((cluster.folder("h1") / "run/supervisord.pid").read_text())
@@ -51,20 +51,20 @@ def network(host: TestCluster) -> Inventory:
     return TestCluster(host.path.with_name("network.toml")).inventory
 
 
-def reset(host: TestCluster) -> None:
-    """Kill every process, unmount the disk, change the boot ID in the records and start sshd."""
-    wires, folder = network(host), host.folder("h1")
-    namespaces.kill_processes([wires.namespace(wires.host("h1"))])
+def reboot(host: TestCluster) -> None:
+    """Kill every process, unmount the disk, make the fault records look old, and restart sshd."""
+    inventory, folder = network(host), host.folder("h1")
+    namespaces.kill_processes([inventory.namespace(inventory.host("h1"))])
     subprocess.run(["umount", "--lazy", folder / "disk"], check=True)
     for path in folder.glob("run/faults/*.json"):
         path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "earlier"}))
     (folder / "run/supervisord.pid").write_text(str(os.getpid()))
     host.path.with_name("h1.pid").unlink(missing_ok=True)
-    start_sshd(wires, "h1", host.path.parent)
+    start_sshd(inventory, "h1", host.path.parent)
 
 
 def start_unit(host: TestCluster) -> None:
-    """Run the unit's start commands on a machine whose default locale is not installed."""
+    """Run the systemd unit's start commands, with a default locale that is not installed."""
     values = {"folder": host.folder("h1"), "host": "h1", "cluster": host.name}
     unit = templates.render("faultline.service", values).decode()
     *before, main = re.findall(r"^ExecStart(?:Pre)?=(.*)", unit, re.MULTILINE)
@@ -75,33 +75,35 @@ def start_unit(host: TestCluster) -> None:
 
 
 def test_a_forwarded_locale_does_not_reach_commands() -> None:
-    # If the login has a locale that is not installed, expect commands not to inherit it.
+    """SSH forwards the client's locale, which may not be installed on the host."""
     command = ["env", "LC_ALL=xx_XX", "LC_COLLATE=xx_XX", *GUARDED]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
         os.write(shell.stdin.fileno(), b"mark 18 0 0\necho $LC_COLLATE. \n\n")
         assert [shell.stdout.readline() for _ in range(2)] == [b"mark\n", b".\n"]
 
 
-def test_without_systemd_provision_brings_the_host_back(host: TestCluster) -> None:
-    # Given a fault, and a controller that holds the host's lock.
+def test_without_systemd_provisioning_brings_the_host_back(host: TestCluster) -> None:
+    (data := host.folder("h1") / "jobs/.file").write_text("kept")
     host.fab("stop-redis", "--for", "1h")
+
+    # The reboot releases the host's lock, so a controller that held it must not reconnect.
     with Hosts(host.inventory) as hosts:
         connector = hosts.connector(host.inventory.host("h1"))
         with exclusive_hosts(hosts, list(host.inventory.hosts)):
-            # If the host is reset, expect the controller not to carry on without its lock.
-            reset(host)
+            reboot(host)
             for _ in range(2):
                 with pytest.raises(ConnectionFailed):
                     connector.run("true")
 
-    # Expect the fault to be over, and `provision` to remove its record.
+    # The reboot has ended the fault. Provisioning removes its record and mounts the disk again.
     assert host.json("status", code=1)["faults"] == []
-    host.fab("provision")
+    provision(host)
     assert not list(host.folder("h1").glob("run/faults/*"))
+    assert data.read_text() == "kept"
 
 
-def test_a_job_survives_a_reset(host: TestCluster) -> None:
-    # Given a job that is being followed, and faults that would hold it up for an hour.
+def test_a_job_survives_a_reboot_that_ends_every_fault(host: TestCluster) -> None:
+    """Each fault would block the job for an hour. `start-job` keeps following it throughout."""
     host.fab("slow-worker", "--cpu", "50", "--for", "1h")
     host.fab("crash-worker", "--at", "after-claim", "--probability", "1", "--for", "1h")
     host.fab("stop", "--process", "worker-0", "--for", "1h")
@@ -112,11 +114,9 @@ def test_a_job_survives_a_reset(host: TestCluster) -> None:
             host.fab("fill-disk", "--for", "1h")
             host.fab("power-cut", "--for", "1h")
 
-            # If the host is reset, and systemd starts its unit.
-            reset(host)
+            reboot(host)
             start_unit(host)
 
-            # Expect the same command to finish the job, and nothing to be left to repair.
             job.communicate(timeout=SECONDS)
             assert job.returncode == 0
         finally:
@@ -124,4 +124,4 @@ def test_a_job_survives_a_reset(host: TestCluster) -> None:
     assert host.json("verify")["verdict"] == "valid"
     poll(lambda: host.all_run("h1"))
     assert host.json("status")["faults"] == []
-    assert host.json("provision")["hosts"]["h1"]["changed"] == 0
+    assert provision(host).changed == 0

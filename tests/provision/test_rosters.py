@@ -18,8 +18,7 @@ hosts = [
 """
 
 
-def test_ssh_orphan_without_user_or_port(tmp_path: Path) -> None:
-    """The orphan is found, and does not inherit the first host's user or port."""
+def test_an_orphan_does_not_inherit_the_ssh_user_or_port_of_another_host(tmp_path: Path) -> None:
     (tmp_path / "known_hosts").touch()
     (tmp_path / "inventory.toml").write_text(INVENTORY)
     before = load(tmp_path / "inventory.toml")
@@ -27,5 +26,6 @@ def test_ssh_orphan_without_user_or_port(tmp_path: Path) -> None:
     after = replace(before, hosts=before.hosts[:1])
     assert rosters.orphans(after, roster) == [before.hosts[1]]
 
+    # An invalid entry is ignored.
     roster["h2"]["user"] = "not a login name"
     assert rosters.orphans(after, roster) == []

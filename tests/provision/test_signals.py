@@ -1,4 +1,4 @@
-"""The signals that a caller ignores or blocks do not change how a cluster behaves."""
+"""Signals that the caller of `fab` ignores or blocks are reset before commands run on hosts."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.environments import preinstall
 from tests.netns import CHECKOUT, FAB, SECONDS, netns_cluster, poll
+from tests.provision.support import run_only
 
 pytestmark = pytest.mark.cluster
+#: A command prefix that starts a program with several signals ignored or blocked.
 CALLER = ("env", "--ignore-signal=HUP,INT,QUIT,TERM,ALRM,TSTP,TTOU", "--block-signal=HUP,USR2")
 MASKS = "grep -e SigIgn -e SigBlk /proc/self/status"
 API = """
@@ -26,14 +29,16 @@ for pty in (False, True):
 
 
 def signals_in(masks: str) -> list[set[int]]:
+    """Parse the output of MASKS into one set of signal numbers for each mask."""
     numbers = [int(mask, 16) for mask in masks.split()[1::2]]
     return [{one for one in signal.valid_signals() if mask >> one - 1 & 1} for mask in numbers]
 
 
 def test_programs_and_commands_start_with_default_signals(tmp_path: Path) -> None:
     program = {"name": "masks", "command": f"sh -c '{MASKS} >masks; exec sleep 600'"}
-    with netns_cluster(tmp_path, hosts=1, programs=[program]) as cluster:
-        cluster.edit(lambda it: it["cluster"].update(counting=False))
+    with netns_cluster(tmp_path, hosts=1) as cluster:
+        run_only(cluster, program)
+        preinstall(cluster)
 
         def run(*words: str | Path, code: int = 0) -> str:
             done = subprocess.run(
@@ -48,15 +53,17 @@ def test_programs_and_commands_start_with_default_signals(tmp_path: Path) -> Non
             assert done.returncode == code, done.stdout + done.stderr
             return done.stdout
 
-        # Given a caller that ignores and blocks signals, expect none of that on the hosts
+        # Check a supervised program, and three ways to run a command from Python.
         run(*CALLER, FAB, "provision")
         file = cluster.folder("h1") / "programs/masks/masks"
         poll(lambda: file.exists() and file.read_text())
         printed = file.read_text() + run(*CALLER, sys.executable, "-c", API, MASKS)
         assert signals_in(printed) == [set()] * 8
-        # If a command replaces `nohup fab`, expect it to ignore hangups and nothing else
+
+        # `fab exec` replaces itself with the command, which must keep nohup's ignored SIGHUP.
         printed = run("env", "--default-signal", "nohup", FAB, "exec", MASKS)
         assert signals_in(printed) == [set(), {signal.SIGHUP}]
-        # If the caller ignores SIGCHLD, expect a failure to be noticed all the same
+
+        # An ignored SIGCHLD must not hide a command's exit code.
         printed = run("env", "--ignore-signal=CHLD", FAB, "exec", "--json", "exit 3", code=3)
         assert json.loads(printed)["exit_code"] == 3

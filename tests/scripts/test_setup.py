@@ -1,4 +1,4 @@
-"""What the shell scripts do to the machine: taken back when they are interrupted, and private."""
+"""The functions that the shell scripts share, in scripts/setup.sh and scripts/corpora.sh."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
 
 
 def bash(script: str, *sources: str) -> subprocess.CompletedProcess[str]:
-    """A script that begins as ours do."""
+    """Run a bash script in strict mode, after sourcing the given files from scripts/."""
     lines = ["set -euo pipefail", *(f". {SCRIPTS}/{name}" for name in sources), script]
     return subprocess.run(
         ["bash", "-c", "\n".join(lines)], capture_output=True, text=True, timeout=60, check=False
@@ -24,14 +24,13 @@ def bash(script: str, *sources: str) -> subprocess.CompletedProcess[str]:
 @pytest.fixture
 def as_root() -> None:
     if os.geteuid() != 0:
-        pytest.skip("without root the scripts ask for a password")
+        pytest.skip("needs root, or the scripts would ask for a password")
 
 
 @pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_interrupted_it_lets_services_start_again(tmp_path: Path, number: int) -> None:
-    """Given a set-up that is interrupted while it installs packages. Expect services to start
-    again with their packages, also those that an earlier killed one kept from it."""
+def test_an_interrupted_installation_removes_its_policy_file(tmp_path: Path, number: int) -> None:
+    """policy-rc.d keeps Debian from starting services, so it must not be left behind."""
     policy = tmp_path / "policy-rc.d"
     interrupted = (
         f"policy={policy}; keep_services_down; grep -c faultline {policy}; kill -{number} $$"
@@ -39,21 +38,22 @@ def test_interrupted_it_lets_services_start_again(tmp_path: Path, number: int) -
     done = bash(interrupted, "setup.sh")
     assert (done.returncode, done.stdout) == (-number, "1\n"), done.stderr
     assert not policy.exists()
-    # Given one that was killed and could not take it back; expect the next to do it
+    # SIGKILL leaves the file behind, but the next run removes it.
     done = bash(interrupted.replace(f"-{number} $$", "-KILL $$"), "setup.sh")
     assert policy.exists()
     assert bash(f"policy={policy}; keep_services_down; let_services_up", "setup.sh").returncode == 0
     assert not policy.exists()
-    # ... and somebody else's to stay as it is
+    # A policy file that the scripts did not create is left alone.
     policy.write_text("theirs")
     assert bash(f"policy={policy}; keep_services_down; let_services_up", "setup.sh").returncode == 0
     assert policy.read_text() == "theirs"
 
 
 @pytest.mark.usefixtures("as_root")
-def test_a_private_folder_stays_private(tmp_path: Path) -> None:
-    """Given a private folder that is copied for the workers, and an older copy with more in it.
-    Expect the copy to be what the folder is now, for root and the workers' user alone."""
+def test_a_copy_of_a_private_folder_is_readable_only_by_root_and_the_workers(
+    tmp_path: Path,
+) -> None:
+    """It also replaces an older copy completely."""
     private, copy = tmp_path / "private", tmp_path / "corpora/copy"
     (private / "sub").mkdir(parents=True)
     (private / "sub/a.txt").write_text("words")
@@ -61,7 +61,7 @@ def test_a_private_folder_stays_private(tmp_path: Path) -> None:
     (private / "run.sh").touch(mode=0o700)
     private.chmod(0o700)
     copy.mkdir(parents=True)
-    (copy / "another's").touch()
+    (copy / "outdated").touch()
     quoted = f"{shlex.quote(str(private))} {shlex.quote(str(copy))}"
     script = f"worker=nogroup; corpora={copy.parent}; copy_privately {quoted}"
     done = bash(script, "setup.sh", "corpora.sh")
@@ -76,8 +76,7 @@ def test_a_private_folder_stays_private(tmp_path: Path) -> None:
     assert (copy / "sub/a.txt").read_text() == "words"
 
 
-def test_without_root_it_refuses_before_anything_else() -> None:
-    """Given a user to whom sudo refuses. Expect the first check to end the script, and say so."""
+def test_a_user_without_sudo_is_refused_before_anything_is_installed() -> None:
     user = "id() { echo 1000; }; sudo() { return 1; }"
     done = bash(f"{user}; require_debian; echo installs", "setup.sh")
     assert (done.returncode, done.stdout) == (2, "")

@@ -1,4 +1,4 @@
-"""scripts/vms: what it accepts. Starting machines is for people and slow checks: docs/hosts.md."""
+"""The options and safety checks of scripts/vms. No virtual machines are started here."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VMS = CHECKOUT / "scripts" / "vms"
 
 
 def vms(*arguments: str, folder: str) -> subprocess.CompletedProcess[str]:
-    """The script, with a folder of machines that is not the one people use."""
+    """Run scripts/vms with a temporary folder instead of the default one."""
     return subprocess.run(
         [VMS, *arguments],
         capture_output=True,
@@ -28,13 +28,10 @@ def vms(*arguments: str, folder: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("arguments", [("--help",), ("-h",), ("help",), ("up", "--help")])
-def test_help_names_every_command_and_what_is_installed(
+def test_help_lists_every_command_and_the_packages_that_are_installed(
     arguments: tuple[str, ...], tmp_path: Path
 ) -> None:
-    # Given no machines
-    # If one asks for help, alone or with a command
     done = vms(*arguments, folder=str(tmp_path / "machines"))
-    # Expect it on standard output, and nothing done
     assert done.returncode == 0
     for word in ("up ", "status ", "ssh NAME", "down ", "qemu-system-x86", "debootstrap"):
         assert word in done.stdout
@@ -42,7 +39,7 @@ def test_help_names_every_command_and_what_is_installed(
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         ((), "Usage: scripts/vms COMMAND"),
         (("fly",), "'fly'.*up, status, ssh or down"),
@@ -59,21 +56,18 @@ def test_help_names_every_command_and_what_is_installed(
         (("ssh", "v9"), "'v9'.*v1 v2 v3"),
     ],
 )
-def test_wrong_usage_is_refused_before_anything_is_done(
-    arguments: tuple[str, ...], said: str, tmp_path: Path
+def test_usage_errors_are_reported_before_anything_is_created(
+    arguments: tuple[str, ...], message: str, tmp_path: Path
 ) -> None:
-    # Given no machines
-    # If the arguments are wrong
     done = vms(*arguments, folder=str(tmp_path / "machines"))
-    # Expect the value, what is allowed, exit code 2, and nothing made
     assert done.returncode == 2
-    assert re.search(said, done.stderr), done.stderr
+    assert re.search(message, done.stderr), done.stderr
     assert done.stdout == ""
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize("folder", ["machines", "/", "/var/lib/two words", '/tmp/"', "/tmp/x/"])
-def test_a_folder_that_cannot_be_written_into_an_inventory_is_refused(folder: str) -> None:
+def test_a_folder_path_that_is_not_valid_in_an_inventory_is_refused(folder: str) -> None:
     done = vms("status", folder=folder)
     assert done.returncode == 2
     for fact in ("FAULTLINE_VMS", "absolute path", f"'{folder}'"):
@@ -82,25 +76,19 @@ def test_a_folder_that_cannot_be_written_into_an_inventory_is_refused(folder: st
 
 @pytest.mark.cluster
 @needs_root
-def test_without_machines_status_ssh_and_down_say_so(tmp_path: Path) -> None:
-    # Given a folder without machines
+def test_status_ssh_and_down_work_when_there_are_no_machines(tmp_path: Path) -> None:
     folder = str(tmp_path / "machines")
-    # If one asks after them
     status = vms("status", folder=folder)
-    # Expect each named with its address, and exit code 1
     assert status.returncode == 1
     assert re.findall(r"^(v\d)  198\.18\.1\.(\d)  not running$", status.stdout, re.M) == [
         ("v1", "1"),
         ("v2", "2"),
         ("v3", "3"),
     ]
-    # If one logs in
     login = vms("ssh", "v2", "true", folder=folder)
-    # Expect what to do
     assert login.returncode == 2
     assert "v2 is not running" in login.stderr
     assert "scripts/vms up" in login.stderr
-    # If one takes them down, expect no complaint and nothing left
     assert vms("down", folder=folder).returncode == 0
     assert not list(tmp_path.iterdir())
 
@@ -138,14 +126,13 @@ def test_an_edited_inventory_is_never_lost(tmp_path: Path) -> None:
         settings = {"project": str(tmp_path), "vms": machines, "default_vms": "/machines"}
         subprocess.run(["bash", "-c", script], env=os.environ | settings, check=True)
 
-    # Given a generated inventory that the user has edited
     inventory = tmp_path / "inventory-vms.toml"
     run("write_inventory")
     edited = inventory.read_text() + "[redis]\ntls = true\n"
     inventory.write_text(edited)
-    # If the machines are started again and then removed, expect the edit to remain
+    # The edit survives restarting and then removing the machines.
     run("write_inventory; remove_inventory")
     assert inventory.read_text() == edited
-    # If other machines are started and removed, expect only a copy of the edited file to remain
+    # Machines in another folder need a new inventory, so the edited one is kept as a backup.
     run("write_inventory; remove_inventory", "/others")
     assert [file.read_text() for file in tmp_path.iterdir()] == [edited]

@@ -1,42 +1,91 @@
-"""`fab status` tells a program that keeps exiting from one that is running."""
+"""Telling a program that keeps exiting from a healthy one, using supervisord's log."""
 
-from pathlib import Path
+from datetime import datetime
 
 import pytest
 
-from tests import forked
-from tests.netns import SECONDS, netns_cluster, poll
+from provision.agent.programs import crash_loops, supervisord
+from provision.agent.records import history
+from provision.agent.records.records import Records
+from tests.netns import poll
+from tests.provision.agent.supervised import supervising
 
-pytestmark = pytest.mark.cluster
+#: The Unix time at which the simulated logs begin.
+START = 1_800_000_000
+#: What supervisord reports for a running program that has exited at least once.
+RUNNING = [{"name": "app", "statename": "RUNNING", "stop": START}]
 
 
-def test_status_reports_a_crash_loop_until_it_ends(tmp_path: Path) -> None:
-    # Given a program that can fail late enough for supervisord to report it as running.
-    command = "sh -c 'sleep 1.5; while [ ! -e broken ]; do sleep 0.1; done; exit 7'"
-    with netns_cluster(tmp_path, 1) as cluster:
-        cluster.edit(lambda document: document["cluster"].update(counting=False))
-        cluster.edit(
-            lambda document: document.update(programs=[{"name": "app", "command": command}])
-        )
-        cluster.fab("provision")
-        folder = cluster.folder("h1")
-        log, broken = folder / "log/supervisord.log", folder / "programs/app/broken"
+class Clock:
+    """A replacement for the `time` module, in which sleeping takes no real time."""
 
-        # If it fails repeatedly, expect `status` to fail and give the exit status.
-        broken.touch()
-        poll(lambda: log.read_text().count("exit status 7") >= 4 and cluster.all_run("h1"))
-        (process,) = cluster.json("status", code=1)["hosts"]["h1"]["processes"]
-        assert process["state"] == "BACKOFF"
-        assert "exit status 7" in process["detail"]
+    now = START
 
-        # If the cause is removed, expect it to recover without a restart.
-        broken.unlink()
-        poll(
-            lambda: forked.run(cluster.command("status"), cluster.checkout, SECONDS).returncode == 0
-        )
+    def time(self):
+        return self.now
 
-        # If faults kill it repeatedly, expect it to be healthy as soon as it is ready.
-        for _ in range(3):
-            cluster.fab("kill")
-            cluster.fab("wait-ready")
-        assert "RUNNING" in cluster.fab("status").stdout
+    def sleep(self, seconds):
+        self.now += seconds
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    monkeypatch.setattr(crash_loops, "time", clock := Clock())
+    return clock
+
+
+def write_log(folder, clock, runs, status="exit status 7"):
+    """Log consecutive runs of the given lengths in seconds, and the start of another run."""
+
+    def line(text):
+        stamp = datetime.fromtimestamp(clock.now).astimezone()
+        return f"{stamp:%F %T},000 INFO {text}\n"
+
+    log = line("supervisord started with pid 1")
+    for seconds in runs:
+        log += line("spawned: 'app' with pid 2")
+        clock.sleep(seconds)
+        log += line(f"exited: app ({status}; not expected)")
+    (folder / "log").mkdir()
+    (folder / "log/supervisord.log").write_text(log + line("spawned: 'app' with pid 2"))
+
+
+def test_a_loop_is_found_in_the_log_of_a_real_supervisord(tmp_path):
+    with supervising(tmp_path, "[program:app]\ncommand = sh -c 'exit 7'\nstartretries = 100"):
+
+        def is_in_loop():
+            loops = crash_loops.find(str(tmp_path), supervisord.programs(str(tmp_path)))
+            return [loop.status for loop in loops.values()] == ["exit status 7"]
+
+        poll(is_in_loop)
+
+
+def test_a_loop_ends_when_the_program_outlives_its_earlier_runs(tmp_path, clock):
+    write_log(tmp_path, clock, [2, 3, 2])
+    clock.sleep(6)
+    assert crash_loops.find(str(tmp_path), RUNNING)["app"].status == "exit status 7"
+    clock.sleep(1)
+    assert crash_loops.find(str(tmp_path), RUNNING) == {}
+
+
+@pytest.mark.parametrize("runs", [[2, 2], [2, 2, 60, 2]], ids=["two exits", "one long run"])
+def test_occasional_exits_are_not_a_loop(tmp_path, clock, runs):
+    write_log(tmp_path, clock, runs)
+    assert crash_loops.find(str(tmp_path), RUNNING) == {}
+
+
+@pytest.mark.parametrize(("target", "is_loop"), [("app", False), ("another", True)])
+def test_injected_kills_are_not_a_loop(tmp_path, clock, target, is_loop):
+    write_log(tmp_path, clock, [2, 2, 2], "terminated by SIGKILL")
+    (tmp_path / "run").mkdir()
+    fault = {"id": "kill-1", "fault": "kill", "target": target, "began": START, "ended": None}
+    history.add(Records(str(tmp_path)).folder, fault)
+    assert bool(crash_loops.find(str(tmp_path), RUNNING)) == is_loop
+
+
+def test_settle_waits_for_a_program_that_is_about_to_recover(tmp_path, clock, monkeypatch):
+    monkeypatch.setattr(supervisord, "programs", lambda _: RUNNING)
+    write_log(tmp_path, clock, [2, 2, 2])
+    assert crash_loops.find(str(tmp_path), RUNNING)
+    crash_loops.settle(str(tmp_path))
+    assert crash_loops.find(str(tmp_path), RUNNING) == {}

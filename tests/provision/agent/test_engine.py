@@ -1,4 +1,4 @@
-"""Records, timers and healing on one machine, by processes that are really killed."""
+"""How the agent records, times and heals faults. The timers are real processes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 
 from cgroups import processes
-from provision.agent import commands
 from provision.agent.faults import watching
 from provision.agent.faults.engine import CheckFaults, EndFaults, ListFaults, StartFault
 from provision.agent.faults.partition import StallClients
@@ -24,15 +23,17 @@ from provision.agent.protocol import Request, encode
 from provision.agent.records import history
 from provision.agent.records.records import Record, Records
 from tests.netns import CHECKOUT, poll
+from tests.provision.agent.supervised import supervising
 
 #: -S hides all installed packages: the agent needs only the standard library.
-PROGRAM = [sys.executable, "-S", "-m", "provision.agent"]
-#: What a loaded machine may add to a deadline, seconds.
-LATE = 90
+AGENT = [sys.executable, "-S", "-m", "provision.agent"]
 
 
-class Data:
-    """A host's data folder, and the fault that makes `broken` and heals it."""
+class FakeHost:
+    """A host's folder.
+
+    The default fault creates the file `broken`, and logs healing in `healed`.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -40,8 +41,8 @@ class Data:
         self.broken, self.healed = folder / "broken", folder / "healed"
         self.records = Records(str(folder))
 
-    def order(self, **changes: Any) -> StartFault:
-        """Shell commands make a convenient fault, which can fail or hang at any step."""
+    def request(self, **changes: Any) -> StartFault:
+        """Build a request for a shell fault, whose steps can be made to fail or hang."""
         fault = ShellFault(
             look=changes.pop("before", "echo was"),
             do=changes.pop("apply", f"touch {self.broken}"),
@@ -49,11 +50,12 @@ class Data:
                 "heal", f'echo "$FAULT_BEFORE" >>{self.healed} && rm -f {self.broken}'
             ),
         )
-        order = {"id": "x-t-1", "kind": "x", "target": "t", "text": "broken", "seconds": 60}
-        return StartFault(**order | {"fault": fault} | changes)
+        request = {"id": "x-t-1", "kind": "x", "target": "t", "text": "broken", "seconds": 600}
+        return StartFault(**request | {"fault": fault} | changes)
 
     def send(self, encoded: dict[str, Any]) -> dict[str, Any]:
-        command = [*PROGRAM, str(self.folder)]
+        """Send an encoded request to a new agent process, and return its reply."""
+        command = [*AGENT, str(self.folder)]
         done = subprocess.run(
             command,
             input=json.dumps(encoded),
@@ -65,16 +67,20 @@ class Data:
         return json.loads(done.stdout)
 
     def call(self, request: Request[Any], code: int = 0) -> Any:
-        """Return the result, or with code 1 the message of the error."""
+        """Return the request's result. If `code` is 1, return its error message instead."""
         reply = self.send(encode(request))
         assert ("error" in reply) == bool(code), reply
         return reply["error"]["message"] if code else reply["result"]
 
-    def begin(self, code: int = 0, **changes: Any) -> str:
-        return self.call(self.order(**changes), code)
+    def run(self, request: Request[Any]) -> Any:
+        """Run a request in this process, which is faster than `call`."""
+        return request.run(str(self.folder))
+
+    def inject(self, code: int = 0, **changes: Any) -> str:
+        return self.call(self.request(**changes), code)
 
     def heal(self, *ids: str) -> list[str]:
-        return [fault["id"] for fault in self.call(EndFaults(ids=ids or None))["ended"]]
+        return [fault["id"] for fault in self.run(EndFaults(ids=ids or None))["ended"]]
 
     def stale(self) -> list[str]:
         return [fault["id"] for fault in self.list() if fault["stale"]]
@@ -83,9 +89,9 @@ class Data:
         return history.since(history.read(self.records.folder), since)
 
     def list(self) -> list[dict[str, Any]]:
-        return self.call(ListFaults())
+        return self.run(ListFaults())
 
-    def nothing_left(self) -> bool:
+    def is_clean(self) -> bool:
         return not self.broken.exists() and not list(self.records.folder.iterdir())
 
     def timer(self, fault: str = "x-t-1") -> int:
@@ -95,14 +101,35 @@ class Data:
 
 
 @pytest.fixture
-def data(tmp_path: Path) -> Data:
-    return Data(tmp_path)
+def host(tmp_path: Path) -> FakeHost:
+    return FakeHost(tmp_path)
 
 
-def test_a_record_survives_a_power_cut(data: Data, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Given a record; if it is written, expect its content and its name to be on disk
-    data.begin()
-    (record,) = data.records.all()
+@pytest.fixture
+def hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+    """A shell command that hangs, and whose timeout expires as soon as it has started.
+
+    It writes the PID of a child process to the file `pid`.
+    """
+    pid = tmp_path / "pid"
+    command = f"sh -c 'echo $$ >{pid}; exec sleep 1000'"
+    communicate = subprocess.Popen.communicate
+
+    def time_out(process: Any, stdin: Any = None, timeout: float | None = None) -> Any:
+        if command in process.args[-1]:
+            poll(lambda: pid.exists() and pid.read_text())
+            timeout = 0
+        return communicate(process, stdin, timeout)
+
+    monkeypatch.setattr(subprocess.Popen, "communicate", time_out)
+    return command
+
+
+def test_a_record_and_its_folder_are_synced_to_disk(
+    host: FakeHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host.inject()
+    (record,) = host.records.all()
     synced: list[str] = []
     fsync = os.fsync
 
@@ -111,199 +138,193 @@ def test_a_record_survives_a_power_cut(data: Data, monkeypatch: pytest.MonkeyPat
         fsync(descriptor)
 
     monkeypatch.setattr(os, "fsync", recorded)
-    data.records.write(record)
-    folder = str(data.records.folder)
-    assert [Path(name).parent.name for name in synced] == [data.records.folder.name, "run"]
+    host.records.write(record)
+    folder = str(host.records.folder)
+    assert [Path(name).parent.name for name in synced] == [host.records.folder.name, "run"]
     assert synced[1] == folder
-    data.heal("x-t-1")
+    host.heal("x-t-1")
 
 
-def test_it_ends_at_its_deadline(data: Data) -> None:
-    """Given a fault of 1 s. Expect it in force, its record for root alone, and then over.
-
-    Mending it takes until it was looked at.
-    """
-    started, looked = time.monotonic(), data.folder / "looked"
-    data.begin(
-        seconds=1,
-        heal=f'until [ -e {looked} ]; do sleep 0.01; done; echo "$FAULT_BEFORE" >>{data.healed}'
-        f" && rm -f {data.broken}",
+def test_a_fault_heals_at_its_deadline(host: FakeHost) -> None:
+    """Healing blocks until the test has inspected the active fault."""
+    started, inspected = time.monotonic(), host.folder / "inspected"
+    host.inject(
+        seconds=0.3,
+        heal=f'until [ -e {inspected} ]; do sleep 0.01; done; echo "$FAULT_BEFORE" >>{host.healed}'
+        f" && rm -f {host.broken}",
     )
-    assert data.broken.exists()
-    assert (data.records.folder / "x-t-1.json").stat().st_mode & 0o777 == 0o600
-    assert data.records.folder.stat().st_mode & 0o777 == 0o700
-    pid = data.timer()
-    looked.touch()
-    poll(data.nothing_left, 1 + LATE)
-    assert time.monotonic() - started >= 1
-    assert data.healed.read_text() == "was\n"
-    poll(lambda: processes.look(pid).state in processes.GONE, LATE)
+    assert host.broken.exists()
+    assert (host.records.folder / "x-t-1.json").stat().st_mode & 0o777 == 0o600
+    assert host.records.folder.stat().st_mode & 0o777 == 0o700
+    pid = host.timer()
+    inspected.touch()
+    poll(host.is_clean)
+    assert time.monotonic() - started >= 0.3
+    assert host.healed.read_text() == "was\n"
+    poll(lambda: processes.look(pid).state in processes.GONE)
 
 
-def test_healing_is_idempotent_and_ends_the_timer(data: Data) -> None:
-    data.begin()
-    pid = data.timer()
-    assert data.heal("x-t-1") == ["x-t-1"]
-    assert data.nothing_left()
-    assert data.heal("x-t-1") == []
-    assert data.healed.read_text() == "was\n"
+def test_healing_is_idempotent_and_stops_the_timer(host: FakeHost) -> None:
+    host.inject()
+    pid = host.timer()
+    assert host.heal("x-t-1") == ["x-t-1"]
+    assert host.is_clean()
+    assert host.heal("x-t-1") == []
+    assert host.healed.read_text() == "was\n"
     assert processes.look(pid).state in processes.GONE
 
 
-def test_the_timer_belongs_to_nobody(data: Data) -> None:
-    """Expect a session of its own, no standard streams, no lock, signals of hanging up
-    ignored, and the root as its working directory."""
-    data.begin()
-    pid = data.timer()
+def test_the_timer_is_detached_from_its_caller(host: FakeHost) -> None:
+    host.inject()
+    pid = host.timer()
     try:
         assert os.getsid(pid) not in (os.getsid(0), os.getpid())
         assert os.readlink(f"/proc/{pid}/cwd") == "/"
         assert {os.readlink(fd) for fd in Path(f"/proc/{pid}/fd").iterdir()} == {"/dev/null"}
         for number in (signal.SIGHUP, signal.SIGTERM, signal.SIGINT):
             os.kill(pid, number)
-        assert data.timer() == pid
+        assert host.timer() == pid
     finally:
-        data.heal()
+        host.heal()
 
 
 @pytest.mark.parametrize("step", ["before", "apply"])
-def test_killed_at_a_step(data: Data, step: str) -> None:
-    """Given the program that begins a fault killed while it looks, or while it breaks. Expect
-    nothing broken in the first case, and in the second an end at the deadline."""
-    slow = {step: f"touch {data.broken}; touch {data.folder}/reached; exec sleep 20"}
-    if step == "before":
-        slow[step] = slow[step].replace(f"touch {data.broken}; ", "")
-    command = [*PROGRAM, str(data.folder)]
+def test_killing_the_agent_leaves_no_fault_behind(host: FakeHost, step: str) -> None:
+    """Before the injection there is nothing to heal. During it, the timer heals the fault."""
+    reached = host.folder / "reached"
+    wait_for_kill = f"touch {reached}; while kill -0 $PPID; do sleep 0.05; done"
+    scripts = {"before": wait_for_kill, "apply": f"touch {host.broken}; {wait_for_kill}"}
+    heal = f"[ -e {reached} ] && touch {host.healed} && rm -f {host.broken}"
+    request = host.request(seconds=0.1, heal=heal, **{step: scripts[step]})
     with subprocess.Popen(
-        command, stdin=subprocess.PIPE, text=True, cwd=CHECKOUT, start_new_session=True
-    ) as process:
-        assert process.stdin is not None
-        process.stdin.write(json.dumps(encode(data.order(seconds=2, **slow))))
-        process.stdin.close()
-        poll((data.folder / "reached").exists, LATE)
-        os.killpg(process.pid, signal.SIGKILL)
-    poll(data.nothing_left, 2 + LATE)
-    assert data.healed.exists() == bool(data.history()) == (step == "apply")
+        [*AGENT, str(host.folder)],
+        stdin=subprocess.PIPE,
+        text=True,
+        cwd=CHECKOUT,
+        start_new_session=True,
+    ) as agent:
+        agent.stdin.write(json.dumps(encode(request)))
+        agent.stdin.close()
+        poll(reached.exists)
+        os.killpg(agent.pid, signal.SIGKILL)
+    poll(host.is_clean)
+    assert host.healed.exists() == bool(host.history()) == (step == "apply")
 
 
-def test_what_fails_breaks_nothing(data: Data) -> None:
-    assert data.begin(before="echo no >&2; exit 3", code=1).strip() == "no"
-    assert "exited with status 3" in data.begin(before="exit 3; :", code=1)
-    assert not list(data.records.folder.glob("*"))
-    said = data.begin(apply=f"touch {data.broken}; echo no >&2; exit 3", code=1)
-    assert said.strip() == "no"
-    assert data.nothing_left()
+def test_a_failed_injection_is_undone_and_reports_the_commands_error(host: FakeHost) -> None:
+    assert host.inject(before="echo no >&2; exit 3", code=1).strip() == "no"
+    assert "exited with status 3" in host.inject(before="exit 3; :", code=1)
+    assert not list(host.records.folder.glob("*"))
+    error = host.inject(apply=f"touch {host.broken}; echo no >&2; exit 3", code=1)
+    assert error.strip() == "no"
+    assert host.is_clean()
 
 
-def test_a_host_that_can_neither_break_nor_heal_has_no_fault(data: Data) -> None:
-    """Given a fault in force whose healing is refused. If it is replaced, expect only the new one
-    to be gone. If a fault and its healing are refused, expect nothing left, and its reason."""
-    data.begin(heal="echo stuck >&2; exit 4")
-    timer = data.timer()
-    assert "stuck" in data.begin(id="x-t-2", before="echo now", heal="exit 5", code=1)
-    assert [fault["id"] for fault in data.list()] == ["x-t-1"]
+def test_a_fault_that_can_be_neither_injected_nor_healed_leaves_no_record(host: FakeHost) -> None:
+    # The old fault cannot be healed, so its replacement fails and only the old record remains.
+    host.inject(heal="echo stuck >&2; exit 4")
+    timer = host.timer()
+    assert "stuck" in host.inject(id="x-t-2", before="echo now", heal="exit 5", code=1)
+    assert [fault["id"] for fault in host.list()] == ["x-t-1"]
     os.kill(timer, signal.SIGKILL)
-    data.records.close(data.records.all()[0])
-    data.broken.unlink()
-    said = data.begin(apply="echo no >&2; exit 3", heal="exit 4", code=1)
-    assert said.strip() == "no"
-    assert data.nothing_left()
+    host.records.close(host.records.all()[0])
+    host.broken.unlink()
+
+    # When both steps fail, the error from the injection is the one that is reported.
+    error = host.inject(apply="echo no >&2; exit 3", heal="exit 4", code=1)
+    assert error.strip() == "no"
+    assert host.is_clean()
 
 
-def test_what_a_killed_command_left_is_healed_later(
-    data: Data, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Given a command that broke something and was killed, while healing is not possible."""
-    monkeypatch.setattr(commands, "COMMAND_SECONDS", 1.5)
-    possible = data.folder / "possible"
-    order = data.order(
-        seconds=1,
-        apply=f"touch {data.broken}; exec sleep 1000",
-        heal=f"[ -e {possible} ] && rm -f {data.broken}",
+def test_the_timer_heals_a_fault_whose_injection_timed_out(host: FakeHost, hang: str) -> None:
+    """The first attempt to heal the half-injected fault fails, so its record must be kept."""
+    possible = host.folder / "possible"
+    request = host.request(
+        seconds=0.1,
+        apply=f"touch {host.broken}; {hang}",
+        heal=f"[ -e {possible} ] && rm -f {host.broken}",
     )
     with pytest.raises(TimeoutError):
-        order.run(str(data.folder))
-    assert data.broken.exists()
-    assert [(fault["id"], fault["ended"]) for fault in data.history()] == [("x-t-1", None)]
+        host.run(request)
+    assert host.broken.exists()
+    assert [(fault["id"], fault["ended"]) for fault in host.history()] == [("x-t-1", None)]
     possible.touch()
-    poll(data.nothing_left, LATE)
+    poll(host.is_clean)
 
 
-def test_a_healing_that_fails_is_tried_again(data: Data) -> None:
-    """Given a deadline at which healing is not possible. Expect it done once it is."""
-    possible = data.folder / "possible"
-    data.begin(seconds=0.2, heal=f"[ -e {possible} ] && rm -f {data.broken}")
-    poll(lambda: data.list()[0]["seconds_left"] == 0, LATE)
-    assert "x-t-1" in data.call(EndFaults(), code=1)
-    assert data.broken.exists()
+def test_the_timer_retries_until_healing_succeeds(host: FakeHost) -> None:
+    possible = host.folder / "possible"
+    host.inject(seconds=0.2, heal=f"[ -e {possible} ] && rm -f {host.broken}")
+    poll(lambda: host.list()[0]["seconds_left"] == 0)
+    assert "x-t-1" in host.call(EndFaults(), code=1)
+    assert host.broken.exists()
     possible.touch()
-    poll(data.nothing_left, 2 * LATE)
+    poll(host.is_clean)
 
 
-def test_a_newer_one_takes_over(data: Data) -> None:
-    """Given two faults of a kind on one target. Expect one record and one timer, and the older one
-    to be healed only if it found another state."""
-    data.begin()
-    first = data.timer()
-    data.begin(id="x-t-2")
-    assert [fault["id"] for fault in data.list()] == ["x-t-2"]
+def test_a_new_fault_replaces_one_of_the_same_kind_on_the_same_target(host: FakeHost) -> None:
+    """The old fault is healed separately only if it saved a different state from the new one."""
+    host.inject()
+    first = host.timer()
+    host.inject(id="x-t-2")
+    assert [fault["id"] for fault in host.list()] == ["x-t-2"]
     assert not processes.look(first).is_alive
-    data.begin(id="x-t-3", before="echo now")
-    data.begin(id="x-u-1", target="u", before="echo other")
-    assert data.heal() == ["x-t-3", "x-u-1"]
-    assert data.healed.read_text() == "was\nnow\nother\n"
-    assert data.nothing_left()
+    host.inject(id="x-t-3", before="echo now")
+    host.inject(id="x-u-1", target="u", before="echo other")
+    assert host.heal() == ["x-t-3", "x-u-1"]
+    assert host.healed.read_text() == "was\nnow\nother\n"
+    assert host.is_clean()
 
 
-def test_sweep_takes_what_nobody_else_will_end(data: Data) -> None:
-    """Given two faults, the timer of one of them killed. Expect the sweep to end that one."""
-    data.begin()
-    data.begin(id="x-u-1", target="u")
-    assert data.stale() == []
-    os.kill(data.timer("x-u-1"), signal.SIGKILL)
-    poll(lambda: data.stale() == ["x-u-1"], LATE)
-    assert data.heal(*data.stale()) == ["x-u-1"]
-    assert [fault["id"] for fault in data.list()] == ["x-t-1"]
-    data.heal()
+def test_a_fault_whose_timer_has_died_is_stale(host: FakeHost) -> None:
+    host.inject()
+    host.inject(id="x-u-1", target="u")
+    assert host.stale() == []
+    os.kill(host.timer("x-u-1"), signal.SIGKILL)
+    poll(lambda: host.stale() == ["x-u-1"])
+    assert host.heal(*host.stale()) == ["x-u-1"]
+    assert [fault["id"] for fault in host.list()] == ["x-t-1"]
+    host.heal()
 
 
-def test_after_a_reboot_it_is_over(data: Data) -> None:
-    """Given a record of another boot. Expect it not to be listed, and `heal` to remove it."""
-    data.begin()
-    os.kill(data.timer(), signal.SIGKILL)
-    path = data.records.folder / "x-t-1.json"
+def test_a_fault_from_before_a_reboot_is_not_listed_and_its_record_can_be_removed(
+    host: FakeHost,
+) -> None:
+    host.inject()
+    os.kill(host.timer(), signal.SIGKILL)
+    path = host.records.folder / "x-t-1.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "another"}))
-    assert data.list() == []
-    data.heal()
-    assert data.nothing_left()
-    assert data.history()[0]["vanished"]["reason"] == "the host rebooted"
+    assert host.list() == []
+    host.heal()
+    assert host.is_clean()
+    assert host.history()[0]["vanished"]["reason"] == "the host rebooted"
 
 
 @pytest.mark.parametrize("noticed_by", ["timer", "check", "heal", "replacement"])
-def test_a_fault_that_vanishes_is_logged_and_reported_once(data: Data, noticed_by: str) -> None:
-    fault = StallClients(files=[str(data.broken)])
-    data.begin(fault=fault, seconds=600)
+def test_a_fault_that_vanishes_is_logged_and_reported_once(host: FakeHost, noticed_by: str) -> None:
+    fault = StallClients(files=[str(host.broken)])
+    host.inject(fault=fault, seconds=600)
     if noticed_by != "timer":
-        os.kill(data.timer(), signal.SIGKILL)
-    data.broken.unlink()
+        os.kill(host.timer(), signal.SIGKILL)
+    host.broken.unlink()
     removed = time.time()
     if noticed_by == "timer":
-        poll(data.nothing_left, LATE)
+        poll(host.is_clean)
     elif noticed_by == "check":
-        data.call(CheckFaults())
-        assert data.nothing_left()
+        host.run(CheckFaults())
+        assert host.is_clean()
     elif noticed_by == "replacement":
-        data.begin(id="x-t-2", fault=fault)
-        data.heal("x-t-2")
-    ending = data.call(EndFaults())
+        host.inject(id="x-t-2", fault=fault)
+        host.heal("x-t-2")
+    ending = host.run(EndFaults())
     assert (ending["ended"], [one["id"] for one in ending["vanished"]]) == ([], ["x-t-1"])
-    logged = data.history(removed)[0]
+    logged = host.history(removed)[0]
     assert logged["began"] <= logged["ended"] <= removed <= logged["vanished"]["until"]
-    assert data.call(EndFaults())["vanished"] == data.history(time.time()) == []
+    assert host.run(EndFaults())["vanished"] == host.history(time.time()) == []
 
 
 def test_a_fault_is_not_checked_while_it_is_injected_or_healed(
-    data: Data, monkeypatch: pytest.MonkeyPatch
+    host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def check_after(step: Any) -> Any:
         def run(fault: StallClients, folder: str, record: Record) -> None:
@@ -315,148 +336,131 @@ def test_a_fault_is_not_checked_while_it_is_injected_or_healed(
 
     for name in ("inject", "heal"):
         monkeypatch.setattr(StallClients, name, check_after(getattr(StallClients, name)))
-    data.order(fault=StallClients(files=[str(data.broken)]), seconds=600).run(str(data.folder))
-    assert EndFaults().run(str(data.folder))["vanished"] == []
+    host.request(fault=StallClients(files=[str(host.broken)]), seconds=600).run(str(host.folder))
+    assert host.run(EndFaults())["vanished"] == []
 
 
-def test_a_pause_ends_with_its_process(data: Data) -> None:
-    """Given a supervised program, and one that does not run."""
-    socket = data.folder / "run" / "supervisor.sock"
-    config = data.folder / "supervisord.conf"
-    config.write_text(
-        f"[supervisord]\nlogfile = {data.folder}/log\npidfile = {data.folder}/pid\n"
-        f"[unix_http_server]\nfile = {socket}\n[program:idle]\ncommand = true\n"
-        "autostart = false\n[rpcinterface:supervisor]\nsupervisor.rpcinterface_factory ="
-        " supervisor.rpcinterface:make_main_rpcinterface\n"
-        f"[program:node]\ncommand = sh -c 'touch {data.folder}/started; exec sleep 600'\n"
+def test_a_pause_ends_when_its_process_dies(host: FakeHost) -> None:
+    started = host.folder / "started"
+    programs = (
+        "[program:idle]\ncommand = true\nautostart = false\n"
+        f"[program:node]\ncommand = sh -c 'touch {started}; exec sleep 600'\n"
     )
-    module = [sys.executable, "-m", "supervisor.supervisord", "--nodaemon", "-c", str(config)]
-    with subprocess.Popen(module, stdout=subprocess.DEVNULL) as supervisord:
-        try:
-            poll((data.folder / "started").exists)
-            pid, _ = data.begin(fault=Pause(program="node"))
-            assert (processes.look(pid).state, len(data.list())) == ("T", 1)
-            os.kill(pid, signal.SIGKILL)
-            poll(lambda: data.list() == [] and data.nothing_left(), LATE)
-            assert "idle is not running" in data.begin(fault=Pause(program="idle"), code=1)
-            assert "no program named none" in data.begin(fault=Pause(program="none"), code=1)
-        finally:
-            supervisord.terminate()
-    assert "supervisord is not responding" in data.begin(fault=Pause(program="node"), code=1)
+    with supervising(host.folder, programs):
+        poll(started.exists)
+        pid, _ = host.inject(fault=Pause(program="node"))
+        assert (processes.look(pid).state, len(host.list())) == ("T", 1)
+        os.kill(pid, signal.SIGKILL)
+        poll(lambda: host.list() == [] and host.is_clean())
+
+        # Only a running program can be paused.
+        assert "idle is not running" in host.inject(fault=Pause(program="idle"), code=1)
+        assert "no program named none" in host.inject(fault=Pause(program="none"), code=1)
+    assert "supervisord is not responding" in host.inject(fault=Pause(program="node"), code=1)
 
 
 @pytest.mark.parametrize(
     "change", [{"version": 0}, {"action": "Unheard"}, {"arguments": {"colour": "red"}}]
 )
-def test_a_request_of_another_version_is_refused(data: Data, change: dict[str, Any]) -> None:
-    assert data.send(encode(ListFaults()) | change)["error"]["kind"] == "outdated"
+def test_a_request_from_another_version_is_refused(host: FakeHost, change: dict[str, Any]) -> None:
+    assert host.send(encode(ListFaults()) | change)["error"]["kind"] == "outdated"
 
 
-def test_a_waiting_lock_is_not_waited_for_for_ever(
-    data: Data, monkeypatch: pytest.MonkeyPatch
+def test_healing_goes_ahead_if_the_lock_is_never_released(
+    host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Given a holder that hangs. Expect healing to go ahead after a while."""
-    monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 0.3)
-    data.begin()
-    with data.records.lock():
-        assert len(EndFaults().run(str(data.folder))["ended"]) == 1
-    assert data.nothing_left()
+    monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 0.05)
+    host.inject()
+    with host.records.lock():
+        assert len(host.run(EndFaults())["ended"]) == 1
+    assert host.is_clean()
 
 
-def test_the_record_of_a_later_version_is_healed(data: Data) -> None:
-    # Given a fault whose record, and whose timer's file, say more than this version knows
-    data.begin()
-    for path in (data.records.folder / name for name in ("x-t-1.json", "x-t-1.timer")):
+def test_a_record_with_unknown_fields_from_a_newer_version_can_be_healed(host: FakeHost) -> None:
+    host.inject()
+    for path in (host.records.folder / name for name in ("x-t-1.json", "x-t-1.timer")):
         path.write_text(json.dumps(json.loads(path.read_text()) | {"colour": "red"}))
-    # Expect it to be listed, and to be healed
-    assert [(fault["id"], fault["stale"]) for fault in data.list()] == [("x-t-1", False)]
-    data.heal()
-    assert data.healed.read_text() == "was\n"
-    assert data.nothing_left()
+    assert [(fault["id"], fault["stale"]) for fault in host.list()] == [("x-t-1", False)]
+    host.heal()
+    assert host.healed.read_text() == "was\n"
+    assert host.is_clean()
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}"])
-def test_a_damaged_record_is_named(data: Data, text: str) -> None:
-    data.records.folder.mkdir()
-    path = data.records.folder / "x-t-1.json"
+def test_a_damaged_record_is_reported_with_its_path(host: FakeHost, text: str) -> None:
+    host.records.folder.mkdir()
+    path = host.records.folder / "x-t-1.json"
     path.write_text(text)
     for request in (ListFaults(), EndFaults()):
-        said = data.call(request, code=1)
-        assert f"{path} is damaged" in said
-        assert "by hand, then remove the file" in said
+        error = host.call(request, code=1)
+        assert f"{path} is damaged" in error
+        assert "by hand, then remove the file" in error
 
 
-def test_a_command_that_takes_too_long_ends_with_all_that_it_started(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Given a command whose child waits, as iptables does for its lock. Expect the fault to fail in
-    time, and the child not to go on."""
-    monkeypatch.setattr(commands, "COMMAND_SECONDS", 0.5)
-    data = Data(tmp_path)
-    pid = tmp_path / "pid"
-    apply = f"sh -c 'echo $$ >{pid}; exec sleep 1000'; touch {data.broken}"
+def test_a_command_that_times_out_is_killed_with_its_children(host: FakeHost, hang: str) -> None:
+    """A surviving child, such as iptables waiting for its lock, could inject the fault later."""
     with pytest.raises(TimeoutError, match="timed out after"):
-        data.order(apply=apply).run(str(tmp_path))
-    poll(lambda: processes.look(int(pid.read_text())).state in processes.GONE)
-    assert not data.broken.exists()
+        host.run(host.request(apply=f"{hang}; touch {host.broken}"))
+    child = int((host.folder / "pid").read_text())
+    poll(lambda: not processes.look(child).is_alive)
+    assert not host.broken.exists()
 
 
-def test_harm_that_is_done_again_until_the_end(data: Data) -> None:
-    """Given a fault that is begun again every 0.05 s. Expect it to be, though whoever began it is
-    gone, and though it fails at times; and nothing after its end."""
-    done = data.folder / "done"
-    data.begin(
+def test_a_repeating_fault_continues_despite_errors_until_it_is_healed(host: FakeHost) -> None:
+    """Every second injection fails."""
+    done = host.folder / "done"
+    host.inject(
         every=0.05,
         apply=f"echo once more >>{done} && [ $(($(wc -l <{done}) % 2)) = 1 ]",
-        heal=f"wc -l <{done} >{data.healed}",
+        heal=f"wc -l <{done} >{host.healed}",
     )
-    timer = data.timer()
+    timer = host.timer()
     poll(lambda: len(done.read_text().splitlines()) > 3)
-    data.heal("x-t-1")
-    assert data.healed.read_text().strip() == str(len(done.read_text().splitlines()))
+    host.heal("x-t-1")
+    assert host.healed.read_text().strip() == str(len(done.read_text().splitlines()))
     assert processes.look(timer).state in processes.GONE
 
 
-def test_the_history_has_what_began_and_ended(data: Data) -> None:
-    """Given one fault that is replaced, one that ends at its deadline, one that failed to begin,
-    one in force, and one that was over at once. Expect those that broke something, with the times
-    from which it was broken, in a file of root's alone."""
-    data.begin()
-    data.begin(id="x-t-2", apply=f"date +%s.%N >{data.broken}")
-    broken = float(data.broken.read_text())
-    data.begin(id="x-u-1", target="u", seconds=0.1)
-    data.begin(id="x-v-1", target="v", apply="exit 3", code=1)
-    data.begin(id="kill-1", kind="kill-worker", target="worker-0", seconds=0, apply=":")
-    poll(lambda: [fault["id"] for fault in data.list()] == ["x-t-2"], LATE)
-    told = data.history()
-    assert [one["id"] for one in told[:3]] == ["x-t-1", "x-t-2", "x-u-1"]
-    replaced, in_force, timed_out, killed = told
-    assert replaced["began"] < replaced["ended"] < broken < in_force["began"]
-    assert in_force["ended"] is None
+def test_the_history_records_when_each_injected_fault_began_and_ended(host: FakeHost) -> None:
+    """One fault is replaced, one stays active, one expires, one is refused, and one is instant."""
+    host.inject()
+    host.inject(id="x-t-2", apply=f"date +%s.%N >{host.broken}")
+    broken = float(host.broken.read_text())
+    host.inject(id="x-u-1", target="u", seconds=0.1)
+    host.inject(id="x-v-1", target="v", apply="exit 3", code=1)
+    host.inject(id="kill-1", kind="kill-worker", target="worker-0", seconds=0, apply=":")
+    poll(lambda: [fault["id"] for fault in host.list()] == ["x-t-2"])
+    entries = host.history()
+    assert [one["id"] for one in entries[:3]] == ["x-t-1", "x-t-2", "x-u-1"]
+    replaced, active, timed_out, killed = entries
+    assert replaced["began"] < replaced["ended"] < broken < active["began"]
+    assert active["ended"] is None
     assert timed_out["began"] < timed_out["ended"]
     assert killed["began"] == killed["ended"]
     assert (killed["fault"], killed["target"]) == ("kill-worker", "worker-0")
-    file = data.folder / "run" / "faults.history"
+    file = host.folder / "run" / "faults.history"
     assert file.stat().st_mode & 0o777 == 0o600
-    # If it is asked since a later time, expect what was in force then
-    later = data.history(time.time())
+    # A query from a later time returns only the fault that is still active.
+    later = host.history(time.time())
     assert [one["id"] for one in later] == ["x-t-2"]
-    data.heal()
+    host.heal()
 
 
-def test_the_history_is_bounded_and_in_nobodys_way(
-    data: Data, monkeypatch: pytest.MonkeyPatch
+def test_the_history_is_rotated_and_a_write_error_does_not_block_faults(
+    host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(history, "LARGEST", 400)
     for number in range(20):
-        data.order(id=f"kill-{number}", target=f"worker-{number}", seconds=0).run(str(data.folder))
-    kept = [one["target"] for one in history.since(history.read(data.records.folder), 0)]
+        host.request(id=f"kill-{number}", target=f"worker-{number}", seconds=0).run(
+            str(host.folder)
+        )
+    kept = [one["target"] for one in history.since(history.read(host.records.folder), 0)]
     assert 2 <= len(kept) < 10
     assert kept[-1] == "worker-19"
-    # Given no place to write it, expect the fault to begin and to be healed all the same
-    file = data.folder / "run" / "faults.history"
+    # A folder in place of the file makes every write fail.
+    file = host.folder / "run" / "faults.history"
     file.unlink()
     file.mkdir()
-    data.begin()
-    data.heal("x-t-1")
-    assert data.nothing_left()
+    host.inject()
+    host.heal("x-t-1")
+    assert host.is_clean()

@@ -1,4 +1,4 @@
-"""Adding and removing rules, with both kinds of iptables."""
+"""Adding and removing firewall rules, with both the nft and legacy variants of iptables."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ RULES = [
 def _network(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[None]:
-    """Run the test in a new network namespace, where `iptables` is of this kind."""
+    """Run the test in a new network namespace, with one variant of `iptables` on the PATH."""
     name = unique_name()
     for program in ("iptables", "ip6tables"):
         for suffix in ("", "-restore", "-save"):
@@ -50,9 +50,8 @@ def show() -> str:
 
 
 @needs_namespaces
-def test_rules_come_and_go_beside_others() -> None:
-    """Given a rule of somebody else, and faults of two clusters, one with the other's name in its
-    own. Expect each to remove its own rules and chains."""
+def test_each_fault_removes_only_its_own_rules() -> None:
+    """One cluster's name is a prefix of the other's, and there is also an unrelated rule."""
     run("iptables", "-A", "INPUT", "-s", "198.18.0.1", "-j", "ACCEPT")
     before = show()
     faults = [("ab-in", "partition-1"), ("ab", "partition-2"), ("ab", "partition-3")]
@@ -64,7 +63,7 @@ def test_rules_come_and_go_beside_others() -> None:
         remove(cluster, fault, RULES)
         assert [show().count(fault) for _, fault in faults] == [0] * number + [4] * (3 - number)
     assert show() == before
-    # If the rules are already gone, as after a reboot; expect no error
+    # Removing rules that are already gone, as after a reboot, is not an error.
     remove("ab", "partition-2", RULES)
     remove_shared("ab", "partition-2", RULES[:3])
     assert show() == before
@@ -72,8 +71,9 @@ def test_rules_come_and_go_beside_others() -> None:
 
 @needs_namespaces
 @pytest.mark.needs("nftables")
-def test_rules_come_and_go_beside_native_nftables_rules() -> None:
-    # Given two faults from an older version, and a rule that iptables cannot read
+def test_rules_can_be_removed_alongside_native_nftables_rules() -> None:
+    """iptables cannot parse the native rule, and so cannot list the chain that contains it."""
+    # Older versions put the rules of all faults in one shared chain.
     native = "insert rule ip filter INPUT ct state established accept"
     run("nft", "table ip filter { chain INPUT { type filter hook input priority 0; }; }")
     run("iptables", "-w", "-N", "FL-ab-in")
@@ -81,11 +81,9 @@ def test_rules_come_and_go_beside_native_nftables_rules() -> None:
     for fault in ("partition-1", "partition-2"):
         run("iptables", "-w", "-A", "FL-ab-in", "-m", "comment", "--comment", fault, "-j", "DROP")
     run("nft", native)
-    # If a fault starts, and another such rule is inserted ahead of it
     add("ab", "partition-3", RULES, LATER)
     assert check("ab", "partition-3", RULES) == ""
     run("nft", native)
-    # Expect each fault to remove its own rules and nothing else
     remove("ab", "partition-3", RULES)
     remove_shared("ab", "partition-1", RULES[:1])
     assert run("iptables", "-w", "-S", "FL-ab-in").count("DROP") == 1

@@ -1,49 +1,46 @@
-"""What a program sees on its host: names, user, shared memory."""
+"""Each host's programs get their own hostname, host names, user entry and shared memory."""
 
 from __future__ import annotations
 
+import shutil
 import socket
 import subprocess
-from collections.abc import Callable
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
 import pytest
 
 import faultline
 from provision.agent.programs import isolation
 from tests.machine import require_root, skip
-from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
+from tests.netns import netns_cluster, poll
+from tests.provision.support import provision, run_only
 
 pytestmark = pytest.mark.cluster
 
-#: PostgreSQL with its default port and socket folder, which are the same on each host.
+#: Starts PostgreSQL with its default port and socket folder, which are the same on every host.
 POSTGRES = """
 set -e
+rm -rf db.new
 PATH=$(echo /usr/lib/postgresql/*/bin | tr ' ' :):$PATH
-[ -d db ] || initdb --no-sync -U me -A trust db
+[ -d db ] || { cp -r "$2" db.new && chmod 700 db.new && mv db.new db; }
 exec postgres -D db -h "$1"
 """
-KINDS: dict[str, Callable[..., Any]] = {"netns": netns_cluster, "ssh": ssh_cluster}
 
 
-def provision(cluster: TestCluster) -> None:
-    cluster.edit(lambda document: document["cluster"].update(counting=False))
-    cluster.fab("provision")
-
-
-def test_each_host_has_its_name_and_the_machine_keeps_its_own(tmp_path: Path) -> None:
+def test_each_host_has_its_own_hostname_and_can_resolve_its_peers(tmp_path: Path) -> None:
     before = socket.gethostname(), Path("/etc/hosts").read_bytes()
     ask = "echo $(hostname; getent -s files hosts h2)"
     with TemporaryDirectory(dir="/dev/shm") as memory, TemporaryDirectory(dir="/tmp") as files:
         for folder in (memory, files):
             Path(folder).chmod(0o777)
         command = f"sh -c '{ask} | tee {memory}/{{host}} >{files}/{{host}}; exec sleep 9999'"
-        with netns_cluster(tmp_path, 2, programs=[{"name": "who", "command": command}]) as cluster:
+        with netns_cluster(tmp_path, 2) as cluster:
+            run_only(cluster, {"name": "who", "command": command})
             provision(cluster)
-            # Expect the program to have reached the folders that its command names
+            # The command mentions /dev/shm, so the program must see the machine's own /dev/shm.
             for host in ("h1", "h2"):
                 for path in (Path(memory, host), Path(files, host)):
                     poll(lambda path=path: path.exists() and path.read_text())
@@ -64,24 +61,46 @@ def shared_memory() -> set[tuple[str, int]]:
     return found
 
 
-@pytest.mark.needs("postgresql")
-@pytest.mark.parametrize("kind", KINDS)
-def test_postgresql_runs_twice_and_leaves_no_shared_memory(tmp_path: Path, kind: str) -> None:
+@pytest.fixture
+def database() -> Iterator[Path]:
+    """An initialized PostgreSQL data folder for hosts to copy, because `initdb` is slow."""
+    require_root()
     if not Path(isolation.SOCKETS).is_dir():
         skip(f"needs PostgreSQL, with {isolation.SOCKETS}")
+    initdb = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+    with TemporaryDirectory(dir="/var/tmp") as folder:
+        shutil.chown(folder, "nobody")
+        command = [initdb, "--no-sync", "--no-locale", "-U", "me", "-A", "trust", folder]
+        subprocess.run(command, user="nobody", cwd="/", check=True)
+        subprocess.run(["chmod", "-R", "a+rX", folder], check=True)
+        yield Path(folder)
+
+
+@pytest.mark.needs("postgresql")
+def test_postgresql_runs_on_two_hosts_and_leaks_no_shared_memory(tmp_path: Path, database: Path):
     (tmp_path / "pg.sh").write_text(POSTGRES)
-    programs = [{"name": "pg", "command": "sh pg.sh {address}", "ready": "run:pg_isready"}]
+    command = f"sh pg.sh {{address}} {database}"
     earlier = shared_memory()
-    with KINDS[kind](tmp_path, 2, programs=programs) as cluster:
+    with netns_cluster(tmp_path, 2) as cluster:
+        run_only(cluster, {"name": "pg", "command": command, "ready": "run:pg_isready"})
         provision(cluster)
         uid = (cluster.folder("h1") / "programs/pg").stat().st_uid
-        for words in (("kill", "--host", "h1"), ("restart", "--empty"), ("destroy", "--yes")):
-            cluster.fab(*words)
-            assert [name for name, owner in shared_memory() - earlier if owner == uid] == []
+
+        def leaked() -> list[str]:
+            return [name for name, owner in shared_memory() - earlier if owner == uid]
+
+        cluster.fab("kill", "--host", "h1")
+        assert leaked() == []
+        cluster.fab("restart", "--empty", "--host", "h1")
+        assert leaked() == []
+    assert leaked() == []
 
 
 def run(before: list[str], settings: list[str], command: str) -> subprocess.CompletedProcess[str]:
-    """Run a command with the module as standard input: another user may not read the checkout."""
+    """Run a command in isolation.
+
+    The module is piped in, as other users may not read the checkout.
+    """
     return subprocess.run(
         [*before, "/usr/bin/python3", "-IS", "-", *settings, "--", "sh", "-c", command],
         input=Path(isolation.__file__).read_text(),
@@ -92,7 +111,7 @@ def run(before: list[str], settings: list[str], command: str) -> subprocess.Comp
     )
 
 
-def test_a_program_starts_where_namespaces_are_refused() -> None:
+def test_a_program_starts_with_a_warning_if_namespaces_are_forbidden() -> None:
     require_root()
     done = run(["setpriv", "--bounding-set=-sys_admin"], ["name=h1", "memory", "user"], "hostname")
     assert done.stdout == f"{socket.gethostname()}\n"
@@ -142,16 +161,15 @@ START_NSCD = ": >start; cat started;"
         pytest.param("hosts: resolve [!SUCCESS=return] files", "", "", id="resolve"),
     ],
 )
-def test_names_resolve_despite_daemons(
+def test_host_names_resolve_despite_nscd_and_systemd_resolved(
     tmp_path: Path, config: str, first: str, prefix: str
 ) -> None:
+    """These daemons run outside the host, so they do not know its /etc/hosts."""
     require_root()
-    # Given a machine on which a daemon has the last word on host names
     (tmp_path / "nsswitch.conf").write_text(f"{config}\n")
     (tmp_path / "nscd.conf").write_text("enable-cache hosts yes\nenable-cache passwd yes\n")
     private = ["timeout", "-sKILL", "120", "unshare", "--mount", "--net", "--pid", "--kill-child"]
     machine = [*private, "sh", "-c", MACHINE.format(folder=tmp_path, first=first), "sh"]
-    # If a command in a host looks up a host and a user, expect it to find both
     ask = f"{prefix} /usr/bin/getent hosts h2; id -un 1"
     done = run(machine, ["name=h1", "host=h2:198.18.0.2"], ask)
     assert (done.stdout.split(), done.stderr) == (["198.18.0.2", "h2", "daemon"], "")

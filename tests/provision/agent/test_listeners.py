@@ -1,4 +1,4 @@
-"""Which process listens on a port."""
+"""Finding the process that listens on a port."""
 
 from __future__ import annotations
 
@@ -22,12 +22,11 @@ def last():
     os._exit(0)
 threading.Thread(target=last).start()
 """
-#: Its first thread ends by itself, so that the process has its socket, and no folder any more.
-ENDING = f"{LISTENING}ctypes.CDLL(None).syscall(60 if os.uname().machine == 'x86_64' else 93, 0)\n"
+#: The main thread exits, so the process still has its socket but no working directory.
+EXITING = f"{LISTENING}ctypes.CDLL(None).syscall(60 if os.uname().machine == 'x86_64' else 93, 0)\n"
 
 
-def test_who_listens_and_where(tmp_path: Path) -> None:
-    # Given a process that listens. Expect its address, process id and folder
+def test_a_listener_is_reported_with_its_address_pid_and_folder(tmp_path: Path) -> None:
     command = [sys.executable, "-c", LISTENING]
     with subprocess.Popen(
         command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -41,16 +40,15 @@ def test_who_listens_and_where(tmp_path: Path) -> None:
         process.kill()
 
 
-def test_who_is_just_ending_does_not_listen_any_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Given a process that is ending: it still has its socket, but no working directory
-    command = [sys.executable, "-c", ENDING]
+def test_a_process_that_is_exiting_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    command = [sys.executable, "-c", EXITING]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as ending:
-        assert ending.stdin is not None
-        assert ending.stdout is not None
-        port = int(ending.stdout.readline())
-        poll(lambda: psutil.Process(ending.pid).status() == psutil.STATUS_ZOMBIE)
-        # If the process ends after the first look. Expect no listener: the port is free then
-        monkeypatch.setattr(time, "sleep", lambda _: ending.stdin.close())
+    ) as exiting:
+        assert exiting.stdin is not None
+        assert exiting.stdout is not None
+        port = int(exiting.stdout.readline())
+        poll(lambda: psutil.Process(exiting.pid).status() == psutil.STATUS_ZOMBIE)
+        # Let the process finish exiting when `listeners` pauses before its second look.
+        monkeypatch.setattr(time, "sleep", lambda _: exiting.stdin.close())
         assert listeners("127.0.0.1", port) == []

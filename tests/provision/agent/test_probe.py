@@ -1,20 +1,31 @@
-"""The probe of connections: what is there, what refuses, and a probe that gets its turn late."""
+"""Probing TCP ports."""
 
 from __future__ import annotations
 
+import json
 import socket
+import sys
 
 import pytest
 
+from provision.agent import legacy
 from provision.agent.probe import Probe
 
 
-@pytest.mark.parametrize("seconds", [5.0, 0.0], ids=["in time", "its time is over at once"])
-def test_an_answer_that_has_come_is_seen(seconds: float) -> None:
-    # Given a port that somebody listens on, and one that is held by somebody who does not listen
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as mute:
-        mute.bind(("127.0.0.1", 0))
-        open_, closed = (f"127.0.0.1:{one.getsockname()[1]}" for one in (server, mute))
-        # If both are tried, however late the probe gets to look; expect what the kernel answered
+@pytest.mark.parametrize("seconds", [5.0, 0.0], ids=["long timeout", "timeout already expired"])
+def test_the_kernels_answer_is_reported_even_if_the_probe_runs_late(seconds: float) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        open_, closed = (f"127.0.0.1:{one.getsockname()[1]}" for one in (server, not_listening))
         found = Probe(targets=[open_, closed], seconds=seconds).run("")
         assert found == {open_: "", closed: "ECONNREFUSED"}
+
+
+def test_the_command_line_of_older_versions_still_works(monkeypatch, capsys) -> None:
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        target = f"127.0.0.1:{not_listening.getsockname()[1]}"
+        monkeypatch.setattr(sys, "argv", ["faults.host.probe", "5", target])
+        with pytest.raises(SystemExit, match="0"):
+            legacy.main("probe")
+    assert json.loads(capsys.readouterr().out) == {target: "Connection refused"}

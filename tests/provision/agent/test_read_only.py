@@ -26,8 +26,9 @@ def run(directory: Path, *words: str | Path) -> int:
 
 
 @pytest.mark.parametrize("command", ["empty", "destroy"])
-def test_locked_directories_are_deleted(tmp_path: Path, command: str) -> None:
-    # Given locked directories, and links to a read-only directory and file elsewhere
+def test_locked_directories_are_deleted_without_changing_link_targets(
+    tmp_path: Path, command: str
+) -> None:
     host, outside = tmp_path / "host", tmp_path / "outside"
     (data := host / "data").mkdir(parents=True)
     outside.mkdir()
@@ -36,7 +37,6 @@ def test_locked_directories_are_deleted(tmp_path: Path, command: str) -> None:
     (data / "symlink").symlink_to(outside)
     (data / "hardlink").hardlink_to(outside / "file")
     assert run(data, "sh", "-ec", f"{LOCK} chmod 000 .") == 0
-    # If the data is deleted
     if command == "empty":
         call = f"empty_folder('{data}', {os.getuid()}, {os.getgid()})"
         code = f"from provision.agent.commands import empty_folder; {call}"
@@ -50,7 +50,6 @@ def test_locked_directories_are_deleted(tmp_path: Path, command: str) -> None:
         (host / values["mark"]).touch()
         assert run(tmp_path, "sh", "-c", removal.FOLDERS.format(**values)) == 0
         assert not host.exists()
-    # Expect the targets of the links to be unchanged
     assert [path.stat().st_mode & 0o777 for path in (outside, outside / "file")] == [0o500, 0o400]
 
 
@@ -65,22 +64,21 @@ def start(root: Path, content: str, init: str = "") -> int:
 
 
 def test_a_program_with_locked_directories_can_start(tmp_path: Path) -> None:
-    # Given an init command that locks directories and then fails. Expect a retry to succeed
+    # The first init locks some directories and then fails. It must still be rolled back.
     init = f"{LOCK} chmod 555 lib ."
     assert start(tmp_path, "old", f"{init}; exit 1") == 1
     assert start(tmp_path, "old", init) == 0
-    # If a file in a read-only directory is updated. Expect the new version to arrive
+    # A file in a read-only directory can be updated.
     assert start(tmp_path, "new", init) == 0
     assert (tmp_path / "data/lib/code").read_text() == "new"
     run(tmp_path, "chmod", "-R", "u+rwx", "data")  # so that pytest can clean up
 
 
 def test_an_unreadable_directory_counts_as_data(tmp_path: Path) -> None:
-    # Given a program whose only data is in an unreadable directory
+    """An init command that is added later must not treat the folder as empty and wipe it."""
     assert start(tmp_path, "code") == 0
     (private := tmp_path / "data/private").mkdir(0o300)
     (private / "file").touch()
-    # If an init command is added. Expect the data to be kept
     assert start(tmp_path, "code", "true") == 0
     assert (private / "file").exists()
     private.chmod(0o700)  # so that pytest can clean up

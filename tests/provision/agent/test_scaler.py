@@ -1,4 +1,4 @@
-"""What the scaler makes of a wish, from what supervisord says."""
+"""Which workers the scaler starts and stops when the driver asks for a number of workers."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ PROCESSES = [
 def test_only_extra_workers_are_started_and_stopped(
     count: int, start: list[str], stop: list[str]
 ) -> None:
-    """Given two workers that always run, and extra ones in every state. Expect one that is just
-    being stopped to be left alone, and those that always run at any rate."""
+    """worker-3 is already stopping, so it is left alone, as are the two permanent workers."""
     assert changes(PROCESSES, count) == (start, stop)
 
 
@@ -53,7 +52,7 @@ def test_only_extra_workers_are_started_and_stopped(
         ("processname:driver groupname:driver", "", None),
     ],
 )
-def test_only_the_driver_asks_and_only_for_a_number(
+def test_only_a_well_formed_request_from_the_driver_is_accepted(
     sender: str, text: str, expected: int | None, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert parse_request(f"{sender} pid:7\n{text}") == expected

@@ -1,4 +1,4 @@
-"""Signals and commands where Python lacks memfd_create and pidfds, or the kernel does."""
+"""Commands and signals still work if Python or the kernel lacks memfd_create and pidfds."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from provision.inventory.model import Host
 from tests.netns import poll
 
 
-@pytest.fixture(params=["Python", "the kernel"], autouse=True)
-def _lacking(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture(params=["Python", "kernel"], autouse=True)
+def _unavailable(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> int:
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
@@ -32,7 +32,7 @@ def test_a_command_gets_its_input() -> None:
     assert LoopbackConnector(Host("h1", "127.0.0.1")).run("cat", stdin="words").stdout == "words"
 
 
-def test_signals_reach_exactly_their_process() -> None:
+def test_a_signal_is_not_sent_to_a_process_that_has_reused_the_pid() -> None:
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
         process = processes.look(child.pid)
         process._replace(start=process.start + 1).send(signal.SIGKILL)

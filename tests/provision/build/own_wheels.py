@@ -1,4 +1,4 @@
-"""Wheels that tests make, in a folder that pip takes for its index."""
+"""Build tiny wheels, and make pip use them instead of a package index."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ import pytest
 
 
 def index(folder: Path, monkeypatch: pytest.MonkeyPatch, packages: dict[str, list[str]]) -> None:
-    """Offer pip only these packages, each with its dependencies. Each has a module, a command by
-    its entry point, and one in its .data folder."""
+    """Make only `packages` available to pip.
+
+    It maps each package's name to its dependencies. Each package has a module, an entry point
+    script, and a script in its .data folder.
+    """
     for name, needs in packages.items():
         info = f"{name}-1.dist-info"
         members = {

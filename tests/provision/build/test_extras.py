@@ -1,4 +1,4 @@
-"""The command that adds an extra: it fits the installer, and never asks the index for our name."""
+"""The suggested command for installing an extra matches how faultline was installed."""
 
 from __future__ import annotations
 
@@ -28,10 +28,13 @@ GIT = {"url": "file:///src", "vcs_info": {"vcs": "git", "commit_id": "abc"}, "su
         ("pyvenv.cfg", None, " '/path/to/faultline[*]'"),
     ],
 )
-def test_it_repeats_the_installation(
+def test_the_command_uses_the_original_installer_and_source(
     marker: str, source: object, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Given the files that an installer leaves. Expect its command, with the source, if known."""
+    """Each installer leaves its own marker file.
+
+    The command must never fetch faultline from PyPI.
+    """
     (tmp_path / marker).touch()
     (info := tmp_path / "faultline-0.1.0.dist-info").mkdir()
     if source:
@@ -42,8 +45,7 @@ def test_it_repeats_the_installation(
     assert extras.install_command("labs").endswith(expected.replace("*", "control,labs"))
 
 
-def test_without_the_extra_the_program_names_the_checkout() -> None:
-    """Given a Python without any package. Expect exit code 2, and a command with the folder."""
+def test_running_without_dependencies_suggests_installing_the_checkout() -> None:
     command = [sys.executable, "-S", "-E", "-m", "faultline"]
     done = subprocess.run(command, cwd=PACKAGES, capture_output=True, text=True, check=False)
     assert done.returncode == 2

@@ -1,4 +1,4 @@
-"""A program's `pip` packages: resolved for the host, kept, and installed without pip."""
+"""The packages that a user's program lists under `pip`."""
 
 from __future__ import annotations
 
@@ -12,22 +12,25 @@ from provision.build.packages import bundle
 from provision.build.wheels import Platform, WheelError
 from tests.provision.build.own_wheels import index
 
-#: A Python that is not the controller's.
+#: A host whose Python version differs from the controller's.
 HOST = Platform((3, 10, 99), "x86_64")
 
 
-def test_a_host_gets_what_its_python_needs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dependencies_are_resolved_for_the_hosts_python_and_cached(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     needs = ["always", "old; python_version < '3.11'", "unused; extra == 'more'"]
     index(tmp_path, monkeypatch, {"top": needs, "always": [], "old": []})
-    made = bundle(["top"], HOST)
-    (tmp_path / "bundle.pyz").write_bytes(made.content)
+    built = bundle(["top"], HOST)
+    (tmp_path / "bundle.pyz").write_bytes(built.content)
     subprocess.run([sys.executable, "-I", tmp_path / "bundle.pyz", tmp_path / "env"], check=True)
     for command, printed in {"Top": b"top\n", "Always": b"always\n", "old-too": b"old\n"}.items():
         assert subprocess.check_output([tmp_path / "env/bin" / command]) == printed
 
+    # The cache works without the index.
     for wheel in tmp_path.glob("*.whl"):
         wheel.unlink()
-    assert bundle(["top"], HOST) == made
+    assert bundle(["top"], HOST) == built
     with pytest.raises(WheelError, match="No matching distribution found for other"):
         bundle(["other"], HOST)

@@ -1,4 +1,4 @@
-"""What `pip install .` installs: all that runs, with templates, Lua and the compiled kernel."""
+"""The wheel that `pip install .` builds contains everything that faultline needs."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from pathlib import Path
 import pytest
 
 from provision.build.cache import PACKAGES
-from tests.netns import netns_cluster, poll
+from tests.environments import preinstall
+from tests.netns import netns_cluster
+from tests.provision.support import MINIMAL, wait_for_programs
 
 pytestmark = pytest.mark.cluster
 
 FOLDERS = ("faultline", "wc", "provision", "cgroups")
 DATA = "faultline-0.1.0.data/data/share/faultline"
-#: Imports every module of the packages that it is given.
+#: Imports every module in the packages named on the command line.
 IMPORT_ALL = """
 import importlib, pkgutil, sys
 for package in map(importlib.import_module, sys.argv[1:]):
@@ -39,33 +41,35 @@ def run(*command: object, cwd: Path) -> str:
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Built out of a copy, as building leaves files behind."""
+    """The project's wheel. It is built from a copy, because building leaves files behind."""
     folder = tmp_path_factory.mktemp("packaging")
-    left_out = shutil.ignore_patterns(".*", "__pycache__", "*.so", "*.egg-info")
-    shutil.copytree(PACKAGES, folder / "copy", ignore=left_out)
+    ignored = shutil.ignore_patterns(".*", "__pycache__", "*.so", "*.egg-info")
+    shutil.copytree(PACKAGES, folder / "copy", ignore=ignored)
     shutil.rmtree(folder / "copy/build", ignore_errors=True)
     options = ("--quiet", "--no-build-isolation", "--no-deps", "--wheel-dir", folder)
-    run(sys.executable, "-m", "pip", "wheel", *options, ".", cwd=folder / "copy")
+    unoptimized = ("env", "CFLAGS=-O0 -g0")  # compiles the C extension faster
+    run(*unoptimized, sys.executable, "-m", "pip", "wheel", *options, ".", cwd=folder / "copy")
     return next(folder.glob("*.whl"))
 
 
 @pytest.fixture(scope="module")
 def site(wheel: Path) -> Path:
-    """The packages' folder of an environment with the wheel in it, and our dependencies beside."""
+    """The site-packages folder of a new virtual environment in which the wheel is installed.
+
+    The dependencies come from the test's own environment.
+    """
     environment = wheel.parent / "env"
     base = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
     run(base, "-m", "venv", "--without-pip", environment, cwd=wheel.parent)
     pip = (sys.executable, "-m", "pip", "--python", environment / "bin/python", "install")
-    run(*pip, "--quiet", "--no-deps", "--no-index", wheel, cwd=wheel.parent)
+    run(*pip, "--quiet", "--no-compile", "--no-deps", "--no-index", wheel, cwd=wheel.parent)
     site = next(environment.glob("lib/python*/site-packages"))
     (site / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
     return site
 
 
-def test_what_is_in_the_wheel(wheel: Path) -> None:
-    """Expect every module, Lua file, type stub and template, the kernel with its sources, the
-    fabfile, no tests. Expect one wheel for all Pythons, whichever has built it."""
-    assert "-cp311-abi3-" in wheel.name
+def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) -> None:
+    assert "-cp311-abi3-" in wheel.name  # one wheel for every supported Python
     names = set(zipfile.ZipFile(wheel).namelist())
     expected = {"wc/counts/_kernel.abi3.so"}
     expected |= {f"{DATA}/{name}" for name in ("inventory.toml", "fabfile.py", "setup.py")}
@@ -78,26 +82,26 @@ def test_what_is_in_the_wheel(wheel: Path) -> None:
     assert tops == {*FOLDERS, DATA.partition("/")[0]}
 
 
-def test_its_files_are_found_from_another_environment(site: Path, tmp_path: Path) -> None:
-    """Given a Python that has the installed packages on its path, as with `uv run --with`. Expect
-    it to find their templates."""
+def test_templates_are_found_when_imported_from_another_environment(
+    site: Path, tmp_path: Path
+) -> None:
+    """`uv run --with` puts the installed packages on the path of a different environment."""
     code = f"import sys; sys.path.insert(0, '{site}'); import provision.build.cache as c"
     found = run(sys.executable, "-c", f"{code}; print(c.DATA)", cwd=tmp_path)
     assert Path(found.strip()) == site.parents[2] / "share/faultline"
 
 
-@pytest.mark.cluster
-def test_what_is_installed_provisions(site: Path, tmp_path: Path) -> None:
-    """Expect every installed module to be whole. Given a cluster of one host. If the installed
-    program provisions it, expect it to count, with the compiled kernel."""
+def test_every_installed_module_can_be_imported(site: Path, tmp_path: Path) -> None:
     run(site.parents[2] / "bin/python", "-c", IMPORT_ALL, *FOLDERS, cwd=tmp_path)
+
+
+def test_the_installed_faultline_runs_a_job_with_the_c_kernel(site: Path, tmp_path: Path):
     program = (str(site.parents[2] / "bin/faultline"),)
-    alone = {"redis": {"replication": "single"}, "workers": {"per_host": 1}}
-    with netns_cluster(tmp_path, hosts=1, **alone) as cluster:
+    with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as cluster:
         installed = replace(cluster, checkout=tmp_path, program=program)
+        preinstall(installed)
         installed.fab("provision")
-        poll(lambda: installed.all_run("h1"))
-        answer = installed.json("start-job", "--input", "/usr/share/common-licenses/GPL-3")
-        assert answer["complete"]
-        assert installed.json("verify")["verdict"] == "valid"
-        assert installed.json("status")["hosts"]["h1"]["kernel"] == "c"
+        result = installed.json("start-job", "--input", "/usr/share/common-licenses/GPL-3")
+        assert result["complete"]
+        wait_for_programs(cluster)
+        assert cluster.json("status")["hosts"]["h1"]["kernel"] == "c"

@@ -1,4 +1,4 @@
-"""The bundle: deterministic, following the sources, and complete without pip or a registry."""
+"""The bundle, a single file that installs a host's Python environment without pip."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def project_files(content: bytes) -> set[str]:
         return set(zipfile.ZipFile(archive.open(wheel)).namelist())
 
 
-def test_equal_sources_equal_name() -> None:
+def test_the_bundle_is_reproducible() -> None:
     first, second = bundle(this_machine()), bundle(this_machine())
     assert (first.name, first.content) == (second.name, second.content)
     assert {"wc/worker/daemon.py", "wc/backends/lua/merge.lua"} <= project_files(first.content)
@@ -40,6 +40,13 @@ def test_equal_sources_equal_name() -> None:
     assert "wc/counts/_kernel.abi3.so" in project_files(first.content)
 
 
+@pytest.fixture
+def no_dependencies(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leave the dependencies out of the bundle, which makes it faster to build."""
+    monkeypatch.setattr(wheels, "dependency_wheels", lambda _: [])
+
+
+@pytest.mark.usefixtures("no_dependencies")
 def test_without_a_compiler_hosts_count_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(extension.CannotBuild, match="No C compiler"):
@@ -47,19 +54,24 @@ def test_without_a_compiler_hosts_count_in_python(monkeypatch: pytest.MonkeyPatc
     assert "wc/counts/_kernel.abi3.so" not in project_files(bundle(this_machine()).content)
 
 
-def test_another_machine_gets_no_extension_of_ours() -> None:
+def test_the_extension_is_not_shipped_to_another_architecture() -> None:
     assert extension.extension("not-this-one") is None
 
 
-def test_the_kernel_suits_hosts_with_an_older_python() -> None:
-    """Given a newer Python's headers, with which Py_RETURN_NONE frees None on 3.11, and a format
-    such as "s#" raises SystemError before 3.13. Expect neither in the sources."""
-    unfit = re.compile(r'Py_RETURN_\w+|"\S*[syzuU]#\S*"')
-    assert unfit.findall("".join(path.read_text() for path in extension.kernel_sources())) == []
+def test_the_c_kernel_avoids_constructs_that_break_on_older_pythons() -> None:
+    """The kernel may be compiled with the headers of a newer Python than the host's.
+
+    With those headers, Py_RETURN_NONE frees None on 3.11, and a format such as "s#" raises
+    SystemError before 3.13.
+    """
+    unsafe = re.compile(r'Py_RETURN_\w+|"\S*[syzuU]#\S*"')
+    assert unsafe.findall("".join(path.read_text() for path in extension.kernel_sources())) == []
 
 
-def test_a_changed_source_is_a_new_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given a copy of the project. If one line of wc/ changes, expect another name."""
+@pytest.mark.usefixtures("no_dependencies")
+def test_changing_a_source_file_changes_the_bundles_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for name in ("pyproject.toml", "wc/a.py"):
         target = tmp_path / name
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -71,9 +83,9 @@ def test_a_changed_source_is_a_new_name(tmp_path: Path, monkeypatch: pytest.Monk
     assert bundle(this_machine()).name != before
 
 
-def test_it_has_one_name_from_every_controller(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given controllers whose compilers differ, and one without. Expect one name for the same
-    source, and another for the environment that lacks the kernel."""
+@pytest.mark.usefixtures("no_dependencies")
+def test_the_bundles_name_does_not_depend_on_the_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The name changes only if there is no compiler, because the C kernel is then left out."""
     names = []
     for compiled in (b"one compiler's", b"another's", None):
         monkeypatch.setattr(wheels, "extension", lambda _, compiled=compiled: compiled)
@@ -82,7 +94,7 @@ def test_it_has_one_name_from_every_controller(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("python", [(3, 11, 2), (3, 11, 3), (3, 13, 0), (3, 14, 0)])
-def test_the_versions_are_those_that_the_project_allows(python: tuple[int, ...]) -> None:
+def test_the_pinned_versions_satisfy_pyproject(python: tuple[int, ...]) -> None:
     lines = locked(Platform(python, "x86_64")).splitlines()
     pins = dict(line.rstrip(" \\").split("==") for line in lines if "==" in line)
     assert ("async-timeout" in pins) == (python < (3, 11, 3))
@@ -92,33 +104,32 @@ def test_the_versions_are_those_that_the_project_allows(python: tuple[int, ...])
     version = ".".join(map(str, python[:2]))
     for wanted in map(Requirement, project["dependencies"]):
         if wanted.marker is None or wanted.marker.evaluate({"python_version": version}):
-            # If not, CONTRIBUTING.md says how to make requirements.txt anew.
+            # To fix a failure, regenerate requirements.txt as described in CONTRIBUTING.md.
             assert wanted.specifier.contains(pins[canonicalize_name(wanted.name)]), wanted
             assert wanted.extras <= pins.keys()
 
 
 def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
-    """Given an ARM host. Expect a wheel for each pin, whichever glibc its makers chose. They are
-    downloaded once for each requirements.txt."""
+    """The wheels are downloaded only once for each version of requirements.txt."""
     arm = Platform((3, 15, 0), "aarch64")
     names = [path.name for path in dependency_wheels(arm)]
     assert len(names) == locked(arm).count("==")
     assert all(name.endswith(("-any.whl", "_aarch64.whl")) for name in names), names
 
 
-def test_the_tools_that_make_a_bundle_are_dependencies() -> None:
-    """Given an installer that brings only what is declared, as uv does. Expect all tools."""
+def test_the_tools_that_build_a_bundle_are_declared_dependencies() -> None:
+    """Some installers, such as uv, do not provide pip or setuptools by default."""
     project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
     declared = {Requirement(line).name for line in project["optional-dependencies"]["control"]}
     assert {"pip", "packaging", "setuptools"} <= declared
 
 
 def test_a_wheel_that_writes_outside_the_environment_is_refused(tmp_path: Path) -> None:
-    wheel, carried = tmp_path / "odd-1-py3-none-any.whl", tmp_path / "bundle.pyz"
+    wheel, bundle_file = tmp_path / "odd-1-py3-none-any.whl", tmp_path / "bundle.pyz"
     with zipfile.ZipFile(wheel, "w") as archive:
         archive.writestr("odd-1.data/data/../odd", "")
-    with zipfile.ZipFile(carried, "w") as archive:
+    with zipfile.ZipFile(bundle_file, "w") as archive:
         archive.write(wheel, f"wheels/{wheel.name}")
     with pytest.raises(SystemExit, match="outside the environment"):
-        main(str(carried), tmp_path / "env")
+        main(str(bundle_file), tmp_path / "env")
     assert not (tmp_path / "env/.complete").exists()

@@ -1,4 +1,4 @@
-"""Work on several hosts at once: an answer or an error by host, and Ctrl-C."""
+"""Running work on several hosts in parallel, and interrupting it."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from provision.connect import hosts as module
+from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.connect.loopback import LoopbackConnector
 from provision.inventory.model import Host, load
@@ -20,8 +21,8 @@ INVENTORY = '[cluster]\nname = "many"\nconnection = "netns"\n'
 HOST = '[[hosts]]\nname = "h{0}"\naddress = "198.18.0.{0}"\n'
 
 
-class Connector:
-    """Stands for a way to a host: it only knows whether it was closed."""
+class FakeConnector:
+    """A connector that only records whether it has been closed."""
 
     def __init__(self) -> None:
         self.closed = threading.Event()
@@ -34,50 +35,71 @@ class Connector:
 
 @pytest.fixture
 def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hosts:
-    monkeypatch.setattr(module, "connect", lambda *_: Connector())
+    monkeypatch.setattr(module, "connect", lambda *_: FakeConnector())
     path = tmp_path / "inventory.toml"
     path.write_text(INVENTORY + "".join(HOST.format(n) for n in (1, 2, 3)))
     return Hosts(load(path))
 
 
-def test_a_host_that_fails_stops_no_other(hosts: Hosts) -> None:
+def test_a_failure_on_one_host_does_not_stop_the_others(hosts: Hosts) -> None:
     def work(host: Host) -> str:
         if host.name == "h2":
             raise ValueError("h2 is odd")
         return host.address
 
-    found = hosts.each(work)
-    assert list(found) == ["h1", "h2", "h3"]
-    assert (found["h1"], found["h3"]) == ("198.18.0.1", "198.18.0.3")
+    results = hosts.each(work)
+    assert list(results) == ["h1", "h2", "h3"]
+    assert (results["h1"], results["h3"]) == ("198.18.0.1", "198.18.0.3")
     with pytest.raises(ValueError, match="h2 is odd"):
-        results_or_raise(found)
+        results_or_raise(results)
     assert hosts.each(work, []) == {}
     only = hosts.each(work, [hosts.inventory.host("h3")])
     assert results_or_raise(only) == {"h3": "198.18.0.3"}
 
 
-def test_interrupted_all_connections_close(hosts: Hosts) -> None:
-    """Given work that lasts until its connection is closed. If one thread is interrupted; expect
-    the others to end, and the interruption to be raised."""
-
+def test_an_interrupt_in_one_thread_closes_every_connection(hosts: Hosts) -> None:
     def work(host: Host) -> None:
         if host.name == "h1":
             raise KeyboardInterrupt
-        way: Any = hosts.connector(host)
-        assert way.closed.wait(60)
+        connector: Any = hosts.connector(host)
+        assert connector.closed.wait(60)
 
     with pytest.raises(KeyboardInterrupt):
         hosts.each(work)
 
 
-def test_closed_at_the_end(hosts: Hosts) -> None:
-    ways: list[Any] = [hosts.connector(host) for host in hosts.inventory.hosts]
+def test_an_interrupt_blocks_further_commands_but_not_the_cleanup(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """h2's thread is between two commands when the interrupt arrives, so there is none to kill."""
+    monkeypatch.setattr(module, "connect", lambda _, host: LoopbackConnector(host))
+    started, refused = threading.Event(), []
+    with Hosts(hosts.inventory) as local:
+        h1, h2, _ = local.inventory.hosts
+
+        def work(host: Host) -> None:
+            if host == h1:
+                assert started.wait(60)
+                raise KeyboardInterrupt
+            started.set()
+            with pytest.raises(ConnectionFailed, match="interrupted"):
+                poll(lambda: local.connector(host).run("true", check=False).stdout)
+            refused.append(host)
+
+        with pytest.raises(KeyboardInterrupt):
+            local.each(work, [h1, h2])
+        assert refused == [h2]
+        local.connector(h2).run("true")
+
+
+def test_leaving_the_block_closes_every_connection(hosts: Hosts) -> None:
+    connectors: list[Any] = [hosts.connector(host) for host in hosts.inventory.hosts]
     with hosts:
-        assert not any(way.closed.is_set() for way in ways)
-    assert all(way.closed.is_set() for way in ways)
+        assert not any(connector.closed.is_set() for connector in connectors)
+    assert all(connector.closed.is_set() for connector in connectors)
 
 
-def test_closing_ends_the_commands_of_all_threads(tmp_path: Path) -> None:
+def test_closing_a_connector_kills_the_commands_of_all_threads(tmp_path: Path) -> None:
     connector = LoopbackConnector(Host("h1", "127.0.0.1"))
 
     def run(name: str) -> int:
@@ -88,9 +110,9 @@ def test_closing_ends_the_commands_of_all_threads(tmp_path: Path) -> None:
         runs = [pool.submit(run, name) for name in ("one", "two")]
         poll(lambda: len(list(tmp_path.iterdir())) == 2)
 
-        def all_end() -> bool:
-            connector.close()  # again, as it may miss a command that a thread has just started
+        def all_commands_exit() -> bool:
+            connector.close()  # one call can miss a command that is just starting
             return all(run.done() for run in runs)
 
-        poll(all_end)
+        poll(all_commands_exit)
         assert [run.result() for run in runs] == [-signal.SIGKILL] * 2

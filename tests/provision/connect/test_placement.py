@@ -1,4 +1,4 @@
-"""The kind of hosts that a cluster gets on this machine, and what plain processes cannot do."""
+"""Choosing between namespaces and plain processes for local hosts, and the limits of the latter."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ PROGRAM = {"name": "node", "command": "serve {address}:7000"}
 
 @pytest.fixture
 def data() -> Iterator[Path]:
-    with TemporaryDirectory(dir="/var/tmp") as folder:  # short enough for sockets
+    with TemporaryDirectory(dir="/var/tmp") as folder:  # tmp_path is too long for socket paths
         yield Path(folder)
 
 
 @pytest.fixture
 def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
-    """Places inventories on a machine without namespaces, for a user with accents in the home."""
+    """Return a function that loads an inventory on a machine that forbids namespaces.
+
+    The first candidate for the data folder is unusable, because its name is not ASCII.
+    """
     monkeypatch.setattr(placement, "namespace_problem", lambda: "they are forbidden")
     monkeypatch.setattr(placement, "_folders", lambda: [f"{data}/josé", str(data)])
 
@@ -41,7 +44,9 @@ def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
     return place
 
 
-def test_without_namespaces_clusters_get_addresses_of_their_own(place: Place, data: Path) -> None:
+def test_without_namespaces_each_cluster_gets_its_own_loopback_subnet(
+    place: Place, data: Path
+) -> None:
     one, other = place("one"), place("other")
     assert placement.note(one).endswith("they are forbidden")
     assert ".0/24" in placement.note(one)
@@ -49,15 +54,14 @@ def test_without_namespaces_clusters_get_addresses_of_their_own(place: Place, da
     assert [host.address for host in one.hosts] == [str(one.cluster.subnet[n]) for n in (1, 2, 3)]
     assert place("one").hosts == one.hosts != other.hosts
     assert one.folder(one.hosts[0]) == f"{data}/one/h1"
-    assert place(connection="netns").cluster.connection == "netns"  # provision refuses it
+    assert place(connection="netns").cluster.connection == "netns"  # provisioning refuses it later
     with pytest.raises(UsageError, match=r"198.18.0.2 is not .* on this machine"):
         place(programs=[PROGRAM | {"command": "serve --peer=198.18.0.2:7000"}])
 
 
-def test_a_cluster_keeps_its_kind(
+def test_an_existing_cluster_keeps_plain_processes_when_namespaces_become_available(
     place: Place, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Given plain processes, on a machine that has got namespaces since
     (data / "old").mkdir()
     (data / "old" / placement.MARK).write_text("loopback\n")
     monkeypatch.setattr(placement, "namespace_problem", lambda: "")
@@ -76,7 +80,7 @@ def test_a_cluster_keeps_its_kind(
         ({"redis": {"replication": "wait"}}, {"links": "h1:h2"}, "Redis servers"),
     ],
 )
-def test_what_needs_a_firewall_is_refused(
+def test_partitions_that_need_a_firewall_are_refused(
     place: Place, tables: dict[str, Any], options: dict[str, Any], reason: str
 ) -> None:
     with pytest.raises(UsageError, match=f"{reason}.*no firewall.*namespaces or over SSH"):
@@ -89,7 +93,7 @@ def test_alpine_is_refused(place: Place, monkeypatch: pytest.MonkeyPatch) -> Non
         place()
 
 
-def test_chaos_draws_only_what_can_be_done(place: Place) -> None:
+def test_chaos_generates_only_partitions_that_work_without_a_firewall(place: Place) -> None:
     assert "partition" not in scenario.faults_of(place(programs=[PROGRAM]))
     drawn = scenario.draw(
         place(), "job", ["partition"], seconds=99, interval=1, intensity=1, seed=1

@@ -1,4 +1,4 @@
-"""Files on hosts: whole or not at all, and nothing that root does through another user's folder."""
+"""File transfers are atomic, and cannot be redirected by another user's symlink."""
 
 from __future__ import annotations
 
@@ -22,9 +22,11 @@ HOST = Host(name="h1", address="198.18.0.1")
 CONTENT = os.urandom(300_000)
 
 
-class Here(Connector):
-    """This machine as a host. `halfway` is called when half of standard input has been sent, and
-    returns whether the rest follows."""
+class PausingConnector(Connector):
+    """Runs commands on this machine, and pauses after sending half of their standard input.
+
+    It then calls `halfway`, and sends the rest only if that returns True.
+    """
 
     def __init__(self, halfway: Callable[[], bool] = lambda: True) -> None:
         super().__init__(HOST)
@@ -55,22 +57,22 @@ class Here(Connector):
         pass
 
 
-def test_half_a_file_never_takes_the_place_of_a_whole_one(tmp_path: Path) -> None:
-    """Given a file, and a connection that is lost in the middle of the next one. Expect an error
-    that says so, the old file, and nothing beside it."""
+def test_an_incomplete_upload_leaves_the_old_file_in_place(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("old")
     with pytest.raises(CommandFailed, match=r"150000 of 300000 bytes.*Try again"):
-        Here(lambda: False).put(CONTENT, str(path), owner=pwd.getpwuid(os.getuid()).pw_name)
+        PausingConnector(lambda: False).put(
+            CONTENT, str(path), owner=pwd.getpwuid(os.getuid()).pw_name
+        )
     assert path.read_text() == "old"
     assert list(tmp_path.iterdir()) == [path]
 
 
 @pytest.fixture
-def theirs(tmp_path: Path) -> Path:
-    """The data folder of a host, whose jobs/ belongs to the workers' user, here nobody."""
+def host_folder(tmp_path: Path) -> Path:
+    """A host's folder, in which jobs/ belongs to the workers' user, `nobody`."""
     require_root()
-    # Others than root may go through it: pytest's own are closed.
+    # pytest's temporary folders are private, so let other users pass through them.
     for folder in (tmp_path, *tmp_path.parents):
         if folder.stat().st_mode & 0o777 == 0o700:
             folder.chmod(0o755)
@@ -80,45 +82,45 @@ def theirs(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def a_cluster(folder: Path, connector: Connector) -> Any:
+def fake_cluster(folder: Path, connector: Connector) -> Any:
     inventory = SimpleNamespace(folder=lambda _: str(folder), worker_user="nobody")
     return SimpleNamespace(inventory=inventory, connector=lambda _: connector)
 
 
-def test_root_gives_away_no_file_of_its_own(theirs: Path) -> None:
-    """Given a file that root writes for a command of the workers' user. If that user puts a link
-    in its place meanwhile. Expect what the link points to to be as it was."""
-    victim = theirs / "victim"
+def test_swapping_an_upload_for_a_symlink_does_not_affect_the_links_target(
+    host_folder: Path,
+) -> None:
+    victim = host_folder / "victim"
     victim.write_text("root's")
 
     def swap() -> bool:
-        poll(lambda: list(theirs.glob("jobs/*.new")))
-        (temporary,) = theirs.glob("jobs/*.new")
+        poll(lambda: list(host_folder.glob("jobs/*.new")))
+        (temporary,) = host_folder.glob("jobs/*.new")
         temporary.rename(temporary.with_name("aside"))
         temporary.symlink_to(victim)
         return True
 
     with (
         pytest.raises(CommandFailed),
-        host_file(a_cluster(theirs, Here(swap)), HOST, "state") as file,
+        host_file(fake_cluster(host_folder, PausingConnector(swap)), HOST, "state") as file,
     ):
         file.put(CONTENT)
     assert (victim.stat().st_uid, victim.stat().st_mode & 0o777) == (0, 0o644)
     assert victim.read_text() == "root's"
-    assert [path.name for path in theirs.glob("jobs/*")] == ["aside"]
+    assert [path.name for path in host_folder.glob("jobs/*")] == ["aside"]
 
 
-def test_root_reads_no_file_of_its_own_for_another(theirs: Path) -> None:
-    secret = theirs / "secret"
+def test_a_download_does_not_follow_a_symlink_to_roots_file(host_folder: Path) -> None:
+    secret = host_folder / "secret"
     secret.write_text("root's")
     secret.chmod(0o600)
-    with host_file(a_cluster(theirs, Here()), HOST, "state") as file:
+    with host_file(fake_cluster(host_folder, PausingConnector()), HOST, "state") as file:
         Path(file.path).symlink_to(secret)
         with pytest.raises(CommandFailed, match="Permission denied"):
             file.get()
-    # ... and what is the user's own comes and goes as before
-    with host_file(a_cluster(theirs, Here()), HOST, "state") as file:
+    # An ordinary file can still be uploaded and downloaded.
+    with host_file(fake_cluster(host_folder, PausingConnector()), HOST, "state") as file:
         file.put(CONTENT)
         assert Path(file.path).owner() == "nobody"
         assert file.get() == CONTENT
-    assert not list(theirs.glob("jobs/*"))
+    assert not list(host_folder.glob("jobs/*"))

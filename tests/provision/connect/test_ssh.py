@@ -1,4 +1,4 @@
-"""SSH for real: an sshd in each namespace, its keys checked, its commands ended in time."""
+"""The SSH connector against real SSH servers: host keys, commands, timeouts and locks."""
 
 from __future__ import annotations
 
@@ -14,12 +14,16 @@ from pathlib import Path
 
 import pytest
 
+from provision import exclusive, provisioning
 from provision.connect.contract import CommandFailed, CommandTimedOut, ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARD, SshConnector
-from provision.exclusive import exclusive_hosts
+from provision.destroy.destroying import destroy
+from provision.exclusive import ProvisionError, exclusive_hosts
+from provision.host.plan import Options
 from provision.host.redis_users import USERS
-from tests.netns import TestCluster, poll
+from provision.report import Reporter
+from tests.netns import SECONDS, TestCluster, poll
 
 pytestmark = [
     pytest.mark.cluster,
@@ -28,19 +32,20 @@ pytestmark = [
 ]
 
 
-def running(text: str) -> bool:
+def is_running(text: str) -> bool:
     return subprocess.run(["pgrep", "-f", text], capture_output=True, check=False).returncode == 0
 
 
-def test_unknown_host_key_is_refused(over_ssh: TestCluster) -> None:
-    """Given a known_hosts without the host. Expect a refusal that tells how to accept the key."""
+def test_an_unknown_host_key_is_refused_with_instructions_for_accepting_it(
+    over_ssh: TestCluster,
+) -> None:
     known = over_ssh.path.with_name("known_hosts")
     original = known.read_text()
     known.write_text("")
     try:
         with pytest.raises(ConnectionFailed) as caught:
             over_ssh.connector("h1").run("true")
-        answer = over_ssh.json("provision", code=1)
+        hosts = over_ssh.json("provision", code=1)["hosts"]
     finally:
         known.write_text(original)
     key = over_ssh.path.with_name("host_h1.pub")
@@ -49,12 +54,13 @@ def test_unknown_host_key_is_refused(over_ssh: TestCluster) -> None:
     assert fingerprint in message
     assert f"UserKnownHostsFile={known}" in message
     assert "198.18.0.1" in message
-    assert "is not in" in answer["hosts"]["h2"]["error"]
+    assert "is not in" in hosts["h2"]["error"]
     assert known.read_text() == original
 
 
-def test_changed_host_key_is_refused(over_ssh: TestCluster) -> None:
-    """Given another key in known_hosts. Expect the one shown, the line, and ssh-keygen -R."""
+def test_a_changed_host_key_is_refused_with_instructions_for_removing_the_old_one(
+    over_ssh: TestCluster,
+) -> None:
     known = over_ssh.path.with_name("known_hosts")
     original = known.read_text()
     other = over_ssh.path.with_name("login.pub").read_text()
@@ -71,8 +77,7 @@ def test_changed_host_key_is_refused(over_ssh: TestCluster) -> None:
 
 
 def test_a_revoked_host_key_is_refused_on_every_port(over_ssh: TestCluster) -> None:
-    """Given a host key that is known for one port, and revoked under the host's plain name. Expect
-    a refusal on that port."""
+    """known_hosts accepts the key for port 2222, but revokes it for the plain host name."""
     known = over_ssh.path.with_name("known_hosts")
     original = known.read_text()
     key = over_ssh.path.with_name("host_h1.pub").read_text()
@@ -86,27 +91,22 @@ def test_a_revoked_host_key_is_refused_on_every_port(over_ssh: TestCluster) -> N
         known.write_text(original)
 
 
-def test_direct_connections_name_keyscan(over_ssh: TestCluster, tmp_path: Path) -> None:
-    """Given a host without proxy_command that is not there. Expect address, port, what to check."""
-    path = over_ssh.path.with_name("direct.toml")
-    path.write_text(over_ssh.path.read_text())
-    direct = TestCluster(path)
-
-    def edit(document: dict) -> None:
-        for host in document["hosts"]:
-            del host["proxy_command"]
-            host |= {"ssh_address": "127.0.0.1", "port": 1 + document["hosts"].index(host)}
-
-    direct.edit(edit)
-    with pytest.raises(ConnectionFailed, match=r"root@127\.0\.0\.1 port 1.*the host is up"):
-        direct.connector("h1").run("true")
+def test_a_refused_connection_names_the_address_and_port(over_ssh: TestCluster) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        port = closed.getsockname()[1]
+        host = replace(
+            over_ssh.inventory.hosts[0], ssh_address="127.0.0.1", port=port, proxy_command=None
+        )
+        message = rf"root@127\.0\.0\.1 port {port}.*the host is up"
+        with pytest.raises(ConnectionFailed, match=message):
+            SshConnector(host, over_ssh.inventory.cluster.known_hosts).run("true")
 
 
 @pytest.mark.parametrize("programs", [("sh", "cat"), ("sh", "cat", "bash")])
-def test_a_host_like_alpine_is_refused(
+def test_a_host_without_bash_or_glibc_is_refused(
     over_ssh: TestCluster, tmp_path: Path, programs: tuple[str, ...]
 ) -> None:
-    """Given a login that finds no bash, or bash and musl. Expect a refusal that names both."""
     for name in programs:
         (tmp_path / name).symlink_to(f"/bin/{name}")
     if "bash" in programs:
@@ -122,7 +122,9 @@ def test_a_host_like_alpine_is_refused(
         keys.write_text(original)
 
 
-def test_run_stream_put_get(over_ssh: TestCluster, tmp_path: Path) -> None:
+def test_commands_run_and_files_are_transferred_over_ssh(
+    over_ssh: TestCluster, tmp_path: Path
+) -> None:
     with over_ssh.connector("h1") as connector:
         result = connector.run("echo out; echo err >&2; exit 3", check=False)
         assert (result.exit_code, result.stdout, result.stderr) == (3, "out\n", "err\n")
@@ -138,21 +140,21 @@ def test_run_stream_put_get(over_ssh: TestCluster, tmp_path: Path) -> None:
         assert (len(big.stderr), big.stdout) == (5_000_000, "done\n")
 
 
-def test_nothing_outlives_its_connection(over_ssh: TestCluster) -> None:
-    """Given commands cut short by time, by closing a stream, by closing the connection.
-    Expect them killed on the host."""
-    # Sleeps of a length that no other run of the tests has
+def test_a_command_is_killed_on_timeout_or_when_its_stream_or_connection_closes(
+    over_ssh: TestCluster,
+) -> None:
+    # Random durations make these commands easy to tell from those of other tests.
     lengths = secrets.SystemRandom().sample(range(10**8, 10**9), 4)
-    timed_out, fed, streamed, closed = (f"sleep {length}" for length in lengths)
+    timed_out, with_input, streamed, closed = (f"sleep {length}" for length in lengths)
     with over_ssh.connector("h1") as connector:
         with pytest.raises(CommandTimedOut):
             connector.run(f"{timed_out}; true", timeout=0.3)
         for content in ("", "short", "x" * 10_000_000):
             with pytest.raises(CommandTimedOut):
-                connector.run(f"{fed}; true", stdin=content, timeout=0.3)
+                connector.run(f"{with_input}; true", stdin=content, timeout=0.3)
         lines = connector.stream(f"echo first; {streamed}; true")
         assert next(lines) == "first"
-        poll(lambda: running(streamed))
+        poll(lambda: is_running(streamed))
         lines.close()
         errors: list[Exception] = []
 
@@ -164,24 +166,22 @@ def test_nothing_outlives_its_connection(over_ssh: TestCluster) -> None:
 
         thread = threading.Thread(target=wait)
         thread.start()
-        poll(lambda: running(closed))
+        poll(lambda: is_running(closed))
     thread.join(60)
     assert len(errors) == 1
-    poll(lambda: not any(map(running, (timed_out, fed, streamed, closed))))
+    poll(lambda: not any(map(is_running, (timed_out, with_input, streamed, closed))))
 
 
 @pytest.mark.parametrize("sent", ["", "mark 12 0 0\necho it", "mark 12 0 0\necho it runs"])
-def test_a_connection_that_ends_before_the_command_is_there(sent: str) -> None:
-    """If the connection ends before the whole command has arrived, expect it not to run."""
+def test_a_command_does_not_run_if_the_connection_closes_before_it_has_arrived(sent: str) -> None:
     done = subprocess.run(
         ["bash", "-c", GUARD], input=sent, stdout=subprocess.PIPE, text=True, check=False
     )
     assert (done.returncode, done.stdout) == (137, "")
 
 
-def test_an_input_cut_short_is_never_taken_for_whole(tmp_path: Path) -> None:
-    """If the connection ends within the command's input, expect it to be killed before it sees the
-    end of that."""
+def test_a_command_is_killed_if_the_connection_closes_during_its_input(tmp_path: Path) -> None:
+    """Otherwise, the command would see a normal end of file and accept the partial input."""
     script = f"cat >{tmp_path}/part && mv {tmp_path}/part {tmp_path}/whole"
     sent = f"mark {len(script)} 100 0\n{script}\nonly the beginning"
     done = subprocess.run(
@@ -195,28 +195,41 @@ def test_an_input_cut_short_is_never_taken_for_whole(tmp_path: Path) -> None:
     assert not (tmp_path / "whole").exists()
 
 
-def test_another_controller_at_work_on_the_hosts(over_ssh: TestCluster) -> None:
-    """Given a run on another machine, which has the same hosts but not this machine's lock. Expect
-    a second one to be refused, with who it is, until the first has ended in whatever way."""
-    locks = f"faultline-{over_ssh.name}-*.lock"
-    inventory = over_ssh.inventory
-    with Hosts(inventory) as cluster:
-        with exclusive_hosts(cluster, list(inventory.hosts[1:])):
-            for command in (("provision",), ("destroy", "--yes")):
-                error = over_ssh.json(*command, code=2)["error"]["message"]
-                assert re.match(r"h2: Another provision or destroy .* held by \w+ on ", error)
-                assert f"{socket.gethostname()}, process " in error
-        assert not list(Path("/run").glob(locks))
-        with pytest.raises(KeyboardInterrupt), exclusive_hosts(cluster, list(inventory.hosts)):
-            raise KeyboardInterrupt
-    with Hosts(inventory) as cluster, exclusive_hosts(cluster, list(inventory.hosts)):
+def test_a_host_that_another_controller_has_locked_is_refused(
+    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A controller on another machine holds only the lock on the host, not the local lock."""
+    inventory, h2 = over_ssh.inventory, [over_ssh.inventory.host("h2")]
+    message = (
+        rf"^h2: Another provision or destroy .* held by \w+ on {socket.gethostname()}, process"
+    )
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
+    with Hosts(inventory) as hosts, exclusive_hosts(hosts, h2):
+        with pytest.raises(ProvisionError, match=message):
+            provisioning.provision(inventory, h2, Options(), Reporter([], None))
+        with pytest.raises(ProvisionError, match=message):
+            destroy(inventory, h2, Reporter([], None))
+    assert not lock_files(over_ssh)
+
+
+def test_an_interrupted_controller_releases_its_locks(
+    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", SECONDS)
+    inventory, h2 = over_ssh.inventory, [over_ssh.inventory.host("h2")]
+    with Hosts(inventory) as hosts, pytest.raises(KeyboardInterrupt), exclusive_hosts(hosts, h2):
+        raise KeyboardInterrupt
+    with Hosts(inventory) as hosts, exclusive_hosts(hosts, h2):
         pass
-    assert not list(Path("/run").glob(locks))
+    assert not lock_files(over_ssh)
 
 
-def test_no_password_is_made_while_a_host_is_silent(over_ssh: TestCluster) -> None:
-    """Given a host that cannot be reached, and may have the passwords. Expect none to be made
-    without asking it, and nothing to be begun on the other."""
+def lock_files(cluster: TestCluster) -> list[Path]:
+    return list(Path("/run").glob(f"faultline-{cluster.name}-*.lock"))
+
+
+def test_no_passwords_are_generated_while_a_host_is_unreachable(over_ssh: TestCluster) -> None:
+    """The unreachable host may already have passwords, which the other hosts would need."""
     known = over_ssh.path.with_name("known_hosts")
     original = known.read_text()
     known.write_text("".join(original.splitlines(keepends=True)[1:]))

@@ -1,4 +1,4 @@
-"""ssh_config decides what the inventory leaves open; a key that cannot be used is named."""
+"""How the inventory combines with the user's ssh_config and SSH agent."""
 
 from __future__ import annotations
 
@@ -39,27 +39,28 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     target.cache_clear()
 
 
-def test_ssh_config_decides_what_the_inventory_leaves_open(home: Path) -> None:
-    """Given a pattern in an included file. Expect it to hold, as for `ssh`; and root elsewhere."""
+def test_ssh_config_supplies_the_settings_that_the_inventory_omits(home: Path) -> None:
+    """Included files and host patterns work as they do for `ssh`. The default user is root."""
     assert target(Host("h1", "10.0.0.1", ssh_address="one")) == Target("192.0.2.7", 2222, "ann")
     plain = target(Host("h3", "10.0.0.3", ssh_address="10.0.0.3"))
     assert plain == Target("10.0.0.3", 22, "root")
 
 
-def test_the_inventory_goes_before_ssh_config(home: Path) -> None:
-    given = Host("h1", "10.0.0.1", "bob", 2200, ssh_address="two")
-    assert target(given) == Target("192.0.2.7", 2200, "bob")
+def test_the_inventory_overrides_ssh_config(home: Path) -> None:
+    host = Host("h1", "10.0.0.1", "bob", 2200, ssh_address="two")
+    assert target(host) == Target("192.0.2.7", 2200, "bob")
 
 
-def test_a_mistake_in_ssh_config_is_told_as_it_is(home: Path) -> None:
+def test_a_mistake_in_ssh_config_is_reported_with_the_message_from_ssh(home: Path) -> None:
     (home / ".ssh/config").write_text("Host *\nNoSuchKey 1\n")
     with pytest.raises(ValueError, match="line 2: Bad configuration option: nosuchkey"):
         target(Host("h1", "10.0.0.1", ssh_address="one"))
 
 
 @pytest.mark.cluster
-def test_a_host_that_only_ssh_config_describes(over_ssh: TestCluster, home: Path) -> None:
-    """Given an alias of ~/.ssh/config in place of address, key and proxy. Expect the host."""
+def test_an_ssh_config_alias_can_supply_the_address_key_and_proxy(
+    over_ssh: TestCluster, home: Path
+) -> None:
     host = over_ssh.inventory.host("h1")
     (home / ".ssh/config").write_text(
         f"Host box\nHostName {host.address}\nIdentityFile {host.identity_file}\n"
@@ -96,11 +97,9 @@ def test_the_login_command_works_in_any_directory(
 
 
 @pytest.mark.cluster
-def test_a_key_with_a_passphrase_is_used_from_the_agent(
+def test_a_key_with_a_passphrase_works_only_after_it_is_added_to_the_agent(
     over_ssh: TestCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Given the login's key with a passphrase. Expect a refusal that names what to do, and that the
-    agent's key is taken once it is there."""
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     login = over_ssh.path.with_name("login")
     key, socket = tmp_path / "key", tmp_path / "agent"
@@ -118,7 +117,7 @@ def test_a_key_with_a_passphrase_is_used_from_the_agent(
     ) as agent:
         try:
             assert agent.stdout is not None
-            agent.stdout.readline()  # it listens
+            agent.stdout.readline()  # printed once the agent is listening
             monkeypatch.setenv("SSH_AUTH_SOCK", str(socket))
             subprocess.run(["ssh-add", "-q", login], check=True)
             with locked:
@@ -136,13 +135,13 @@ def test_a_key_with_a_passphrase_is_used_from_the_agent(
     ],
     ids=["persist", "tunnel"],
 )
-def test_settings_that_are_meant_for_other_connections(
+def test_settings_for_persistent_connections_and_tunnels_are_overridden(
     over_ssh: TestCluster, home: Path, settings: str
 ) -> None:
-    """Given such settings for all hosts. Expect a command to run, and to end with its connector."""
+    """The command must still run, and must still be killed when its connector closes."""
     (home / ".ssh/config").write_text(f"{settings}\n")
     host = over_ssh.inventory.host("h1")
-    # The proxy must not end with ssh's process group: a direct connection would not either.
+    # Keep the proxy out of ssh's process group, so that it behaves like a direct connection.
     host = replace(host, proxy_command=f"setsid {host.proxy_command}")
     with SshConnector(host, over_ssh.inventory.cluster.known_hosts) as connector:
         lines = connector.stream("echo $$; exec sleep 600")

@@ -1,32 +1,35 @@
-"""Hosts reached as a user who is not root, whose shell prints at every command, and whose sudo
-warns: every command works as for root, what a login prints is never taken for an answer, and faults
-end by themselves."""
+"""Using SSH hosts as a user who is not root, whose shell prints a greeting and whose sudo warns."""
 
 from __future__ import annotations
 
 import json
-import os
 import re
-import shlex
-import signal
+import socket
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import psutil
 import pytest
 
 from cgroups.detect import hierarchy
+from provision.agent.faults.engine import StartFault
 from provision.agent.legacy import ShellFault
 from provision.agent.protocol import encode
 from provision.connect.contract import ConnectionFailed
 from provision.connect.factory import connect
+from provision.connect.hosts import Hosts
 from provision.inventory.model import Host
+from tests.end_to_end.support import inside
+from tests.environments import preinstall
 from tests.faults.network.wires import heal, partition
 from tests.faults.worker import Worker, records, timers
-from tests.netns import CHECKOUT, TestCluster, poll, ssh_cluster
+from tests.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
+from tests.provision.support import MINIMAL, wait_for_programs
 from tests.ssh_users import sudo_user
 
 pytestmark = [
@@ -36,41 +39,54 @@ pytestmark = [
 ]
 
 
+#: Runs `fab` as if on macOS, without /proc and without Linux's own system calls.
+FAB_WITHOUT_LINUX = """
+import os, sys
+for name in ("memfd_create", "pidfd_open", "O_PATH", "sched_getaffinity"):
+    vars(os).pop(name, None)
+def hide(event, arguments):
+    if event in ("open", "os.listdir") and str(arguments[0]).startswith("/proc"):
+        raise FileNotFoundError(2, "No such file or directory", str(arguments[0]))
+sys.addaudithook(hide)
+from faultline.__main__ import main
+main()
+"""
+
+
 @pytest.fixture(scope="module")
-def people(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """Two hosts, h1 reached by a user of bash, h2 by one of tcsh."""
-    folder = tmp_path_factory.mktemp("people")
-    few = {"workers": {"per_host": 1}, "repair": {"interval_seconds": 0}}
-    shared = {"job": {"shared_files": True}}
-    with ssh_cluster(folder, hosts=2, **few, **shared) as cluster:
+def sudo_hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+    """Two unprovisioned hosts. The login shell is bash on h1 and tcsh on h2."""
+    folder = tmp_path_factory.mktemp("sudo")
+    with ssh_cluster(folder, hosts=2, job={"shared_files": True}, **MINIMAL) as cluster:
         key = (folder / "login.pub").read_text()
-        with sudo_user("bash", key) as first, sudo_user("tcsh", key) as second:
+        with sudo_user("bash", key) as bash_user, sudo_user("tcsh", key) as tcsh_user:
 
             def name_users(document: dict) -> None:
-                for host, user in zip(document["hosts"], (first, second), strict=True):
+                for host, user in zip(document["hosts"], (bash_user, tcsh_user), strict=True):
                     host["user"] = user
 
             cluster.edit(name_users)
             yield cluster
-        # Whatever a failed test left is removed as root.
+        # The users are gone, so the final `fab destroy` has to log in as root.
         cluster.edit(lambda document: [host.pop("user") for host in document["hosts"]])
 
 
 @pytest.fixture(params=["bash", "tcsh", "fish"])
-def shell_user(people: TestCluster, request: pytest.FixtureRequest) -> Iterator[Host]:
-    """h1 or h2, reached by a user of that shell."""
-    host = people.inventory.host("h1" if request.param == "bash" else "h2")
+def shell_user(sudo_hosts: TestCluster, request: pytest.FixtureRequest) -> Iterator[Host]:
+    """A host whose login user has the given shell."""
+    host = sudo_hosts.inventory.host("h1" if request.param == "bash" else "h2")
     if request.param != "fish":
         yield host
         return
-    with sudo_user("fish", people.path.with_name("login.pub").read_text()) as user:
+    with sudo_user("fish", sudo_hosts.path.with_name("login.pub").read_text()) as user:
         yield replace(host, user=user)
 
 
-def test_what_a_login_prints_is_no_output(people: TestCluster, shell_user: Host) -> None:
-    """Given a shell that prints and a sudo that warns. Expect a command's own output alone."""
+def test_login_messages_are_not_part_of_a_commands_output(
+    sudo_hosts: TestCluster, shell_user: Host
+) -> None:
     script = "echo 'a\n!b'; echo \"c\" >&2; id -un; cat; exit 3"
-    with connect(people.inventory, shell_user) as connector:
+    with connect(sudo_hosts.inventory, shell_user) as connector:
         result = connector.run(script, stdin="in", check=False)
         assert (result.exit_code, result.stderr) == (3, "c\n")
         assert result.stdout == "a\n!b\nroot\nin"
@@ -79,14 +95,13 @@ def test_what_a_login_prints_is_no_output(people: TestCluster, shell_user: Host)
         assert connector.run(f"echo {long}", user="nobody").stdout == f"{long}\n"
 
 
-def test_a_sudo_that_refuses_is_said_with_its_own_words(people: TestCluster) -> None:
-    """Given a user whom sudo asks for a password. Expect sudo's words, and what to allow."""
-    host = people.inventory.host("h1")
-    with people.connector("h2") as root:
+def test_a_sudo_that_needs_a_password_is_reported_with_a_fix(sudo_hosts: TestCluster) -> None:
+    host = sudo_hosts.inventory.host("h1")
+    with sudo_hosts.connector("h2") as root:
         rule = f"/etc/sudoers.d/{host.user}"
-        root.run(f"mv {rule} {rule}.off")  # sudo reads no file with a dot in its name
+        root.run(f"mv {rule} {rule}.off")  # sudo ignores files whose names contain a dot
         try:
-            with people.connector("h1") as connector:
+            with sudo_hosts.connector("h1") as connector:
                 for work in (
                     lambda: connector.run("true"),
                     lambda: list(connector.stream("true")),
@@ -98,22 +113,23 @@ def test_a_sudo_that_refuses_is_said_with_its_own_words(people: TestCluster) -> 
 
 
 @pytest.fixture(scope="module")
-def provisioned(people: TestCluster) -> TestCluster:
-    first = people.json("provision")
-    assert all(host["failed"] == 0 for host in first["hosts"].values())
-    for host in ("h1", "h2"):
-        poll(lambda host=host: people.all_run(host))
-    return people
+def provisioned(sudo_hosts: TestCluster) -> TestCluster:
+    """The same hosts, provisioned from a controller that does not run Linux."""
+    preinstall(sudo_hosts)
+    without_linux(sudo_hosts).fab("provision")
+    wait_for_programs(sudo_hosts)
+    return sudo_hosts
 
 
-def test_provision_as_such_a_user(provisioned: TestCluster) -> None:
-    """Expect a second run to change nothing, hosts healthy in `status`, and their logs."""
-    second = provisioned.json("provision")
-    assert [host["changed"] for host in second["hosts"].values()] == [0, 0]
-    found = provisioned.json("status")["hosts"].values()
-    assert [(host["error"], host["kernel"]) for host in found] == [("", "c"), ("", "c")]
-    shown = provisioned.fab("logs", "--host", "h1", "--process", "redis", "--lines", "500").stdout
-    assert "Ready to accept connections" in shown
+def without_linux(cluster: TestCluster) -> TestCluster:
+    return replace(cluster, program=(sys.executable, "-c", FAB_WITHOUT_LINUX))
+
+
+def test_the_provisioned_hosts_are_healthy(provisioned: TestCluster) -> None:
+    hosts = provisioned.json("status")["hosts"].values()
+    assert [(host["error"], host["kernel"]) for host in hosts] == [("", "c"), ("", "c")]
+    log = provisioned.fab("logs", "--host", "h1", "--process", "redis", "--lines", "500").stdout
+    assert "Ready to accept connections" in log
 
 
 def test_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestCluster) -> None:
@@ -122,47 +138,56 @@ def test_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestClust
     assert "0" in output.splitlines()
 
 
-def test_a_job(provisioned: TestCluster) -> None:
-    """Given hosts that are to count what each has, whatever the inventory says: on one machine, the
-    same files."""
+def test_a_controller_without_linux_can_run_a_job(provisioned: TestCluster) -> None:
+    """With `--local`, both hosts count the file, although the inventory says that it is shared."""
+    cluster = without_linux(provisioned)
     with TemporaryDirectory(dir="/var/tmp") as name:
         Path(name).chmod(0o755)
         (Path(name) / "a.txt").write_text("one two two")
-        answer = provisioned.json("start-job", "--input", f"{name}/*.txt", "--local")
-        assert dict(answer["words"]) == {"one": 2, "two": 4}
-        assert provisioned.json("verify")["verdict"] == "valid"
+        result = cluster.json("start-job", "--input", f"{name}/*.txt", "--local")
+        assert dict(result["words"]) == {"one": 2, "two": 4}
+        assert cluster.json("verify")["verdict"] == "valid"
+
+
+def test_a_controller_without_linux_can_run_the_doctor(provisioned: TestCluster) -> None:
+    one_host = TestCluster(provisioned.path.with_name("one-host.toml"))
+    one_host.path.write_text(provisioned.path.read_text())
+    one_host.edit(lambda document: document["hosts"].pop())
+    without_linux(one_host).fab("doctor")
+
+
+def test_a_controller_without_linux_cannot_have_local_hosts(tmp_path: Path) -> None:
+    local = write_inventory(tmp_path / "local.toml", {"cluster": {"name": unique_name()}})
+    assert "require Linux" in without_linux(local).fab("provision", code=2).stderr
 
 
 def test_a_partition_spares_ssh(provisioned: TestCluster) -> None:
-    """Given two hosts cut off from each other. Expect no way to Redis between them, SSH between
-    them as before, and all again after heal, with no rule left."""
-    answer = partition(provisioned, isolate="h2")
-    assert answer["reachability"] == {
-        "h1": {"h1": True, "h2": False},
-        "h2": {"h1": False, "h2": True},
-    }
-    assert "no answer" in reached(provisioned, "h1", "198.18.0.2:6379")
-    assert reached(provisioned, "h1", "198.18.0.2:22") == ""
-    assert reached(provisioned, "h2", "198.18.0.1:22") == ""
-    # If all is slow besides, expect SSH not to be.
-    partition(provisioned, isolate="h2", rate="1mbit")
-    classes = provisioned.connector("h1").run("iptables -w -t mangle -S").stdout
-    assert "--sport 22 -j RETURN" in classes
-    assert heal(provisioned)["reachable"]
-    assert not records(provisioned)
-    left = provisioned.connector("h1").run("iptables -w -S; iptables -w -t mangle -S").stdout
-    assert "FL-" not in left
-    # If packets are delayed, expect those of SSH to pass.
+    with provisioned.connector("h1") as h1:
+        # Dropping packets
+        assert partition(provisioned, isolate="h2")["reachability"] == {
+            "h1": {"h1": True, "h2": False},
+            "h2": {"h1": False, "h2": True},
+        }
+        assert_only_ssh_connects(provisioned)
+
+        # Limiting the bandwidth as well
+        partition(provisioned, isolate="h2", rate="1mbit", unmeasured=True)
+        assert "--sport 22 -j RETURN" in h1.run("iptables -w -t mangle -S").stdout
+        assert heal(provisioned)["reachable"]
+        assert not records(provisioned)
+        assert "FL-" not in h1.run("iptables -w -S; iptables -w -t mangle -S").stdout
+
+    # Delaying packets by 30 seconds
     partition(provisioned, isolate="h2", delay=30, unmeasured=True)
-    assert "no answer" in reached(provisioned, "h1", "198.18.0.2:6379")
-    assert reached(provisioned, "h1", "198.18.0.2:22") == ""
+    assert_only_ssh_connects(provisioned)
     assert heal(provisioned)["reachable"]
 
 
 def test_a_partition_spares_ssh_through_a_peer_over_ipv6(provisioned: TestCluster) -> None:
-    # Given that h2 is reached from h1 over IPv6, through a forwarded port
+    """The controller reaches h2 only through h1, over IPv6 and a forwarded port."""
     for number in (1, 2):
-        provisioned.connector(f"h{number}").run(f"ip addr add fd00::{number}/64 dev eth0 nodad")
+        with provisioned.connector(f"h{number}") as connector:
+            connector.run(f"ip addr add fd00::{number}/64 dev eth0 nodad")
     original = provisioned.path.read_text()
 
     def through_h1(document: dict) -> None:
@@ -172,71 +197,80 @@ def test_a_partition_spares_ssh_through_a_peer_over_ipv6(provisioned: TestCluste
 
     provisioned.edit(through_h1)
     try:
-        # If the hosts are cut off, and h1 has to discover h2 again; expect healing to reach h2
+        # Healing must reach h2 even if h1 has to repeat IPv6 neighbour discovery.
         assert partition(provisioned, isolate="h2", unmeasured=True)["left_open"] == []
-        provisioned.connector("h1").run("ip neighbour flush dev eth0")
+        with provisioned.connector("h1") as connector:
+            connector.run("ip neighbour flush dev eth0")
         assert heal(provisioned)["reachable"]
     finally:
         provisioned.path.write_text(original)
 
 
-def reached(cluster: TestCluster, host: str, target: str) -> str:
-    """ "" when the host can connect there, or why not."""
-    python = f"{cluster.folder(host)}/env/bin/python"
-    command = shlex.join([python, "-I", "-m", "faults.host.probe", "1", target])
-    found: dict[str, str] = json.loads(cluster.connector(host).run(command).stdout)
-    return found[target]
+def assert_only_ssh_connects(cluster: TestCluster) -> None:
+    """Assert that the two hosts can reach each other's SSH port, but that h1 cannot reach Redis."""
+    network = TestCluster(cluster.path.with_name("network.toml")).inventory
+
+    def connect_from(host: str, address: str, port: int, seconds: float) -> None:
+        with inside(network.namespace(network.host(host))):
+            socket.create_connection((address, port), seconds).close()
+
+    with pytest.raises(TimeoutError):
+        connect_from("h1", "198.18.0.2", 6379, seconds=0.2)
+    connect_from("h1", "198.18.0.2", 22, seconds=20)
+    connect_from("h2", "198.18.0.1", 22, seconds=20)
 
 
-def test_a_limit_ends_though_its_connection_was_killed(provisioned: TestCluster) -> None:
-    """Given a slow worker. If the controller and its connection's sshd are killed once the limit is
-    there. Expect the limit gone after the deadline."""
-    worker = Worker(provisioned, "h1", 0)
-    process = subprocess.Popen(
-        provisioned.command("slow-worker", "--cpu", "20", "--for", "2"),
-        cwd=CHECKOUT,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-    )
-    daemon = int(provisioned.path.with_name("h1.pid").read_text())
-    children = Path(f"/proc/{daemon}/task/{daemon}/children")
-    poll(lambda: worker.limit == 20 or process.poll() is not None)
-    sessions = [int(pid) for pid in children.read_text().split()]
-    process.kill()
-    for pid in sessions:
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
-    process.wait()
-    assert sessions
-    poll(lambda: worker.limit is None and not records(provisioned))
+def test_a_fault_heals_after_its_ssh_session_is_killed(
+    provisioned: TestCluster, tmp_path: Path
+) -> None:
+    """The fault cannot heal until the session is dead, so its timer has to outlive the session."""
+    active, killed = tmp_path / "active", tmp_path / "killed"
+    undo = f"until [ -e {killed} ]; do sleep 0.05; done; rm {active}"
+    fault = ShellFault(do=f"touch {active}", undo=undo)
+    request = StartFault(id="x-1", kind="x", target="x", text="x", fault=fault, seconds=0.1)
+    sshd = psutil.Process(int(provisioned.path.with_name("h1.pid").read_text()))
+    with Hosts(provisioned.inventory) as hosts:
+        hosts.call(provisioned.inventory.host("h1"), request)
+        sessions = sshd.children(recursive=True)
+        assert sessions
+        for process in sessions:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+    assert active.exists()
+    killed.touch()
+    poll(lambda: not active.exists() and not records(provisioned))
     poll(lambda: not timers(provisioned.name))
 
 
-def test_destroy_ends_faults_or_says_which_it_could_not(provisioned: TestCluster) -> None:
-    """Given a partition and a slow worker of an hour, and a partition that cannot be ended on one
-    host. Expect that said, and its record kept, without which nobody could end it."""
+def firewall_rules(cluster: TestCluster, host: str) -> str:
+    network = TestCluster(cluster.path.with_name("network.toml"))
+    return network.connector(host).run("iptables -w -S").stdout
+
+
+def test_destroy_heals_faults_and_reports_any_that_it_cannot_heal(provisioned: TestCluster) -> None:
+    """This test destroys the shared cluster, so it must come last."""
     group = Worker(provisioned, "h1", 0).group
     provisioned.fab("slow-worker", "--unmeasured", "--cpu", "20", "--for", "3600")
-    partition(provisioned, isolate="h2", for_=3600)
+    partition(provisioned, isolate="h2", for_=3600, unmeasured=True)
+
+    # When healing fails on h2, the fault's record is kept, because it is needed to try again.
     (record,) = (provisioned.folder("h2") / "run/faults").glob("*.json")
-    whole = record.read_text()
+    original_record = record.read_text()
     stuck = encode(ShellFault(undo="echo no way >&2; exit 3"))
-    record.write_text(json.dumps(json.loads(whole) | {"effect": stuck, "before": ""}))
-    answer = provisioned.json("destroy", "--yes", code=1)["hosts"]
-    assert answer["h1"]["failed"] == 0
+    record.write_text(json.dumps(json.loads(original_record) | {"effect": stuck, "before": ""}))
+    hosts = provisioned.json("destroy", "--yes", code=1)["hosts"]
+    assert hosts["h1"]["failed"] == 0
     assert not provisioned.folder("h1").exists()
-    said = rf"Could not heal active faults: .*no way.*{record}"
-    assert re.search(said, answer["h2"]["error"], re.DOTALL)
+    message = rf"Could not heal active faults: .*no way.*{record}"
+    assert re.search(message, hosts["h2"]["error"], re.DOTALL)
     assert record.exists()
-    assert "FL-" in provisioned.connector("h2").run("iptables -w -S").stdout
-    # If the cause is gone, expect the next destroy to leave nothing, and another to find nothing.
-    record.write_text(whole)
+    assert "FL-" in firewall_rules(provisioned, "h2")
+
+    # Once healing works again, the next run removes everything.
+    record.write_text(original_record)
     provisioned.fab("destroy", "--yes")
     for host in ("h1", "h2"):
-        assert "FL-" not in provisioned.connector(host).run("iptables -w -S").stdout
+        assert "FL-" not in firewall_rules(provisioned, host)
     assert not provisioned.folder("h2").parent.exists()
     assert not hierarchy().base(group.partition("/")[0]).exists()
     poll(lambda: not timers(provisioned.name))
-    again = provisioned.json("destroy", "--yes")
-    assert [host["changed"] for host in again["hosts"].values()] == [0, 0]

@@ -1,11 +1,10 @@
-"""Commands of operations, run on this machine."""
+"""The shell commands that provisioning generates, run on this machine."""
 
 from __future__ import annotations
 
 import grp
 import os
 import pwd
-import secrets
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -16,10 +15,10 @@ import pytest
 from provision.host import operations
 from provision.host.actions import Command, WriteFile
 from provision.host.gathering.facts import Facts
-from tests.netns import poll
+from tests.netns import poll, unique_name
 
-LOCKED = """#!/bin/sh
-# Fails as the real one does while another holds the lists' lock, twice.
+LOCKED_APT_GET = """#!/bin/sh
+# The first two calls fail as if another apt-get held the lock on the package lists.
 echo "$*" >>calls
 [ $(wc -l <calls) -gt 2 ] && exit 0
 echo 'E: Could not get lock /var/lib/apt/lists/lock. It is held by process 7 (apt-get)' >&2
@@ -29,10 +28,10 @@ exit 100
 
 @pytest.fixture
 def group() -> Iterator[str]:
-    """A group without a user, as an earlier cluster may have left it."""
+    """A group that has no user of the same name, as an earlier cluster might have left behind."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
-    name = f"fl-{secrets.token_hex(4)}"
+    name = f"fl-{unique_name()}"
     subprocess.run(["groupadd", "--system", name], check=True)
     yield name
     subprocess.run(["userdel", name], check=False, capture_output=True)
@@ -45,23 +44,19 @@ def create(name: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["sh", "-c", action.command], capture_output=True, text=True, check=False)
 
 
-def test_a_group_left_without_its_user_is_used(group: str) -> None:
-    """Given a group of the name. Expect the user to be made with it."""
+def test_a_new_user_joins_a_leftover_group_with_the_same_name(group: str) -> None:
     assert create(group).returncode == 0
     assert pwd.getpwnam(group).pw_gid == grp.getgrnam(group).gr_gid
 
 
-def test_a_group_with_members_is_not_given_away(group: str) -> None:
-    """Given a group of the name that somebody is in. Expect a refusal that names both."""
+def test_a_group_that_has_members_is_not_reused(group: str) -> None:
     subprocess.run(["gpasswd", "-a", "nobody", group], check=True, capture_output=True)
     done = create(group)
     assert done.returncode != 0
     assert f"group {group} already exists and has members (nobody)" in done.stderr
 
 
-def test_a_user_is_made_whole_though_the_command_is_killed(group: str, tmp_path: Path) -> None:
-    """Given a useradd that has begun. If its command is killed, with all that it started, expect
-    the user."""
+def test_useradd_finishes_even_if_the_command_is_killed(group: str, tmp_path: Path) -> None:
     program = tmp_path / "useradd"
     program.write_text(
         "#!/bin/sh\ncd ${0%/*}; touch begun; until [ -e killed ]; do sleep 0.01; done\n"
@@ -82,9 +77,8 @@ def test_a_user_is_made_whole_though_the_command_is_killed(group: str, tmp_path:
     assert pwd.getpwnam(group).pw_gid == grp.getgrnam(group).gr_gid
 
 
-def test_an_environment_is_installed_though_another_version_ends_meanwhile(tmp_path: Path) -> None:
-    """Given a bundle that a killed run has sent, and one of another version. If the first is still
-    installed, which removes its bundle, expect the second to be installed as well."""
+def test_bundles_of_different_versions_do_not_overwrite_each_other(tmp_path: Path) -> None:
+    """A killed run may still be installing its bundle, and deletes that bundle when it is done."""
     install = b"import pathlib, sys; pathlib.Path(sys.argv[1]).mkdir()"
     commands = []
     for name in ("old", "new"):
@@ -98,11 +92,10 @@ def test_an_environment_is_installed_though_another_version_ends_meanwhile(tmp_p
     assert sorted(path.name for path in tmp_path.iterdir()) == ["new", "old"]
 
 
-def test_apt_is_waited_for(tmp_path: Path) -> None:
-    """Given lists that another apt has locked. Expect another try until it is done; any other error
-    ends it at once."""
+def test_apt_is_retried_only_while_it_is_locked(tmp_path: Path) -> None:
     program = tmp_path / "apt-get"
-    program.write_text(LOCKED)
+    program.write_text(LOCKED_APT_GET)
+    (tmp_path / "sleep").symlink_to("/bin/true")
     program.chmod(0o755)
 
     def update() -> subprocess.CompletedProcess[str]:

@@ -1,4 +1,4 @@
-"""What Redis says of data that it cannot read, in the words of the real server."""
+"""Recognizing damaged Redis data from the log of a real Redis server."""
 
 from __future__ import annotations
 
@@ -19,22 +19,26 @@ SECONDS = 60
 INCREMENT, BASE, MANIFEST = "incr.aof", "base.rdb", "manifest"
 
 
-def server(folder: Path, appendonly: str) -> subprocess.Popen[bytes]:
+def start_redis(folder: Path, appendonly: str) -> subprocess.Popen[bytes]:
     (folder / "log").mkdir(parents=True, exist_ok=True)
     with (folder / "log/redis.log").open("wb") as log:
         return subprocess.Popen(
             ["redis-server", "--port", "0", "--unixsocket", f"{folder}/socket", "--dir",
-             str(folder), "--appendonly", appendonly, "--save", ""],
+             str(folder), "--appendonly", appendonly, "--appendfsync", "always", "--save", ""],
             stdout=log,
         )  # fmt: skip
 
 
+def is_ready(folder: Path) -> bool:
+    return "ready to accept connections" in (folder / "log/redis.log").read_text().lower()
+
+
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """What a Redis that was killed has left: an append-only file after a base, and a checkpoint."""
+    """The files of a killed Redis: a checkpoint, and an append-only file with its base."""
     folder = tmp_path_factory.mktemp("saved")
-    process = server(folder, "yes")
-    poll((folder / "socket").exists)
+    process = start_redis(folder, "yes")
+    poll(lambda: is_ready(folder))
     client = redis.Redis(unix_socket_path=f"{folder}/socket")
     client.mset({f"key{number}": "x" * 50 for number in range(20)})
     client.save()
@@ -48,12 +52,12 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def spoil(content: bytes) -> bytes:
-    """In the middle, something else than a command."""
+def corrupt_commands(content: bytes) -> bytes:
+    """Replace the first byte of each SET command in an append-only file."""
     return content.replace(b"\r\n*3", b"\r\nx3")
 
 
-def flip(content: bytes) -> bytes:
+def flip_bytes(content: bytes) -> bytes:
     return content[:200] + bytes(byte ^ 0xFF for byte in content[200:220]) + content[220:]
 
 
@@ -62,30 +66,29 @@ def flip(content: bytes) -> bytes:
     [
         (f"appendonlydir/*{INCREMENT}", lambda c: c[:-3], False),
         (f"appendonlydir/*{INCREMENT}", lambda c: c + bytes(100), True),
-        (f"appendonlydir/*{INCREMENT}", spoil, True),
+        (f"appendonlydir/*{INCREMENT}", corrupt_commands, True),
         (f"appendonlydir/*{INCREMENT}", lambda c: c.replace(b"SET", b"XYZ"), True),
         (f"appendonlydir/*{INCREMENT}", None, True),
         (f"appendonlydir/*{BASE}", lambda c: c[: len(c) // 2], True),
-        (f"appendonlydir/*{BASE}", flip, True),
+        (f"appendonlydir/*{BASE}", flip_bytes, True),
         (f"appendonlydir/*{BASE}", lambda c: b"no" + c, True),
         (f"appendonlydir/*{BASE}", None, True),
         (f"appendonlydir/*{MANIFEST}", lambda _: b"", True),
         (f"appendonlydir/*{MANIFEST}", lambda _: b"nonsense\n", True),
         ("dump.rdb", lambda c: c, False),
         ("dump.rdb", lambda c: c[: len(c) // 2], True),
-        ("dump.rdb", flip, True),
+        ("dump.rdb", flip_bytes, True),
         ("dump.rdb", lambda c: b"no" + c, True),
     ],
 )
-def test_damage_is_known_from_what_redis_says(
+def test_damage_is_reported_exactly_when_redis_refuses_to_start(
     saved: Path,
     tmp_path: Path,
     file: str,
     change: Callable[[bytes], bytes] | None,
     damaged: bool,
 ) -> None:
-    """Given a file that was cut short, overwritten, or is gone. Expect it to be told from one that
-    Redis reads, as it does when only the end of the last command is missing."""
+    """Redis tolerates only a truncated last command. A `change` of None deletes the file."""
     data = tmp_path / "data"
     shutil.copytree(saved, data, ignore=shutil.ignore_patterns("log", "socket"))
     (path,) = data.glob(file)
@@ -93,57 +96,53 @@ def test_damage_is_known_from_what_redis_says(
         path.unlink()
     else:
         path.write_bytes(change(path.read_bytes()))
-    process = server(data, "no" if file == "dump.rdb" else "yes")
+    process = start_redis(data, "no" if file == "dump.rdb" else "yes")
     try:
-        poll(lambda: process.poll() is not None or (data / "socket").exists(), SECONDS)
-        if damaged:
-            process.wait(SECONDS)
+        poll(lambda: process.poll() is not None or is_ready(data))
         assert (process.poll() is not None) == damaged
     finally:
         process.kill()
         process.wait()
-    said = subprocess.run(["sh", "-c", is_damaged(str(data))], check=False)
-    assert (said.returncode == 0) == damaged, (data / "log/redis.log").read_text()
+    result = subprocess.run(["sh", "-c", is_damaged(str(data))], check=False)
+    assert (result.returncode == 0) == damaged, (data / "log/redis.log").read_text()
 
 
 @pytest.mark.parametrize("file", ["dump.rdb", f"appendonlydir/*{BASE}"])
 @pytest.mark.parametrize("header", [b"REDIS0099", b"VALKEY080"])
-def test_what_another_server_saved_is_not_damaged(
+def test_data_saved_by_valkey_or_a_newer_redis_is_not_damaged(
     saved: Path, tmp_path: Path, file: str, header: bytes
 ) -> None:
-    """Given files of a newer Redis, or of a Valkey. Expect them to be left where they are."""
     shutil.copytree(saved, tmp_path / "redis", ignore=shutil.ignore_patterns("log", "socket"))
     (path,) = (tmp_path / "redis").glob(file)
     path.write_bytes(header + path.read_bytes()[len(header) :])
-    process = server(tmp_path / "redis", "no" if file == "dump.rdb" else "yes")
+    process = start_redis(tmp_path / "redis", "no" if file == "dump.rdb" else "yes")
     assert process.wait(SECONDS) != 0
     (tmp_path / "redis/log").rename(tmp_path / "log")
-    for asked, code in ((is_foreign, 0), (is_damaged, 1)):
-        said = subprocess.run(["sh", "-c", asked(str(tmp_path))], check=False)
-        assert said.returncode == code, (tmp_path / "log/redis.log").read_text()
+    for check, code in ((is_foreign, 0), (is_damaged, 1)):
+        result = subprocess.run(["sh", "-c", check(str(tmp_path))], check=False)
+        assert result.returncode == code, (tmp_path / "log/redis.log").read_text()
 
 
 @pytest.mark.parametrize(
-    ("said", "damaged"),
+    ("events", "damaged"),
     [
         (("starting", "damaged"), True),
-        (("starting", "damaged", "starting"), True),  # supervisord tries again at this moment
+        (("starting", "damaged", "starting"), True),  # supervisord is retrying right now
         (("starting", "damaged", "starting", "ready"), False),
         (("starting", "damaged", "starting", "ready", "starting"), False),
         (("starting", "ready", "starting", "damaged"), True),
         (("starting",), False),
     ],
 )
-def test_a_start_without_an_end_says_nothing(
-    tmp_path: Path, said: tuple[str, ...], damaged: bool
+def test_only_the_last_completed_start_counts(
+    tmp_path: Path, events: tuple[str, ...], damaged: bool
 ) -> None:
-    """Given a log that ends while Redis is being started. Expect the start before it to count."""
     lines = {
         "starting": "* oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo",
         "damaged": "# Wrong signature trying to load DB from file",
         "ready": "* Ready to accept connections",
     }
     (tmp_path / "log").mkdir()
-    (tmp_path / "log/redis.log").write_text("".join(f"{lines[line]}\n" for line in said))
+    (tmp_path / "log/redis.log").write_text("".join(f"{lines[line]}\n" for line in events))
     done = subprocess.run(["sh", "-c", is_damaged(str(tmp_path))], check=False)
     assert (done.returncode == 0) == damaged

@@ -1,4 +1,4 @@
-"""Parsers of facts, on literal answers."""
+"""Parsing the output of the commands that gather facts about a host."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from provision.host.gathering.facts import PathFact, UserFact
 DIGEST = "ab" * 32
 
 
-def test_version() -> None:
+def test_versions_and_product_names_are_parsed() -> None:
     assert facts.version("Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc") == (7, 0, 15)
     assert facts.version("Python 3.11.2") == (3, 11, 2)
     assert facts.version("") == ()
@@ -21,7 +21,7 @@ def test_version() -> None:
     assert facts.product("Server v=7.2.5 sha=00000000:0") == "Valkey 7.2"
 
 
-def test_paths() -> None:
+def test_path_metadata_is_combined_with_checksums() -> None:
     text = f"/a|f|640|root|fl|\n/b|d|755|root|root|\n/c|l|777|root|root|/a\n{DIGEST}  /a\n"
     assert facts.paths(text) == {
         "/a": PathFact("file", "640", "root", "fl", sha256=DIGEST),
@@ -30,7 +30,7 @@ def test_paths() -> None:
     }
 
 
-def test_users_and_library() -> None:
+def test_users_and_the_library_status_are_parsed() -> None:
     assert facts.users("fl-a|fl-a|999|faultline cluster a\n") == {
         "fl-a": UserFact("fl-a", "faultline cluster a", "999")
     }
@@ -39,8 +39,7 @@ def test_users_and_library() -> None:
     assert facts.library("[]") == {}
 
 
-def test_memory() -> None:
-    """Given a machine's memory, and control groups with and without a limit. Expect the least."""
+def test_memory_is_the_smallest_of_the_machines_total_and_its_cgroup_limits() -> None:
     assert facts.least("8000000000\nmax\n4000000000\n") == 4_000_000_000
     assert facts.least("") == 0
     here = subprocess.run(["sh", "-c", MEMORY], capture_output=True, text=True, check=False)

@@ -1,7 +1,9 @@
-"""Operations by data: tests/data/operations/NAME.json has cases of the operation NAME.
+"""Data-driven tests.
 
-Given facts and arguments. Expect these actions, or this refusal. A case lists only the fields
-it is about; "0o640" stands for a mode and "b:text" for bytes, which JSON has no way to write.
+tests/data/operations/NAME.json has the cases for the operation NAME. Each case gives a host's facts
+and the operation's arguments, followed by the expected actions or error. It lists only the fields
+that matter. JSON has no octal numbers or bytes, so "0o640" stands for a file mode and "b:text" for
+bytes.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ def facts_from(raw: dict[str, Any]) -> Facts:
 
 
 @pytest.mark.parametrize(("name", "case"), CASES)
-def test_operation(name: str, case: dict[str, Any]) -> None:
+def test_an_operation_yields_the_expected_actions(name: str, case: dict[str, Any]) -> None:
     operation = getattr(operations, name, None) or getattr(supervision, name)
     arguments = [decode(value) for value in case["arguments"]]
     options = {key: decode(value) for key, value in case.get("options", {}).items()}

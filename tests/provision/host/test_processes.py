@@ -1,4 +1,4 @@
-"""What supervisord and its log say, read from literal answers."""
+"""Parsing supervisord's process list and log."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Any
 from provision.host.supervisord.processes import SupervisedProcess, parse_processes
 
 
-def said(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
-    """supervisord's answer about programs: name, state, process id, description."""
+def process_infos(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
+    """Build supervisord's process list from (name, state, PID, description) tuples."""
     keys = ("name", "statename", "pid", "description")
     return [dict(zip(keys, row, strict=True), group=group) for row in rows]
 
 
-STATUS = said(
+STATUS = process_infos(
     ("driver", "RUNNING", 7007, "pid 7007, uptime 0:00:12"),
     ("redis", "RUNNING", 7006, "pid 7006, uptime 1 day, 2:03:04"),
     ("worker-0", "STARTING", 7008, ""),
@@ -24,7 +24,7 @@ STATUS = said(
 )
 
 
-def test_every_state() -> None:
+def test_every_process_state_is_parsed() -> None:
     assert parse_processes(STATUS, []) == [
         SupervisedProcess("driver", "RUNNING", 7007, "0:00:12", 0, ""),
         SupervisedProcess("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
@@ -43,20 +43,20 @@ def test_every_state() -> None:
     ]
 
 
-BEFORE = """\
+FIRST_LOG = """\
 2026-11-21 02:00:00,001 INFO supervisord started with pid 10
 2026-11-21 02:00:01,002 INFO spawned: 'redis' with pid 11
 2026-11-21 02:00:05,003 INFO spawned: 'redis' with pid 12
 2026-11-21 02:00:09,004 INFO spawned: 'redis' with pid 13
 """
-SINCE = """\
+SECOND_LOG = """\
 2026-11-21 03:00:00,001 INFO supervisord started with pid 20
 2026-11-21 03:00:01,002 INFO spawned: 'redis' with pid 21
 2026-11-21 03:00:01,003 INFO spawned: 'worker-0' with pid 22
 2026-11-21 03:00:09,004 INFO spawned: 'worker-0' with pid 23
 2026-11-21 03:00:12,005 INFO spawned: 'worker-0' with pid 24
 """
-TWO = said(
+TWO = process_infos(
     ("redis", "RUNNING", 21, "pid 21, uptime 0:00:12"),
     ("worker-0", "RUNNING", 24, "pid 24, uptime 0:00:01"),
 )
@@ -66,19 +66,16 @@ def restarts(infos: list[dict[str, Any]], log: str) -> dict[str, int]:
     return {process.name: process.restarts for process in parse_processes(infos, log.splitlines())}
 
 
-def test_restarts_are_the_starts_after_the_first() -> None:
-    assert restarts(TWO, BEFORE) == {"redis": 2, "worker-0": 0}
+def test_every_start_after_the_first_counts_as_a_restart() -> None:
+    assert restarts(TWO, FIRST_LOG) == {"redis": 2, "worker-0": 0}
 
 
-def test_a_supervisord_that_was_started_again_counts_anew() -> None:
-    """Given three starts before supervisord's own restart, and one after it.
-    Expect no restart: a count belongs to the supervisord that now runs."""
-    assert restarts(TWO, BEFORE + SINCE) == {"redis": 0, "worker-0": 2}
+def test_restart_counts_are_reset_when_supervisord_restarts() -> None:
+    assert restarts(TWO, FIRST_LOG + SECOND_LOG) == {"redis": 0, "worker-0": 2}
 
 
-def test_an_extra_worker_is_shown_while_it_is_needed() -> None:
-    """Given extra workers: one started twice as asked for, one started again after its death, and
-    one that is not needed. Expect the first without restarts, and no word of the last."""
+def test_scaling_up_is_not_a_restart_and_unused_extra_workers_are_hidden() -> None:
+    """The scaler stopped and started both workers. Then worker-3 died and was restarted."""
     rows = (
         ("worker-2", "RUNNING", 34, "pid 34, uptime 0:00:12"),
         ("worker-3", "RUNNING", 35, "pid 35, uptime 0:00:09"),
@@ -94,7 +91,10 @@ def test_an_extra_worker_is_shown_while_it_is_needed() -> None:
 2026-11-21 03:02:01,003 INFO spawned: 'worker-2' with pid 34
 2026-11-21 03:02:05,003 INFO spawned: 'worker-3' with pid 35
 """
-    assert restarts(said(*rows, group="extra-workers"), log) == {"worker-2": 0, "worker-3": 1}
+    assert restarts(process_infos(*rows, group="extra-workers"), log) == {
+        "worker-2": 0,
+        "worker-3": 1,
+    }
 
 
 def test_no_supervisord_means_no_processes() -> None:

@@ -1,8 +1,10 @@
-"""What a whole site asks for, where single operations cannot tell."""
+"""The configuration files and steps that provisioning plans for a host."""
 
 from __future__ import annotations
 
 import json
+import platform
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -10,7 +12,7 @@ from typing import Any
 import pytest
 
 from provision.host import templates, wc_config
-from provision.host.actions import PreconditionError
+from provision.host.actions import Command, PreconditionError
 from provision.host.gathering.facts import Facts
 from provision.host.layout import FORMAT, program_names
 from provision.host.redis_users import USERS
@@ -19,7 +21,7 @@ from provision.host.site import Site, check_format
 from provision.inventory.model import load
 from wc.core import versions
 
-NETNS = """
+INVENTORY = """
 [cluster]
 name = "lab"
 connection = "{connection}"
@@ -30,17 +32,11 @@ address = "198.18.0.1"
 
 
 @pytest.mark.parametrize(("connection", "unit"), [("ssh", True), ("netns", False)])
-def test_only_a_machine_of_its_own_gets_a_systemd_unit(
-    tmp_path: Path, connection: str, unit: bool
-) -> None:
-    """Given a machine run by systemd, and a host that is that machine or a namespace on it.
-
-    If its files and programs are planned. Expect a unit only where the machine is the host:
-    namespaces share their machine, and a unit would start outside of them.
-    """
+def test_only_an_ssh_host_gets_a_systemd_unit(tmp_path: Path, connection: str, unit: bool) -> None:
+    """A unit for a local host would start its programs outside the host's namespace."""
     (tmp_path / "known_hosts").touch()
     known = f'known_hosts = "{tmp_path}/known_hosts"\n' if connection == "ssh" else ""
-    text = NETNS.format(connection=connection).replace("[[hosts]]", f"{known}[[hosts]]", 1)
+    text = INVENTORY.format(connection=connection).replace("[[hosts]]", f"{known}[[hosts]]", 1)
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], Secrets({}, lambda *_: b""))
@@ -55,16 +51,12 @@ def test_only_a_machine_of_its_own_gets_a_systemd_unit(
         ("[repair]\ninterval_seconds = 0\n", False),
         ('[redis]\nreplication = "single"\n', False),
     ],
-    ids=["by default", "turned off", "nothing to compare with"],
+    ids=["by default", "turned off", "single replica"],
 )
-def test_a_background_repair_where_replicas_can_differ(
+def test_the_repair_daemon_runs_only_if_it_is_enabled_and_there_are_several_replicas(
     tmp_path: Path, tables: str, runs: bool
 ) -> None:
-    """Given two hosts, and a repair that is on, off, or has only one replica to repair.
-
-    If their files are planned. Expect the program where it is of use, and no trace elsewhere.
-    """
-    text = NETNS.format(connection="netns") + tables
+    text = INVENTORY.format(connection="netns") + tables
     text += '[[hosts]]\nname = "h2"\naddress = "198.18.0.2"\n'
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
@@ -85,14 +77,12 @@ def test_a_background_repair_where_replicas_can_differ(
         ("[workers]\nmax_per_host = 4\n", ["h1", "h2"]),
         ('[workers]\nmax_per_host = 4\n[redis]\nreplication = "single"\n', ["h1"]),
     ],
-    ids=["by default", "more at most", "one driver"],
+    ids=["by default", "spare workers", "spare workers and one driver"],
 )
-def test_extra_workers_where_a_driver_may_ask_for_them(
+def test_only_hosts_with_a_driver_and_spare_workers_get_a_scaler(
     tmp_path: Path, tables: str, scaled: list[str]
 ) -> None:
-    """Given two hosts. Expect extra workers, and the program that starts them, only where they are
-    allowed and there is a driver; elsewhere the driver's output is a log and nothing else."""
-    text = NETNS.format(connection="netns") + tables
+    text = INVENTORY.format(connection="netns") + tables
     text += '[[hosts]]\nname = "h2"\naddress = "198.18.0.2"\n'
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
@@ -116,13 +106,13 @@ def test_extra_workers_where_a_driver_may_ask_for_them(
         ("netns", '[redis]\nreplication = "single"\n', 5_972_688_896),
     ],
 )
-def test_a_redis_has_a_limit_of_memory(
+def test_redis_servers_on_one_machine_share_most_of_its_memory(
     tmp_path: Path, connection: str, tables: str, expected: int
 ) -> None:
-    """Given 10 GB of memory, and two hosts that share it or not. Expect that they leave some."""
+    """The machine has 10 GB, and each limit is rounded down to a multiple of 64 MiB."""
     (tmp_path / "known_hosts").touch()
     known = f'known_hosts = "{tmp_path}/known_hosts"\n' if connection == "ssh" else ""
-    text = NETNS.format(connection=connection).replace("[[hosts]]", f"{known}[[hosts]]", 1)
+    text = INVENTORY.format(connection=connection).replace("[[hosts]]", f"{known}[[hosts]]", 1)
     text += f'[[hosts]]\nname = "h2"\naddress = "198.18.0.2"\n{tables}'
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
@@ -131,27 +121,26 @@ def test_a_redis_has_a_limit_of_memory(
     assert f"maxmemory {expected}\n" in templates.render("redis.conf", values).decode()
 
 
-def test_a_password_that_a_silent_host_may_have() -> None:
-    """Given the facts of the hosts that answer. Expect a user to be new only where a host has an
-    ACL file without it: an older version did not know the user."""
+def test_only_existing_redis_users_can_have_missing_passwords() -> None:
+    """A user that no ACL file mentions is new in this version, so it has no password to lose."""
     no_host, fresh = [], Facts()
     older = replace(Facts(), redis_users=frozenset(USERS[:-1]))
-    whole = replace(Facts(), redis_users=frozenset(USERS))
+    current = replace(Facts(), redis_users=frozenset(USERS))
     assert missing_secrets({}, no_host) == list(USERS)
     assert missing_secrets({}, [fresh]) == list(USERS)
     some = dict.fromkeys(USERS[:-1], "hash")
     assert missing_secrets(some, [fresh, older]) == []
-    assert missing_secrets(some, [fresh, older, whole]) == [USERS[-1]]
-    assert missing_secrets(some | {USERS[-1]: "hash"}, [whole]) == []
+    assert missing_secrets(some, [fresh, older, current]) == [USERS[-1]]
+    assert missing_secrets(some | {USERS[-1]: "hash"}, [current]) == []
 
 
-def test_a_host_of_a_later_version_is_not_touched() -> None:
+def test_a_host_provisioned_by_a_newer_version_is_refused() -> None:
     assert FORMAT == versions.FORMAT
     for known in ({}, {"format": FORMAT, "version": "0.0"}):
         check_format(replace(Facts(), config=known))
-    later = {"format": FORMAT + 1, "version": "3.1"}
+    newer = {"format": FORMAT + 1, "version": "3.1"}
     with pytest.raises(PreconditionError, match=r"faultline 3.1 .*format 2"):
-        check_format(replace(Facts(), config=later))
+        check_format(replace(Facts(), config=newer))
 
 
 @pytest.mark.parametrize(
@@ -164,10 +153,15 @@ def test_a_host_of_a_later_version_is_not_touched() -> None:
         ('durability = "aof"\naof_fsync = "always"', ["appendonly yes", "appendfsync always"]),
     ],
 )
-def test_what_redis_keeps_on_disk(tmp_path: Path, keys: str, lines: list[str]) -> None:
-    """Given each durability. Expect Redis to be told, and the driver to begin checkpoints where
-    there are any; Redis' own come later, for a driver that is dead and for an orderly stop."""
-    text = NETNS.format(connection="netns") + f"[redis]\n{keys}\n"
+def test_each_durability_setting_configures_redis_and_the_driver(
+    tmp_path: Path, keys: str, lines: list[str]
+) -> None:
+    """The driver starts the checkpoints.
+
+    Redis has a much longer `save` interval, in case the driver is dead, and so that it saves on
+    shutdown.
+    """
+    text = INVENTORY.format(connection="netns") + f"[redis]\n{keys}\n"
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
@@ -179,6 +173,28 @@ def test_what_redis_keeps_on_disk(tmp_path: Path, keys: str, lines: list[str]) -
     assert config["checkpoint_by_cost"] == ("checkpoint_seconds" not in keys)
     driver = next(line for line in _acl(values) if line.startswith("user driver"))
     assert "+bgsave" in driver.split()
+
+
+def netns_site(tmp_path: Path) -> Site:
+    (tmp_path / "inventory.toml").write_text(INVENTORY.format(connection="netns"))
+    inventory = load(tmp_path / "inventory.toml")
+    return Site(inventory, inventory.hosts[0], Secrets({}, lambda *_: b""))
+
+
+@pytest.mark.parametrize("state", ["STARTING", "RUNNING", "BACKOFF"])
+def test_redis_is_stopped_before_its_damaged_data_is_moved(tmp_path: Path, state: str) -> None:
+    """An attempt to start that has already opened the damaged file would fail after the move."""
+    site = netns_site(tmp_path)
+    programs = dict.fromkeys(program_names(site.inventory, site.host), "RUNNING")
+    facts = Facts(
+        python=sys.version_info[:3],
+        machine=platform.machine(),
+        damaged=True,
+        programs=programs | {"redis": state},
+    )
+    stop, move, start = (one.reason for one in site.programs(facts) if isinstance(one, Command))
+    assert (stop, start) == ("stop redis", "start redis")
+    assert f"damaged {site.folder}/redis/dump.rdb" in move
 
 
 def _acl(values: dict[str, Any]) -> list[str]:

@@ -1,4 +1,4 @@
-"""users.acl, read by a real Redis."""
+"""The generated users.acl, loaded by a real Redis server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 @contextmanager
 def server(folder: Path, socket: Path) -> Iterator[redis.Redis]:
-    """A Redis with a log of writes; killed at the end."""
+    """Run Redis with an append-only file, and kill it when the block ends."""
     acl = folder / "users.acl"
     values = {
         "hashes": dict.fromkeys(USERS, hashlib.sha256(b"word").hexdigest()),
@@ -38,23 +38,24 @@ def server(folder: Path, socket: Path) -> Iterator[redis.Redis]:
             retry=Retry(NoBackoff(), 0),
         )  # fmt: skip
 
-        def answers() -> bool:
+        def responds() -> bool:
             try:
                 return bool(client.ping())
-            except redis.ConnectionError:  # also while it loads
+            except redis.ConnectionError:  # also raised while Redis is loading its data
                 return False
 
         try:
-            poll(answers)
+            poll(responds)
             yield client
         finally:
             client.close()
             process.kill()
 
 
-def test_a_killed_redis_has_all_that_its_log_has(tmp_path: Path) -> None:
+def test_the_acl_does_not_prevent_replaying_the_append_only_file(tmp_path: Path) -> None:
+    """Redis replays transactions as the default user, which is disabled."""
     socket = tmp_path / "socket"
-    # Given a write by itself, in a transaction, and by a function that writes twice
+    # Write a key directly, two keys in a transaction, and two keys from a function.
     with server(tmp_path, socket) as client:
         client.set("{job}:alone", "1")
         client.pipeline(transaction=True).set("{job}:one", "1").set("{job}:two", "1").execute()
@@ -65,12 +66,11 @@ def test_a_killed_redis_has_all_that_its_log_has(tmp_path: Path) -> None:
         client.fcall("t", 2, "{job}:three", "{job}:four")
         keys = set(client.keys())
         assert len(keys) == 5
-    # If it is killed. Expect it to come back with all of it
     with server(tmp_path, socket) as client:
         assert set(client.keys()) == keys
 
 
-def test_nobody_is_the_user_that_is_off(tmp_path: Path) -> None:
+def test_the_default_user_cannot_log_in_or_run_commands(tmp_path: Path) -> None:
     socket = tmp_path / "socket"
     with server(tmp_path, socket):
         anonymous = redis.Redis(unix_socket_path=str(socket), protocol=2)

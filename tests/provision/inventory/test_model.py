@@ -1,4 +1,4 @@
-"""The inventory is checked whole, and each problem says where it is and what is allowed."""
+"""Loading the inventory, and explaining what is wrong with an invalid one."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ REFUSED = {
         {"redis": {"port": True}},
         "[redis] port ... an integer ... got True",
     ),
-    "a log that is flushed at another time": (
+    "unsupported aof_fsync": (
         {"redis": {"aof_fsync": "no"}},
         '[redis] aof_fsync ... \'no\' ... "everysec" or "always"',
     ),
@@ -56,7 +56,7 @@ REFUSED = {
         {"workers": {"user": "root"}},
         '[workers] user ... "root" ... unprivileged ... another user',
     ),
-    "workers as the user that has Redis' files": (
+    "workers as the Redis user": (
         {"workers": {"user": "fl-lab-redis"}},
         '[workers] user ... "fl-lab-redis" ... reserved',
     ),
@@ -65,7 +65,7 @@ REFUSED = {
         {"redis": {**RAFT, "raft_module": ""}, "hosts": HOSTS[:1]},
         "[redis] raft_module ... got ''",
     ),
-    "raft that does not say which server": (
+    "raft without a server": (
         {"redis": {"replication": "raft", "raft_module": "/m.so"}, "hosts": HOSTS[:1]},
         '[redis] raft_server is required ... replication = "raft" ... path',
     ),
@@ -73,11 +73,11 @@ REFUSED = {
         {"redis": {**RAFT, "durability": "checkpoint"}, "hosts": HOSTS[:1]},
         'durability = "checkpoint" ... cannot be used ... replication = "raft"',
     ),
-    "host twice": (
+    "duplicate host name": (
         {"hosts": [*HOSTS, {"name": "h1", "address": "198.18.0.3"}]},
         "[[hosts]] 3: ... name 'h1' ... already used by host 1",
     ),
-    "address twice": (
+    "duplicate address": (
         {"hosts": [*HOSTS, {"name": "h3", "address": "198.18.0.2"}]},
         "[[hosts]] 3: ... address '198.18.0.2' ... already used by host 2",
     ),
@@ -107,28 +107,28 @@ REFUSED = {
         "reserved for the cluster's bridge",
     ),
     "no hosts": ({"hosts": []}, "No hosts ... [[hosts]]"),
-    "ssh key under netns": (
+    "SSH setting on a netns host": (
         {"hosts": [{"name": "h1", "address": "198.18.0.1", "port": 22}]},
         '[[hosts]] h1: port ... only ... connection = "ssh"',
     ),
     "a program without a command": ({"programs": [{"name": "node"}]}, "node: command is missing"),
-    "a program's misspelt word": (
+    "misspelt placeholder": (
         {"programs": [{"name": "node", "command": "node {adress}"}]},
         "[[programs]] node: command: ... {adress} ... Did you mean {address}?",
     ),
-    "an open quote": (
+    "unclosed quote in a command": (
         {"programs": [{"name": "node", "command": "node '"}]},
         "[[programs]] node: command ... unclosed quote",
     ),
-    "a program on no host": (
+    "program on an unknown host": (
         {"programs": [{"name": "node", "command": "node", "hosts": ["h3"]}]},
         '[[programs]] node: Unknown host "h3" ... h1, h2',
     ),
-    "a program named like a process of ours": (
+    "program named like a worker": (
         {"programs": [{"name": "worker-1", "command": "node"}]},
         '"worker-1" ... reserved',
     ),
-    "a program named redis beside ours": (
+    "program named redis while counting is on": (
         {"programs": [{"name": "redis", "command": "node"}]},
         "reserved ... counting = false",
     ),
@@ -136,26 +136,26 @@ REFUSED = {
         {"programs": [{"name": "node", "command": {"h1": "node"}}]},
         "node: No command ... h2 ... command.others",
     ),
-    "an init for no host": (
+    "init for an unknown host": (
         {"programs": [{"name": "node", "command": "node", "init": {"other": "make"}}]},
         'init.other ... not run on "other" ... Did you mean "others"?',
     ),
-    "the address of no host": (
+    "placeholder for an unknown host": (
         {"programs": [{"name": "node", "command": "node", "ready": "run:ask {h3}"}]},
         "node: ready: Unknown host {h3} ... h1, h2",
     ),
     **{
-        f"the package {entry!r}": (
+        f"invalid package {entry!r}": (
             {"programs": [{"name": "node", "command": "node", "pip": [entry]}]},
             "must be a list of packages",
         )
         for entry in ("-e.", "a --pre", "a\n--pre", "a==1 --pre", "./a", "a.whl", "a @ file:///a")
     },
-    "a number of hosts beside their tables": (
+    "host count together with host tables": (
         {"cluster": NETNS | {"hosts": 2}},
         "[cluster] hosts = 2 ... cannot be combined ... [[hosts]] tables",
     ),
-    "a number of machines": (
+    "host count with SSH": (
         {"cluster": SSH | {"hosts": 2}, "hosts": None},
         "[cluster] hosts = 2 ... SSH ... [[hosts]] table",
     ),
@@ -163,7 +163,7 @@ REFUSED = {
         {"cluster": NETNS | {"hosts": 6, "subnet": "10.0.0.0/29"}, "hosts": None},
         "[cluster] hosts = 6 ... 10.0.0.0/29 ... 5 hosts",
     ),
-    "one table of programs": (
+    "programs as a single table": (
         {"programs": {"name": "node", "command": "node"}},
         "[programs] must be ... [[programs]]",
     ),
@@ -179,7 +179,7 @@ REFUSED = {
         {"cluster": SSH | {"known_hosts": "none"}},
         "[cluster] known_hosts ... 'none' ... not found",
     ),
-    "one machine twice": (
+    "duplicate SSH address": (
         {"cluster": SSH, "hosts": [h | {"ssh_address": "10.0.0.1"} for h in HOSTS]},
         "[[hosts]] h2 ... same SSH address ... h1",
     ),
@@ -191,11 +191,11 @@ REFUSED = {
         {"cluster": SSH, "hosts": [HOSTS[0] | {"data": "/x'y"}]},
         "must be an absolute path",
     ),
-    "quorum": (
+    "quorum larger than the cluster": (
         {"workers": {"write_quorum": 3}},
         "[workers] write_quorum ... replicas (2) ... got 3",
     ),
-    "quorum of a single": (
+    "quorum with a single replica": (
         {"workers": {"write_quorum": 2}, "redis": {"replication": "single"}},
         "replicas (1) ... got 2",
     ),
@@ -207,36 +207,39 @@ REFUSED = {
         {"redis": {"replication": "wait", "durability": "none"}, "hosts": THREE},
         '[redis] durability must be "aof" ... none ... replication = "wait"',
     ),
-    "one port for two": (
+    "same port for Redis and Sentinel": (
         {"redis": {"replication": "wait", "port": 26379}, "hosts": THREE},
         "[redis] sentinel_port ... must differ ... 26379",
     ),
-    "quorum of wait": (
+    "quorum larger than the cluster in wait mode": (
         {"redis": {"replication": "wait"}, "workers": {"write_quorum": 4}, "hosts": THREE},
         "[workers] write_quorum ... replicas (3) ... got 4",
     ),
-    "fewer workers at most than always": (
+    "max_per_host below per_host": (
         {"workers": {"per_host": 4, "max_per_host": 3}},
         "[workers] max_per_host ... per_host (4) and 256 ... got 3",
     ),
-    "size": ({"job": {"split_size": "16XB"}}, "[job] split_size ... got '16XB'"),
-    "size where nothing is automatic": (
+    "unknown size unit": ({"job": {"split_size": "16XB"}}, "[job] split_size ... got '16XB'"),
+    "auto for a size that has no automatic value": (
         {"repair": {"bytes_per_second": "auto"}},
         "[repair] bytes_per_second must be a size ... 1B and 1024GiB ... got 'auto'",
     ),
-    "home of nobody": ({"job": {"credentials": "~no-such-user/env"}}, "not found"),
+    "home folder of an unknown user": ({"job": {"credentials": "~no-such-user/env"}}, "not found"),
     "too little memory": ({"redis": {"max_memory": "16MB"}}, "or a size between 16MiB and 1024GiB"),
-    "no bytes at all": ({"repair": {"bytes_per_second": 0}}, "[repair] bytes_per_second ... got 0"),
-    "repair in the past": (
+    "zero repair bandwidth": (
+        {"repair": {"bytes_per_second": 0}},
+        "[repair] bytes_per_second ... got 0",
+    ),
+    "negative repair interval": (
         {"repair": {"interval_seconds": -1}},
         "[repair] interval_seconds ... between 0 and 86400 ... got -1",
     ),
-    "table is no table": ({"redis": 3}, "[redis] must be a table ... got 3"),
+    "number instead of a table": ({"redis": 3}, "[redis] must be a table ... got 3"),
 }
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_refused(case: str, tmp_path: Path) -> None:
+def test_an_invalid_inventory_is_refused_with_one_clear_message(case: str, tmp_path: Path) -> None:
     document, expected = REFUSED[case]
     with pytest.raises(InventoryError) as caught:
         load(write(tmp_path, document))
@@ -246,8 +249,7 @@ def test_refused(case: str, tmp_path: Path) -> None:
         assert fact in caught.value.problems[0]
 
 
-def test_all_problems_at_once(tmp_path: Path) -> None:
-    """Given three slips. Expect three lines, not one at a time."""
+def test_all_problems_are_reported_at_once(tmp_path: Path) -> None:
     document = {"redis": {"port": 0}, "workers": {"x": 1}, "job": {"top": -1}}
     with pytest.raises(InventoryError) as caught:
         load(write(tmp_path, document))
@@ -255,26 +257,26 @@ def test_all_problems_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["[cluster", "a = ", "[[hosts]]\nname = 'a\n"])
-def test_not_toml(text: str, tmp_path: Path) -> None:
+def test_invalid_toml_is_refused(text: str, tmp_path: Path) -> None:
     path = tmp_path / "bad.toml"
     path.write_text(text)
     with pytest.raises(InventoryError, match="not valid TOML"):
         load(path)
 
 
-def test_a_table_that_is_there_twice(tmp_path: Path) -> None:
+def test_a_duplicate_table_is_reported_with_its_line(tmp_path: Path) -> None:
     path = tmp_path / "twice.toml"
     path.write_text("[redis]\nport = 7000\n[workers]\n[redis]\n")
     with pytest.raises(InventoryError, match=r"TOML.*redis.* twice \(at line 4, "):
         load(path)
 
 
-def test_missing_file(tmp_path: Path) -> None:
+def test_a_missing_inventory_is_reported(tmp_path: Path) -> None:
     with pytest.raises(InventoryError, match="does not exist"):
         load(tmp_path / "none.toml")
 
 
-def test_defaults_and_names(tmp_path: Path) -> None:
+def test_default_settings_and_derived_names(tmp_path: Path) -> None:
     inventory = load(write(tmp_path, {"job": {"split_size": "16MB"}}))
     host = inventory.host("h2")
     assert inventory.folder(host) == "/var/lib/faultline/lab/h2"
@@ -290,7 +292,7 @@ def test_defaults_and_names(tmp_path: Path) -> None:
         inventory.host("h22")
 
 
-def test_single_has_one_replica_and_ssh_shares_nothing(tmp_path: Path) -> None:
+def test_single_mode_has_one_replica_and_ssh_hosts_do_not_share_files(tmp_path: Path) -> None:
     document = {"cluster": SSH, "redis": {"replication": "single"}}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.replicas] == ["h1"]
@@ -299,7 +301,7 @@ def test_single_has_one_replica_and_ssh_shares_nothing(tmp_path: Path) -> None:
     assert inventory.cluster.known_hosts == tmp_path / "known"
 
 
-def test_wait_has_one_replica_of_all_servers(tmp_path: Path) -> None:
+def test_wait_mode_runs_redis_on_every_host_as_one_replica(tmp_path: Path) -> None:
     document = {"redis": {"replication": "wait"}, "hosts": THREE}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.redis_hosts] == ["h1", "h2", "h3"]
@@ -310,8 +312,7 @@ def test_wait_has_one_replica_of_all_servers(tmp_path: Path) -> None:
     assert load(write(tmp_path, {})).workers.write_quorum == 1
 
 
-def test_the_inventories_we_ship(tmp_path: Path) -> None:
-    """inventory.toml, and the example in docs/inventory.md, which needs its files to exist."""
+def test_the_default_and_documented_inventories_are_valid(tmp_path: Path) -> None:
     root = Path(__file__).parents[3]
     assert len(load(root / "inventory.toml").hosts) == 3
     example = (root / "docs/inventory.md").read_text().split("```toml\n")[1].split("```")[0]
@@ -321,8 +322,7 @@ def test_the_inventories_we_ship(tmp_path: Path) -> None:
     assert load(tmp_path / "ssh.toml").cluster.connection == "ssh"
 
 
-def test_five_lines_are_a_cluster(tmp_path: Path) -> None:
-    """Given only a name and a program. Expect three hosts on this machine, each with it alone."""
+def test_a_name_and_a_program_are_enough_for_three_local_hosts(tmp_path: Path) -> None:
     path = tmp_path / "kv.toml"
     path.write_text("""
 [cluster]
@@ -338,7 +338,7 @@ command = "./node --id {host}"
     assert [len(inventory.programs_of(host)) for host in inventory.hosts] == [1, 1, 1]
 
 
-def test_hosts_that_differ(tmp_path: Path) -> None:
+def test_a_program_can_have_different_commands_on_different_hosts(tmp_path: Path) -> None:
     path = tmp_path / "kv.toml"
     path.write_text("""
 [cluster]
@@ -375,7 +375,7 @@ FILLED = {
 
 
 @pytest.mark.parametrize("text", FILLED)
-def test_words_in_braces(text: str) -> None:
+def test_placeholders_in_braces_are_filled_in(text: str) -> None:
     assert fill(text, "h2", ADDRESSES, "/d") == FILLED[text]
 
 
@@ -397,5 +397,5 @@ SHELL_WORDS = {
 
 
 @pytest.mark.parametrize("line", SHELL_WORDS)
-def test_words_that_are_meant_for_a_shell(line: str) -> None:
+def test_shell_syntax_outside_a_shell_is_detected(line: str) -> None:
     assert shell_word(line, ["LEVEL"]) == SHELL_WORDS[line]

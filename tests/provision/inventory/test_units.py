@@ -1,4 +1,4 @@
-"""Quantities: every spelling of a value is that value, and what is not one is refused."""
+"""Parsing sizes, durations, percentages and counts."""
 
 from __future__ import annotations
 
@@ -17,14 +17,13 @@ SPACES = st.sampled_from(["", " "])
 
 
 @given(st.integers(1, 1000), NAMES, CASES, SPACES)
-def test_sizes(number: int, unit: str, case, space: str) -> None:  # type: ignore[no-untyped-def]
+def test_size_units_ignore_case_and_spaces(number: int, unit: str, case, space: str) -> None:
     written = f"{number}{space}{case(unit)}"
     assert units.size().parse(written) == number * units.SIZES[unit]
 
 
 @given(st.integers(1, 86_400_000))
-def test_durations(milliseconds: int) -> None:
-    """Expect a duration in any unit to be the same seconds, and what is shown to be read back."""
+def test_a_duration_is_the_same_in_every_unit_and_survives_formatting(milliseconds: int) -> None:
     seconds = milliseconds / 1000
     wide = units.duration(0.0001)
     written = [f"{milliseconds}ms", f"{seconds:.3f}", f"{seconds:.3f}s", f"{seconds / 60:.9f} m"]
@@ -37,12 +36,12 @@ def test_durations(milliseconds: int) -> None:
     ("seconds", "text"),
     [(0.0001, "0.1ms"), (0.05, "50ms"), (1.5, "1.5s"), (90, "90s"), (1200, "20m"), (3600, "1h")],
 )
-def test_shown_duration(seconds: float, text: str) -> None:
+def test_a_duration_is_formatted_in_a_convenient_unit(seconds: float, text: str) -> None:
     assert units.describe_duration(seconds) == text
 
 
 @given(st.floats(0, 100))
-def test_shares_and_percentages(value: float) -> None:
+def test_shares_and_percentages_accept_an_optional_percent_sign(value: float) -> None:
     assert units.percent(0, 100).parse(f"{value:.6f}") == pytest.approx(value, abs=1e-6)
     assert units.percent(0, 100).parse(f"{value:.6f}%") == pytest.approx(value, abs=1e-6)
     assert units.share().parse(f"{value:.6f}%") == pytest.approx(value / 100, abs=1e-6)
@@ -50,8 +49,9 @@ def test_shares_and_percentages(value: float) -> None:
 
 
 @given(st.integers(), st.integers(0, 50), st.integers(51, 100))
-def test_counts(number: int, least: int, most: int) -> None:
-    """Expect a whole number inside its limits, and a message with them otherwise."""
+def test_a_count_outside_its_range_is_refused_with_the_range(
+    number: int, least: int, most: int
+) -> None:
     allowed = units.count(least, most)
     if least <= number <= most:
         assert allowed.option("--many", str(number)) == number
@@ -69,8 +69,7 @@ def test_count_with_a_single_valid_value() -> None:
 
 
 @given(st.text())
-def test_anything_is_a_value_or_refused(text: str) -> None:
-    """Expect no other error, and no value out of its limits."""
+def test_arbitrary_text_is_either_parsed_within_limits_or_raises_value_error(text: str) -> None:
     for quantity in (units.size(), units.duration(0.1, 10), units.percent(1, 9), units.share()):
         with suppress(ValueError):
             assert 0 <= quantity.parse(text) <= units.LARGEST
@@ -82,7 +81,7 @@ ARABIC = "\N{ARABIC-INDIC DIGIT ONE}"
 @pytest.mark.parametrize(
     "text", ["", " ", "1e999", "inf", "nan", "-1", "0x10", "1_0", ARABIC, "1.5MB"]
 )
-def test_refused(text: str) -> None:
+def test_malformed_numbers_are_refused(text: str) -> None:
     for quantity in (units.size(), units.duration(0.1), units.percent(0, 100), units.share()):
         with pytest.raises(UsageError, match=r"^--option must be .*, got '.*'"):
             quantity.option("--option", text)

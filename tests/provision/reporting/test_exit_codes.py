@@ -1,4 +1,4 @@
-"""Errors of commands: one line for people, one object for programs, and an exit code."""
+"""How a command's errors are printed, as text or JSON, and turned into exit codes."""
 
 from __future__ import annotations
 
@@ -34,34 +34,33 @@ ERRORS = [
 
 
 @pytest.mark.parametrize(("error", "kind", "code", "pattern"), ERRORS)
-def test_errors(
+def test_each_error_has_a_message_a_kind_and_an_exit_code(
     error: BaseException, kind: str, code: int, pattern: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    # If a command fails; expect its message on standard error, and its code
     assert exit_code(fails_with(error)) == code
     out, err = capsys.readouterr()
     assert out == ""
     assert re.fullmatch(f"{pattern}\n", err), err
     message = err.removesuffix("\n")
-    # With --json; expect one object on standard output besides
+    # With --json, the error is also printed to standard output as an object.
     assert exit_code(fails_with(error), as_json=True) == code
     out, err = capsys.readouterr()
     assert json.loads(out) == {"error": {"kind": kind, "message": message}}
     assert err == f"{message}\n"
 
 
-def test_unexpected_errors_can_be_traced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_faultline_debug_lets_unexpected_errors_propagate(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FAULTLINE_DEBUG", "1")
     with pytest.raises(ValueError, match="odd"):
         exit_code(fails_with(ValueError("odd")))
 
 
-def test_a_command_s_own_code() -> None:
+def test_a_commands_own_exit_code_is_returned() -> None:
     assert [exit_code(lambda code=code: code) for code in (0, 1)] == [0, 1]
 
 
-def test_signals_that_come_together_are_one_interruption() -> None:
-    # Given a command that cleans up after Ctrl-C; if who waits for it passes that on besides
+def test_a_second_signal_does_not_interrupt_the_cleanup() -> None:
+    """On Ctrl-C, a parent process may forward its own signal as well."""
     cleaned = []
 
     def command() -> int:
@@ -72,13 +71,12 @@ def test_signals_that_come_together_are_one_interruption() -> None:
             cleaned.append("all")
         return 0
 
-    # Expect it to end as interrupted, and to have cleaned up
     assert exit_code(command) == 130
     assert cleaned == ["all"]
 
 
-def test_an_interruption_within_a_destructor_is_not_lost() -> None:
-    # Given an object that is deleted just when Ctrl-C comes: Python ignores errors of that
+def test_ctrl_c_during_a_destructor_is_not_lost() -> None:
+    """Python ignores exceptions that are raised in `__del__`, including KeyboardInterrupt."""
     program = """
 import signal, time
 from provision.reporting.exit_codes import exit_code
@@ -90,6 +88,5 @@ def command():
     return 0
 raise SystemExit(exit_code(command))
 """
-    # Expect the command to be interrupted all the same
     done = subprocess.run([sys.executable, "-c", program], check=False)
     assert done.returncode == 130

@@ -1,4 +1,4 @@
-"""Lines for people, on a terminal and elsewhere."""
+"""Wrapping and escaping text for terminals and files."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import pty
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -21,25 +22,34 @@ LINE = (
 )
 
 
-def test_no_word_is_broken_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
+def read_and_close(terminal: int) -> bytes:
+    """Return all the output of a pseudo-terminal whose other end has been closed."""
+    output = b""
+    with suppress(OSError):  # Linux reports the end of the output as EIO
+        while chunk := os.read(terminal, 4096):
+            output += chunk
+    os.close(terminal)
+    return output
+
+
+def test_a_terminal_gets_lines_wrapped_between_words(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     terminal, other_end = pty.openpty()
     with os.fdopen(other_end, "w") as out:
         print_text(LINE, out)
-        lines = os.read(terminal, 4096).decode().splitlines()
-    os.close(terminal)
+    lines = read_and_close(terminal).decode().splitlines()
     assert len(lines) == 2
     assert max(map(len, lines)) <= 80
     assert " ".join(lines) == LINE
 
 
-def test_what_is_no_terminal_gets_the_line_as_it_is(tmp_path: Path) -> None:
+def test_lines_written_to_a_file_are_not_wrapped(tmp_path: Path) -> None:
     with (tmp_path / "out").open("w") as out:
         print_text(LINE, out)
     assert (tmp_path / "out").read_text() == LINE + "\n"
 
 
-def test_a_path_is_never_broken_and_an_indent_stays() -> None:
+def test_wrapping_keeps_paths_whole_and_preserves_indentation() -> None:
     path = "/var/tmp/" + "x" * 40
     assert folded(f"  h1/1: {path}: not UTF-8", 30).splitlines() == [
         "  h1/1:",
@@ -53,9 +63,7 @@ def test_a_terminal_gets_no_control_characters() -> None:
     terminal, other_end = pty.openpty()
     with os.fdopen(other_end, "w") as out:
         print_text("\x1b[2Jname\x9b", out, fold=False)
-        line = os.read(terminal, 4096)
-    os.close(terminal)
-    assert line == b"\\x1b[2Jname\\x9b\r\n"
+    assert read_and_close(terminal) == b"\\x1b[2Jname\\x9b\r\n"
 
 
 WORDS = """
@@ -70,8 +78,8 @@ print_text("/in/\\udcff\\u738b")
 
 
 @pytest.mark.parametrize(("encoding", "word"), [("ascii", rb"caf\xe9"), ("latin-1", b"caf\xe9")])
-def test_what_the_locale_lacks_is_escaped(encoding: str, word: bytes) -> None:
-    """Given a table of words, and a file name that is not UTF-8. Expect the name's own bytes."""
+def test_characters_that_the_locale_cannot_encode_are_escaped(encoding: str, word: bytes) -> None:
+    """A file name that is not valid UTF-8 is printed with its original bytes."""
     printed = subprocess.check_output(
         [sys.executable, "-c", WORDS], cwd=CHECKOUT, env={"PYTHONIOENCODING": encoding}, timeout=60
     )

@@ -1,4 +1,4 @@
-"""Files that people write, as editors save them."""
+"""Reading text files in the various encodings that editors use."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from provision.user_files.text_file import parse_toml, read_text
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
-def test_one_text_however_it_is_saved(encoding: str, newline: str, tmp_path: Path) -> None:
+def test_every_unicode_encoding_and_line_ending_gives_the_same_text(
+    encoding: str, newline: str, tmp_path: Path
+) -> None:
     path = tmp_path / "saved.toml"
     path.write_bytes(f"# Höhe{newline}a = 1{newline}".encode(encoding))
     assert read_text(path) == "# Höhe\na = 1\n"
@@ -27,20 +29,21 @@ def test_one_text_however_it_is_saved(encoding: str, newline: str, tmp_path: Pat
         ("a = 1".encode("utf-16")[:-1], "line 1: Byte 0x31 .* UTF-16.* Save"),
     ],
 )
-def test_no_unicode(content: bytes, reason: str, tmp_path: Path) -> None:
+def test_an_undecodable_file_is_refused_with_the_line_number(
+    content: bytes, reason: str, tmp_path: Path
+) -> None:
     path = tmp_path / "saved.toml"
     path.write_bytes(content)
     with pytest.raises(UsageError, match=f"{path}, {reason}"):
         read_text(path)
 
 
-def test_a_mistake_in_toml_is_shown() -> None:
-    # Given a no-break space, which nobody sees
+def test_a_toml_error_reveals_an_invisible_character() -> None:
     with pytest.raises(UsageError, match=r"x.toml .* line 2, column 4\): 'b =\\xa01'"):
         parse_toml("a = 1\nb =\xa01\n", "x.toml")
 
 
-def test_credentials_without_what_shells_need(tmp_path: Path) -> None:
+def test_credentials_are_stripped_of_comments_quotes_and_export(tmp_path: Path) -> None:
     path = tmp_path / "store.env"
     text = """
         # a comment
@@ -62,7 +65,9 @@ def test_credentials_without_what_shells_need(tmp_path: Path) -> None:
         ("KEY='hidden' word", ".*KEY.* closing quote"),
     ],
 )
-def test_credentials_that_may_mean_two_things(line: str, reason: str, tmp_path: Path) -> None:
+def test_malformed_credentials_are_refused_without_showing_the_secret(
+    line: str, reason: str, tmp_path: Path
+) -> None:
     path = tmp_path / "store.env"
     path.write_text(f"A=1\n{line}\n")
     with pytest.raises(UsageError, match=f"{path}, line 2: {reason}") as caught:

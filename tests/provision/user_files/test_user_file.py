@@ -1,4 +1,4 @@
-"""Commands that write where the user says replace regular files, and nothing else."""
+"""Writing to a path that the user chose replaces only a regular file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from provision.user_files import user_file
 from tests.machine import needs_root
 
 
-def test_links_permissions_and_neighbours_stay(tmp_path: Path) -> None:
+def test_writing_preserves_symlinks_permissions_and_neighbouring_files(tmp_path: Path) -> None:
     link, file, neighbour = (tmp_path / name for name in ("link", "file", "file.part"))
     link.symlink_to("file")
     file.touch(0o600)
@@ -24,17 +24,17 @@ def test_links_permissions_and_neighbours_stay(tmp_path: Path) -> None:
     assert set(tmp_path.iterdir()) == {link, file, neighbour}
 
 
-def test_a_pipe_and_a_circle_of_links_are_refused(tmp_path: Path) -> None:
+def test_a_pipe_and_a_symlink_loop_are_refused(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    (tmp_path / "circle").symlink_to("circle")
-    for name in ("pipe", "circle"):
+    (tmp_path / "loop").symlink_to("loop")
+    for name in ("pipe", "loop"):
         with pytest.raises(UsageError, match=name):
             user_file.write(tmp_path / name, b"new")
     assert (tmp_path / "pipe").is_fifo()
 
 
 @needs_root
-def test_root_follows_a_link_with_its_owners_rights(tmp_path: Path) -> None:
+def test_root_follows_a_symlink_with_the_permissions_of_its_owner(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("root's")
     (tmp_path / "link").symlink_to("file")
     os.lchown(tmp_path / "link", 65534, 65534)
@@ -43,7 +43,7 @@ def test_root_follows_a_link_with_its_owners_rights(tmp_path: Path) -> None:
     assert (tmp_path / "file").read_text() == "root's"
 
 
-def test_a_file_called_latest_stays_among_runs(tmp_path: Path) -> None:
+def test_pruning_runs_keeps_a_regular_file_named_latest(tmp_path: Path) -> None:
     (tmp_path / "latest").write_text("mine")
     RunFolders(tmp_path).prune()
     assert (tmp_path / "latest").read_text() == "mine"

@@ -1,181 +1,226 @@
-"""Programs of the user's own, on namespaces and over SSH: provisioned, broken, removed."""
-
-from __future__ import annotations
+"""Provisioning, restarting and diagnosing the user's own programs."""
 
 import tomllib
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any
+from datetime import datetime, timedelta
 
 import pytest
 
-from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
+from provision.host.programs import readiness
+from provision.inventory.model import InventoryError
+from tests.netns import netns_cluster, poll, ssh_cluster
 from tests.provision.build.own_wheels import index
+from tests.provision.support import provision, run_only, wait_for_programs
 
 pytestmark = pytest.mark.cluster
 
-#: Appends a line at each start, and answers with the lines.
-NODE = """
-import http.server, os, sys
+#: A minimal HTTP server that appends a line to the file `starts` whenever it starts.
+SERVER = """
+import os, socket, sys
 with open("starts", "a") as file:
-    file.write(f"{sys.argv[1]} of {os.environ['OF']}\\n")
-class Answer(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.send_response(200)
-        self.end_headers()
-        self.wfile.write(open("starts", "rb").read())
-print("serves", sys.argv[1])
-http.server.ThreadingHTTPServer((sys.argv[2], 7000), Answer).serve_forever()
+    file.write(f"{sys.argv[1]} with peers {os.environ['PEERS']}\\n")
+print("serving", sys.argv[1])
+server = socket.create_server((sys.argv[2], 7000))
+while True:
+    with server.accept()[0] as client:
+        if client.recv(4096):
+            client.sendall(b"HTTP/1.0 200 OK\\r\\n\\r\\n")
 """
-TABLES: dict[str, Any] = {
-    "programs": [
-        {
-            "name": "node",
-            "command": "python3 node.py {host} {address}",
-            "ready": "http:7000/",
-            "environment": {"OF": "{peers:7000}"},
-        }
-    ]
+NODE = {
+    "name": "node",
+    "command": "python3 node.py {host} {address}",
+    "ready": "http:7000/",
+    "environment": {"PEERS": "{peers:7000}"},
 }
-KINDS: dict[str, Callable[..., Any]] = {"netns": netns_cluster, "ssh": ssh_cluster}
 
 
-def starts(cluster: TestCluster, host: str) -> list[str]:
+def starts(cluster, host):
     return (cluster.folder(host) / "programs/node/starts").read_text().splitlines()
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_program_from_its_begin_to_its_end(tmp_path: Path, kind: str) -> None:
-    (tmp_path / "node.py").write_text(NODE)
-    with KINDS[kind](tmp_path, hosts=2, **TABLES) as cluster:
-        cluster.edit(lambda document: document["cluster"].update(counting=False))
-        cluster.fab("provision")
-        poll(lambda: cluster.all_run("h1"))
-        assert list(cluster.programs("h1")) == ["node"]
-        log = cluster.json("logs", "--host", "h1", "--process", "node")["lines"]
-        assert log[0] == "serves h1"
-        again = cluster.json("provision")["hosts"]
-        assert [host["changed"] for host in again.values()] == [0, 0]
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    """Two hosts that run only the program `node`."""
+    folder = tmp_path_factory.mktemp("nodes")
+    (folder / "node.py").write_text(SERVER)
+    with netns_cluster(folder, hosts=2) as cluster:
+        run_only(cluster, NODE)
+        provision(cluster)
+        wait_for_programs(cluster)
+        yield cluster
 
-        # It is killed, paused and stopped by its name.
-        killed = cluster.json("kill", "--host", "h2")["killed"]
-        assert [(hit["host"], hit["target"]) for hit in killed] == [("h2", "node")]
-        cluster.fab("wait-ready")
-        assert starts(cluster, "h2") == ["h2 of 198.18.0.1:7000"] * 2
-        cluster.fab("pause", "--process", "node", "--host", "h1")
-        assert cluster.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
-        cluster.fab("wait-ready", "--timeout", "0", code=1)
-        cluster.fab("resume")
-        cluster.fab("stop", "--all", "--for", "0.5")
-        cluster.fab("wait-ready")
 
-        # A new file restarts it, and its data stay; `restart --empty` deletes them.
-        (tmp_path / "node.py").write_text(NODE.replace("serves", "serves again"))
-        before = len(starts(cluster, "h1"))
-        cluster.fab("provision", "--limit", "h1")
-        assert len(starts(cluster, "h1")) == before + 1
+def test_only_the_users_program_runs_when_counting_is_off(nodes):
+    assert list(nodes.programs("h1")) == ["node"]
+    assert nodes.json("logs", "--host", "h1", "--process", "node")["lines"][0] == "serving h1"
+    assert provision(nodes).changed == 0
+    error = nodes.fab("start-job", "--input", __file__, code=2).stderr
+    assert "counting = false" in error
+    assert "no Redis" in error
+
+
+def test_a_killed_program_is_restarted(nodes):
+    before = starts(nodes, "h2")
+    killed = nodes.json("kill", "--host", "h2")["killed"]
+    assert [(one["host"], one["target"]) for one in killed] == [("h2", "node")]
+    nodes.fab("wait-ready")
+    assert starts(nodes, "h2") == [*before, "h2 with peers 198.18.0.1:7000"]
+
+
+def test_a_paused_program_is_not_ready(nodes):
+    nodes.fab("pause", "--process", "node", "--host", "h1", "--for", "1h")
+    try:
+        assert nodes.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
+        nodes.fab("wait-ready", "--timeout", "0", code=1)
+    finally:
+        nodes.fab("resume")
+
+
+def test_a_stopped_program_starts_again_when_the_fault_expires(nodes):
+    before = len(starts(nodes, "h1"))
+    nodes.fab("stop", "--host", "h1", "--for", "0.5")
+    nodes.fab("wait-ready")
+    assert len(starts(nodes, "h1")) == before + 1
+
+
+def test_a_changed_file_restarts_the_program_and_keeps_its_data(nodes):
+    nodes.path.with_name("node.py").write_text(f"{SERVER}# changed\n")
+    before = {host: len(starts(nodes, host)) for host in ("h1", "h2")}
+    provision(nodes, limit=["h1"])
+    assert len(starts(nodes, "h1")) == before["h1"] + 1
+    assert len(starts(nodes, "h2")) == before["h2"]
+
+
+def test_status_reports_a_crash_loop_while_the_program_is_running(nodes):
+    """The forged crashes are dated tomorrow, so the loop cannot expire during the test."""
+    nodes.fab("restart", "--host", "h1")  # only a program that has exited can be in a loop
+    log = nodes.folder("h1") / "log/supervisord.log"
+    original = log.read_text()
+    tomorrow = f"{datetime.now().astimezone() + timedelta(days=1):%F %T},000"
+    spawned = f"{tomorrow} INFO spawned: 'node' with pid 1\n"
+    exited = f"{tomorrow} WARN exited: node (exit status 7; not expected)\n"
+    log.write_text(original + (spawned + exited) * 3 + spawned)
+    try:
+        (process,) = nodes.json("status", code=1)["hosts"]["h1"]["processes"]
+    finally:
+        log.write_text(original)
+    assert process["state"] == "BACKOFF"
+    assert "exit status 7" in process["detail"]
+    assert "RUNNING" in nodes.fab("status").stdout
+
+
+@pytest.mark.needs("openssh-client", "openssh-server")
+def test_a_program_on_an_ssh_host_can_be_emptied_and_probed(tmp_path):
+    (tmp_path / "node.py").write_text(SERVER)
+    with ssh_cluster(tmp_path, hosts=1) as cluster:
+        run_only(cluster, NODE)
+        provision(cluster)
+        (data := cluster.folder("h1") / "programs/node/data").touch()
         cluster.fab("restart", "--empty")
-        assert starts(cluster, "h1") == ["h1 of 198.18.0.2:7000"]
+        assert not data.exists()
+        assert len(starts(cluster, "h1")) == 1
 
-        refused = cluster.fab("start-job", "--input", "/etc/passwd", code=2).stderr
-        assert "counting = false" in refused
-        assert "no Redis" in refused
-        folder = cluster.folder("h1")
-        cluster.fab("destroy", "--yes")
-        assert not folder.exists()
+        # There is no Redis, so `status` tests the network through the program's port.
+        assert cluster.json("status")["reachability"] == {"h1": {"h1": True}}
+    assert not cluster.folder("h1").exists()
 
 
-def test_a_program_that_does_not_start(tmp_path: Path) -> None:
-    """Expect the reason, without a wait: a file that is not there, and a misspelt program."""
-    programs = [{"name": "node", "command": "pyton3 node.py", "files": ["missing"]}]
-    with netns_cluster(tmp_path, hosts=1, programs=programs) as cluster:
-        cluster.edit(lambda document: document["cluster"].update(counting=False))
-        assert f"{tmp_path}/missing does not exist" in cluster.fab("provision", code=1).stdout
-        # Root may read more than the user who put a link there.
-        (tmp_path / "missing").symlink_to("/etc/shadow")
-        assert "points outside" in cluster.fab("provision", code=1).stdout
-        (tmp_path / "missing").unlink()
-        (tmp_path / "missing").touch()
-        said = cluster.fab("provision", code=1).stdout
-        assert "Could not bring up node: pyton3: no such program on this host" in said
-
-
-#: Its check prints who runs it and where, and asks whether the other program runs.
-ROLES = """
+#: The init of `redis` on h2 fails until h1 responds, and `sentinel` on h1 is not ready until h2
+#: responds. The readiness check of `sentinel` also prints its environment, user, host and folder.
+DEPENDENT_PROGRAMS = """
 [[programs]]
 name = "redis"
 init.h1 = "sh -c 'echo init >> inits'"
-init.others = "sh -c 'echo init >> inits; python3 ask.py {h1}'"
+init.others = "sh -c 'echo init >> inits; bash ask.sh {h1}'"
 command = "python3 node.py {host} {address}"
-environment = { OF = "none" }
+environment = { PEERS = "none" }
 ready.h1 = "http:7000/"
-ready.others = "run:python3 ask.py {address}"
+ready.others = "run:bash ask.sh {address}"
 
 [[programs]]
 name = "sentinel"
 hosts = ["h1"]
 command = "sh -c 'echo started >> {host}.conf; exec sleep 9999'"
 environment = { WORD = "no" }
-ready = "run:sh -c 'echo $WORD $(id -un) $(hostname) $PWD; test ! -e hold && python3 ask.py {h2}'"
+ready = "run:sh -c 'echo $WORD $(id -un) $(hostname) $PWD; test ! -e hold && bash ask.sh {h2}'"
 """
-ASK = "import socket, sys\nsocket.create_connection((sys.argv[1], 7000), 2)\n"
 
 
-def test_programs_that_differ_and_need_each_other(tmp_path: Path) -> None:
-    """Given an init on h2 that fails until h1 answers, and a check on h1 that waits for h2."""
-    for name, text in {"node.py": NODE, "ask.py": ASK, "h1.conf": "shipped\n"}.items():
+def test_programs_can_differ_by_host_and_depend_on_each_other(tmp_path):
+    files = {"node.py": SERVER, "ask.sh": ": </dev/tcp/$1/7000\n", "h1.conf": "shipped\n"}
+    for name, text in files.items():
         (tmp_path / name).write_text(text)
-    with netns_cluster(tmp_path, hosts=2, **tomllib.loads(ROLES)) as cluster:
-        cluster.edit(lambda document: document["cluster"].update(counting=False))
-        cluster.fab("provision")
-        watcher = cluster.folder("h1") / "programs/sentinel"
+    with netns_cluster(tmp_path, hosts=2) as cluster:
+        run_only(cluster, *tomllib.loads(DEPENDENT_PROGRAMS)["programs"])
+        provision(cluster)
+        sentinel = cluster.folder("h1") / "programs/sentinel"
+        assert (cluster.folder("h2") / "programs/redis/inits").read_text() == "init\n"
 
-        # A kill repeats no init, and replaces no file.
-        for name in ("redis", "sentinel"):
-            cluster.fab("kill", "--process", name, "--all")
-        cluster.fab("wait-ready")
-        for host in ("h1", "h2"):
-            assert (cluster.folder(host) / "programs/redis/inits").read_text() == "init\n"
-        poll(lambda: (watcher / "h1.conf").read_text() == "shipped\nstarted\nstarted\n")
+        # The user's `redis` is not treated as the word count's Redis.
         assert "counting = false" in cluster.fab("wipe-redis", "--yes", code=2).stderr
 
-        (watcher / "hold").touch()
+        # A kill neither repeats the init command nor restores the shipped files.
+        for name in ("redis", "sentinel"):
+            cluster.fab("kill", "--process", name, "--host", "h1")
+        poll(lambda: (sentinel / "h1.conf").read_text() == "shipped\nstarted\nstarted\n")
+        cluster.fab("wait-ready")
+        assert (cluster.folder("h1") / "programs/redis/inits").read_text() == "init\n"
+
+        # A failing readiness check is reported with its output.
+        (sentinel / "hold").touch()
         reason = cluster.json("status", code=1)["hosts"]["h1"]["not_ready"]["sentinel"]
-        user = cluster.inventory.worker_user
-        assert f"exit code 1: no {user} h1 {watcher}" in reason
-        cluster.fab("restart", "--empty")
-        poll(lambda: (watcher / "h1.conf").read_text() == "shipped\nstarted\n")
+        assert f"exit code 1: no {cluster.inventory.worker_user} h1 {sentinel}" in reason
+
+        cluster.fab("restart", "--empty", "--host", "h1")
+        poll(lambda: (sentinel / "h1.conf").read_text() == "shipped\nstarted\n")
 
 
-def test_a_program_that_needs_a_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Expect its own words and the remedy, and with `pip` that it runs."""
+@pytest.fixture(scope="module")
+def scratch(tmp_path_factory):
+    """One host, for tests that each provision their own version of the program `node`."""
+    folder = tmp_path_factory.mktemp("scratch")
+    (folder / "node.py").write_text(SERVER)
+    with netns_cluster(folder, hosts=1) as cluster:
+        yield cluster
+
+
+def test_shell_syntax_in_a_command_is_refused(scratch):
+    run_only(scratch, NODE | {"command": "python3 node.py > log"})
+    with pytest.raises(InventoryError, match=r"sh -c '\.\.\.'"):
+        provision(scratch)
+
+
+def test_a_missing_package_is_diagnosed_and_can_be_installed_with_pip(
+    scratch, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(readiness, "ALONE_SECONDS", 0)
     index(tmp_path, monkeypatch, {"colours": []})
-    (tmp_path / "node.py").write_text(f"import colours\n{NODE}")
-    with netns_cluster(tmp_path, hosts=1, **TABLES) as cluster:
+    scratch.path.with_name("colourful.py").write_text(f"import colours\n{SERVER}")
+    program = NODE | {"command": "python3 colourful.py {host} {address}"}
+    environments = scratch.folder("h1").parent / "env"
 
-        def write(**keys: Any) -> None:
-            cluster.edit(lambda document: document["programs"][0].update(keys))
+    run_only(scratch, program)
+    output = provision(scratch, failing=["h1"]).output
+    assert "keeps exiting" in output
+    assert "ModuleNotFoundError: No module named 'colours'" in output
+    assert "the system's packages" in output
+    assert 'Set pip = ["colours"]' in output
 
-        cluster.edit(lambda document: document["cluster"].update(counting=False))
-        write(command="python3 node.py {host} {address} > log")
-        assert "sh -c '...'" in cluster.fab("provision", code=2).stderr
-        write(command="python3 node.py {host} {address}")
-        said = cluster.fab("provision", code=1).stdout
-        assert "keeps exiting" in said
-        assert "ModuleNotFoundError: No module named 'colours'" in said
-        assert "the system's packages" in said
-        assert 'Set pip = ["colours"]' in said
+    run_only(scratch, program | {"pip": ["colors"]})
+    assert 'node: pip = ["colors"]: ' in provision(scratch, failing=["h1"]).output
 
-        write(pip=["colors"])
-        assert 'node: pip = ["colors"]: ' in cluster.fab("provision", code=1).stdout
-        write(pip=["colours"])
-        environments = cluster.folder("h1").parent / "env"
-        assert cluster.json("provision", "--check")["hosts"]["h1"]["changed"]
-        assert not list(environments.glob("pip-*"))
-        cluster.fab("provision")
-        assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0
+    run_only(scratch, program | {"pip": ["colours"]})
+    assert provision(scratch, check=True).changed
+    assert not list(environments.glob("pip-*"))
+    provision(scratch)
+    assert provision(scratch).changed == 0
 
-        write(pip=[])
-        (tmp_path / "node.py").write_text(NODE)
-        cluster.fab("provision")
-        assert not list(environments.glob("pip-*"))
+    # The package's environment is removed once no program needs it.
+    run_only(scratch, NODE)
+    provision(scratch)
+    assert not list(environments.glob("pip-*"))
+
+
+def test_a_misspelt_command_is_reported(scratch):
+    run_only(scratch, NODE | {"command": "pyton3 node.py"})
+    output = provision(scratch, failing=["h1"]).output
+    assert "Could not bring up node: pyton3: no such program on this host" in output

@@ -1,4 +1,4 @@
-"""When a wait gives up a program that ends again and again."""
+"""When to stop waiting for a program that keeps exiting."""
 
 from __future__ import annotations
 
@@ -7,20 +7,23 @@ import pytest
 from provision.agent.programs.ready import NotReady
 from provision.host.programs.readiness import Watch
 
-#: The seconds at which supervisord starts a program that ends at once.
+#: When supervisord starts a program that exits immediately, in seconds from the first start.
 STARTS = (0, 1, 3, 6, 10, 15, 21, 28, 36, 45, 55)
 
 
 @pytest.mark.parametrize(
-    ("peer", "ready_at", "given_up"),
+    ("peer", "ready_at", "broken_at"),
     [
         ("before", 0, 10),
-        ("before", 30, 45),  # it may have waited for that one
+        ("before", 30, 45),  # the program may have been waiting for this peer
         ("node", 60, None),
         ("after", 60, 21),
     ],
 )
-def test_it_gets_time_while_a_peer_starts(peer: str, ready_at: int, given_up: int | None) -> None:
+def test_a_crashing_program_gets_more_time_while_a_peer_is_starting(
+    peer: str, ready_at: int, broken_at: int | None
+) -> None:
+    """The peer is listed before or after `node` in the inventory, or is `node` on another host."""
     watch = Watch(["before", "node", "after"], 0)
 
     def is_broken(now: int) -> bool:
@@ -30,4 +33,4 @@ def test_it_gets_time_while_a_peer_starts(peer: str, ready_at: int, given_up: in
         others = {"h1": {peer: starting}} if now < ready_at else {}
         return watch.broken(reasons | others, now) == {("h2", "node")}
 
-    assert next(filter(is_broken, range(60)), None) == given_up
+    assert next(filter(is_broken, range(60)), None) == broken_at

@@ -1,4 +1,4 @@
-"""A program's files: which are sent, when they are unpacked, and when `init` runs."""
+"""Which of a program's files are sent to hosts, when they are unpacked, and when `init` runs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from provision.inventory.command_lines import split
 
 
 class Node:
-    """`source` is the inventory's folder, `folder` the program's."""
+    """A user's program. `source` is the inventory's folder, and `folder` is the program's own."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.source, self.folder = root, root / "source", root / "folder"
@@ -31,7 +31,7 @@ class Node:
         (self.root / "files.tar").write_bytes(archive("node", [], ["."], self.source, "/data"))
 
     def start(self, init: str = "", code: int = 0) -> dict[str, str]:
-        """Prepare the folder, and return its files."""
+        """Prepare the program's folder as its start script does, and return the files in it."""
         words = [self.root / "state", self.root / "files.tar", *["sh", "-c", init] * bool(init)]
         command = [sys.executable, "-I", prepare.__file__, *words]
         assert subprocess.run(command, cwd=self.folder, check=False).returncode == code
@@ -67,12 +67,14 @@ def sent(node: Node, line: str, *files: str) -> list[str]:
         '''run "it's ./a.conf"''',
     ],
 )
-def test_a_file_that_a_command_names_is_sent(node: Node, line: str) -> None:
+def test_a_file_mentioned_in_the_command_is_sent(node: Node, line: str) -> None:
     node.ship(**{"a.conf": "", "conf": ""})
     assert sent(node, line) == ["a.conf"]
 
 
-def test_a_linked_folder_is_sent_or_refused(node: Node) -> None:
+def test_a_symlinked_folder_is_sent_unless_it_is_a_loop_or_outside_the_inventorys_folder(
+    node: Node,
+) -> None:
     (node.source / "lib").mkdir()
     (node.source / "common").mkdir()
     (node.source / "common/a").touch()
@@ -86,7 +88,20 @@ def test_a_linked_folder_is_sent_or_refused(node: Node) -> None:
             sent(node, "run", "lib")
 
 
-def test_only_a_changed_file_is_replaced(node: Node) -> None:
+def test_a_listed_file_must_exist(node: Node) -> None:
+    with pytest.raises(PreconditionError, match=f"{node.source}/missing does not exist"):
+        sent(node, "run", "missing")
+
+
+def test_a_listed_symlink_must_not_point_outside_the_inventorys_folder(node: Node) -> None:
+    """Provisioning runs as root, and could leak a file that the link's owner cannot read."""
+    (node.root / "secret").touch()
+    (node.source / "link").symlink_to(node.root / "secret")
+    with pytest.raises(PreconditionError, match="points outside"):
+        sent(node, "run", "link")
+
+
+def test_a_file_that_the_program_modified_is_replaced_only_by_a_new_version(node: Node) -> None:
     node.ship(a="1", b="1")
     assert node.start() == {"a": "1", "b": "1"}
     node.write(a="own", b="own")
@@ -97,8 +112,8 @@ def test_only_a_changed_file_is_replaced(node: Node) -> None:
     assert node.start() == {"a": "1", "b": "2"}
 
 
-def test_a_folder_without_a_record_keeps_what_the_program_wrote(node: Node) -> None:
-    """Given a folder into which an earlier version has unpacked the files by tar."""
+def test_upgrading_from_an_older_version_keeps_the_files_that_the_program_wrote(node: Node) -> None:
+    """Older versions unpacked the files with tar, and kept no record of them."""
     node.ship(state="1", code="1")
     subprocess.run(["tar", "-xf", node.root / "files.tar"], cwd=node.folder, check=True)
     node.write(state="own")
@@ -107,7 +122,7 @@ def test_a_folder_without_a_record_keeps_what_the_program_wrote(node: Node) -> N
 
 
 @pytest.mark.parametrize(("end", "code"), [("exit 3", 1), ("kill -9 $PPID", -9)])
-def test_an_init_that_does_not_finish_leaves_nothing(node: Node, end: str, code: int) -> None:
+def test_an_unfinished_init_is_rolled_back_and_retried(node: Node, end: str, code: int) -> None:
     node.ship(a="1")
     node.start(f"echo half >> a; touch half; {end}", code)
     assert node.start("printf x >> made") == {"a": "1", "made": "x"}
@@ -115,7 +130,7 @@ def test_an_init_that_does_not_finish_leaves_nothing(node: Node, end: str, code:
 
 
 def test_init_runs_once_for_each_empty_folder(node: Node) -> None:
-    """Given an init that is added later, needs an empty folder, and leaves it empty."""
+    """This init is added after the first start. It needs an empty folder, and leaves it empty."""
     node.ship()
     node.start()
     for runs in ("x", "xx"):

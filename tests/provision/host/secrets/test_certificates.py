@@ -1,4 +1,7 @@
-"""Which keys and certificates the hosts get. Hosts are directories, and OpenSSL is the checker."""
+"""Which keys and certificates each host gets.
+
+Hosts are plain folders, and OpenSSL verifies them.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +39,7 @@ class Cluster:
         self.pending: frozenset[str] = frozenset()
         self.fetched: list[str] = []
         self.notes: list[str] = []
+        self.contexts: dict[tuple[object, ...], ssl.SSLContext] = {}
 
     def etc(self, name: str) -> Path:
         return Path(self.inventory.folder(self.inventory.host(name)), "etc")
@@ -57,7 +61,7 @@ class Cluster:
         return Path(path).read_bytes()
 
     def provision(self, *limit: str, down: str = "", stop_after: int = -1) -> list[tuple[str, str]]:
-        """Write the planned files, and return the host and name of each."""
+        """Write the planned files, and return a (host, file name) pair for each."""
         facts = {host: self.facts(host.name) for host in self.inventory.hosts if host.name != down}
         hosts = [host for host in facts if host.name in (limit or ALL)]
         written: list[tuple[str, str]] = []
@@ -75,20 +79,24 @@ class Cluster:
         return written
 
     def context(self, name: str, protocol: int, key: str) -> ssl.SSLContext:
-        context = ssl.SSLContext(protocol)
-        context.verify_mode, context.verify_flags = ssl.CERT_REQUIRED, ssl.VERIFY_X509_STRICT
-        context.load_verify_locations(self.etc(name) / CA)
-        context.load_cert_chain(self.etc(name) / HOST, self.etc(name) / key)
-        return context
+        """Return a host's TLS context. Loading keys is slow, so it is cached by file content."""
+        ca, certificate, private_key = paths = [self.etc(name) / file for file in (CA, HOST, key)]
+        content = (protocol, *(path.read_bytes() for path in paths))
+        if content not in self.contexts:
+            context = self.contexts[content] = ssl.SSLContext(protocol)
+            context.verify_mode, context.verify_flags = ssl.CERT_REQUIRED, ssl.VERIFY_X509_STRICT
+            context.load_verify_locations(ca)
+            context.load_cert_chain(certificate, private_key)
+        return self.contexts[content]
 
     def assert_trust(self) -> None:
         """Complete a strict, mutual handshake between every two hosts."""
+        clients = {name: self.context(name, ssl.PROTOCOL_TLS_CLIENT, CLIENT_KEY) for name in ALL}
+        servers = {name: self.context(name, ssl.PROTOCOL_TLS_SERVER, SERVER_KEY) for name in ALL}
         for source, target in product(self.inventory.hosts, repeat=2):
             up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-            context = self.context(source.name, ssl.PROTOCOL_TLS_CLIENT, CLIENT_KEY)
-            client = context.wrap_bio(down, up, server_hostname=target.address)
-            context = self.context(target.name, ssl.PROTOCOL_TLS_SERVER, SERVER_KEY)
-            server = context.wrap_bio(up, down, server_side=True)
+            client = clients[source.name].wrap_bio(down, up, server_hostname=target.address)
+            server = servers[target.name].wrap_bio(up, down, server_side=True)
             for end in (client, server) * 3:
                 with suppress(ssl.SSLWantReadError):
                     end.do_handshake()
@@ -108,8 +116,10 @@ def test_a_second_run_neither_writes_nor_reads_a_key(hosts: Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_a_damaged_file_is_repaired_locally(hosts: Cluster, tmp_path: Path, name: str) -> None:
-    # Given a file that is missing, empty, truncated, binary, or copied from somewhere else
+def test_a_damaged_file_is_repaired_without_changing_other_hosts(
+    hosts: Cluster, tmp_path: Path, name: str
+) -> None:
+    """The file is missing, empty, truncated, binary, or copied from another cluster or host."""
     other = Cluster(tmp_path / "other")
     other.provision()
     path = hosts.etc("h1") / name
@@ -118,7 +128,6 @@ def test_a_damaged_file_is_repaired_locally(hosts: Cluster, tmp_path: Path, name
         path.unlink()
         if content is not None:
             path.write_bytes(content)
-        # Expect one run to repair it, without touching the other hosts
         assert {host for host, _ in hosts.provision()} <= {"h1"}
         assert (hosts.etc("h1") / CA_KEY).read_bytes() == (hosts.etc("h2") / CA_KEY).read_bytes()
         hosts.assert_trust()
@@ -133,8 +142,7 @@ def test_an_interrupted_run_keeps_its_authority(tmp_path: Path, written: int) ->
     hosts.assert_trust()
 
 
-def test_a_replaced_host_and_a_new_address(hosts: Cluster) -> None:
-    # If h1 is replaced and h2 moves, expect that each can be provisioned alone while h3 is down
+def test_a_replaced_or_moved_host_can_be_provisioned_while_another_is_down(hosts: Cluster) -> None:
     shutil.rmtree(hosts.etc("h1"))
     del hosts.configs["h1"]
     h1, h2, h3 = hosts.inventory.hosts
@@ -151,23 +159,22 @@ def test_a_replaced_host_and_a_new_address(hosts: Cluster) -> None:
 def test_hosts_trust_each_other_throughout_a_renewal(
     hosts: Cluster, days: int, renewed: list[str]
 ) -> None:
-    # Given one host whose clock has moved, if provisioning is interrupted after every file
+    """The clock of h2 is `days` ahead, and provisioning is interrupted after every file."""
     hosts.days_ahead["h2"] = days
     for expected in product(ALL, renewed):
         assert hosts.provision(stop_after=1) == [expected]
-        # Expect old and new certificates to work together, even by this machine's slower clock
         hosts.assert_trust()
     assert hosts.provision() == []
 
 
 def test_the_authority_is_replaced_only_when_no_host_has_its_key(hosts: Cluster) -> None:
-    # Given that only h3 has the right key, expect a refusal while it is down
+    # Only h3 has the right key, so provisioning is refused while h3 is down.
     (hosts.etc("h1") / CA_KEY).write_bytes(certificates.new_key())
     (hosts.etc("h2") / CA_KEY).unlink()
     with pytest.raises(PreconditionError, match=r"h3.*only copy"):
         hosts.provision(down="h3")
     assert hosts.provision() == [("h1", CA_KEY), ("h2", CA_KEY)]
-    # If every copy is damaged, expect a new authority, but only for all hosts at once
+    # When every copy is damaged, a new authority is created, but only for all hosts at once.
     for name in ALL:
         (hosts.etc(name) / CA_KEY).write_text("damaged")
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
@@ -177,14 +184,15 @@ def test_the_authority_is_replaced_only_when_no_host_has_its_key(hosts: Cluster)
 
 
 @pytest.mark.parametrize("on", [True, False])
-def test_all_hosts_switch_together(hosts: Cluster, on: bool) -> None:
-    # Given a changed setting, expect a refusal if a host would be left behind
+def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bool) -> None:
+    # The switch is refused if it would leave a host behind.
     configs = {False: {"servers": ALL}, True: hosts.configs["h1"]}
     hosts.configs = dict.fromkeys(ALL, configs[not on])
     hosts.inventory = replace(hosts.inventory, redis=replace(hosts.inventory.redis, tls=on))
     with pytest.raises(PreconditionError, match="Cannot reach h3"):
         hosts.provision(down="h3")
-    # If an interrupted run has switched h1, expect the same, unless the run can only help
+    # After an interrupted run has switched h1, a partial run is allowed only if it switches more
+    # hosts.
     hosts.configs["h1"] = configs[on]
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
         hosts.provision("h1")
@@ -193,7 +201,7 @@ def test_all_hosts_switch_together(hosts: Cluster, on: bool) -> None:
     assert "h3" in note
 
 
-def test_an_excluded_host_that_has_yet_to_restart_is_named(hosts: Cluster) -> None:
+def test_a_note_names_an_excluded_host_that_still_needs_a_restart(hosts: Cluster) -> None:
     hosts.pending = frozenset({"redis"})
     hosts.provision("h1", "h2")
     (note,) = hosts.notes
