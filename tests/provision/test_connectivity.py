@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 def _short_probes(monkeypatch):
     """Only dropped packets time out, because the kernel answers all other probes immediately."""
     monkeypatch.setattr(survey, "QUICK_SECONDS", 0.1)
-    monkeypatch.setattr(survey, "PATIENT_SECONDS", 0.5)
+    monkeypatch.setattr(survey, "PATIENT_SECONDS", 2.0)
 
 
 @contextmanager

@@ -93,6 +93,7 @@ def test_a_changed_file_restarts_the_program_and_keeps_its_data(nodes):
 def test_status_reports_a_crash_loop_while_the_program_is_running(nodes):
     """The forged crashes are dated tomorrow, so the loop cannot expire during the test."""
     nodes.fab("restart", "--host", "h1")  # only a program that has exited can be in a loop
+    wait_for_programs(nodes)
     log = nodes.folder("h1") / "log/supervisord.log"
     original = log.read_text()
     tomorrow = f"{datetime.now().astimezone() + timedelta(days=1):%F %T},000"
@@ -120,6 +121,7 @@ def test_a_program_on_an_ssh_host_can_be_emptied_and_probed(tmp_path):
         assert len(starts(cluster, "h1")) == 1
 
         # There is no Redis, so `status` tests the network through the program's port.
+        wait_for_programs(cluster)
         assert cluster.json("status")["reachability"] == {"h1": {"h1": True}}
     assert not cluster.folder("h1").exists()
 
