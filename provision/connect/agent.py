@@ -174,7 +174,8 @@ def _sources() -> str:
         for path in (PACKAGES / package).rglob("*.py"):
             name = ".".join(path.relative_to(PACKAGES).with_suffix("").parts)
             sources[name.removesuffix(".__init__")] = path.read_text("utf-8")
-    return base64.b64encode(zlib.compress(json.dumps(sources).encode(), 1)).decode()
+    # `follow` passes this in a command line argument, which Linux limits to 128 KiB.
+    return base64.b64encode(zlib.compress(json.dumps(sources).encode())).decode()
 
 
 def _result(connector: Connector, done: ShellResult) -> Any:
