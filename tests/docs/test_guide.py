@@ -1,148 +1,142 @@
-"""The guide and the page on jobs can be typed from top to bottom, and print what they say.
-
-Typed is what they indent by four blanks, a block at a time in one shell, and what follows `$ ` in
-its fenced blocks, whose next lines are the output: there `...` is anything, numbers are any
-numbers, and `^C` is typed once the command has printed what stands before it. Everything must exit
-with 0. The cluster, the text and the folders are this test's.
-"""
-
-from __future__ import annotations
+"""Follow the documentation as a new user would: run the quickstart, then every example in order."""
 
 import os
-import re
+import pwd
 import signal
 import subprocess
-from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.netns import CHECKOUT, netns_cluster, poll
+from provision.host import namespaces
+from tests.docs.blocks import matches, shell_blocks
+from tests.fab_server import forking_fab
+from tests.netns import CHECKOUT, netns_cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1500)]
-
-#: In the order in which they are typed, on one cluster: the guide destroys it.
+#: The guide comes last, because it destroys the cluster.
 PAGES = ("jobs.md", "guide.md")
 SECONDS = 600
-NUMBER = re.compile(r"\d[\d,.]*( (?:B|kB|MB|GB|s|min|h|d)\b)?")
 
 
-@dataclass
-class Typed:
-    """A block that is typed, at this place; None: its output is not told."""
-
-    place: str
-    script: str
-    output: str | None = None
-
-
-def typed(page: str, text: str) -> Iterator[Typed]:
-    """Yield the blocks to type, in order."""
-    block: Typed | None = None
-    fenced = False
-    for number, line in enumerate(text.splitlines(), 1):
-        if line.startswith("```"):
-            if block:
-                yield block
-            block, fenced = None, not fenced
-        elif fenced and line.startswith("$ "):
-            if block:
-                yield block
-            block = Typed(f"{page}:{number}", line.removeprefix("$ "), "")
-        elif fenced and block:
-            block.output = f"{block.output}{line}\n"
-        elif not fenced and line.startswith("    "):
-            block = block or Typed(f"{page}:{number}", "")
-            block.script += line.removeprefix("    ") + "\n"
-        elif not fenced and block:
-            yield block
-            block = None
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """An unprovisioned cluster like the default one, but quicker to take over lost work."""
+    tables = {"job": {"adopt_after": 3}, "workers": {"lease_seconds": 2}}
+    with netns_cluster(tmp_path_factory.mktemp("guide"), **tables) as cluster:
+        yield cluster
 
 
-def shows(printed: str, output: str) -> bool:
-    """Whether what was printed is output of that kind, but for white space, as the guide folds long
-    lines."""
-    printed, at = " ".join(printed.split()), 0
-    for part in output.split("..."):
-        literal = NUMBER.split(" ".join(part.split()))[::2]
-        pattern = re.compile(NUMBER.pattern.join(re.escape(text) for text in literal))
-        found = pattern.search(printed, at)
-        if not found:
-            return False
-        at = found.end()
-    return True
+@pytest.fixture(scope="module")
+def public():
+    """A directory that the workers can read, with a stand-in for the Bible in kjv/."""
+    with TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as name:
+        Path(name).chmod(0o755)
+        Path(name, "kjv").mkdir()
+        for number in range(4):  # 0.4 MB, with more than 1,000 distinct words
+            lines = (f"the of word{(number + 1) * i % 9973} and the so on" for i in range(3_500))
+            Path(name, f"kjv/{number}.txt").write_text("\n".join(lines))
+        yield Path(name)
 
 
-def test_what_output_is_of_a_kind() -> None:
-    shown = "job big: started\n...\ndone, 42 splits in 1.5 s (2 MB/s)\n"
-    assert shows("job big: started\ndone, 7 splits in 9 min (31.0 kB/s)", shown)
-    assert not shows("job big: started done, 7 parts in 9 min (31.0 kB/s)", shown)
-    assert not shows("done, 7 splits in 9 min (31.0 kB/s) job big: started", shown)
-    assert shows("h1: why", "h1: ...")
+def test_output_may_differ_only_in_numbers_and_omitted_text():
+    expected = "job big: started\n...\ndone, 42 splits in 1.5 s (2 MB/s)\n"
+    assert matches("job big: started\ndone, 7 splits in 9 min (31.0 kB/s)", expected)
+    assert not matches("job big: started done, 7 parts in 9 min (31.0 kB/s)", expected)
+    assert not matches("done, 7 splits in 9 min (31.0 kB/s) job big: started", expected)
+    assert matches("h1: why", "h1: ...")
 
 
-def run(block: Typed, folder: Path, environment: dict[str, str]) -> str:
-    """What the block prints. The test fails unless it exits with 0."""
-    before, interrupted, _ = (block.output or "").partition("^C\n")
-    printed = folder / "printed"
-    with printed.open("w") as out:
-        shell = subprocess.Popen(
-            ["bash", "-e", "-s"],
-            cwd=CHECKOUT,
-            env=environment,
-            stdin=subprocess.PIPE,
-            stdout=out,
+@pytest.mark.cluster
+def test_the_quickstart_can_be_interrupted_and_run_again(cluster, public):
+    def start():
+        return subprocess.Popen(
+            [CHECKOUT / "scripts/quickstart", public / "kjv"],
+            env={**os.environ, "FAULTLINE_INVENTORY": str(cluster.path)},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
             start_new_session=True,
         )
-        assert shell.stdin
-        shell.stdin.write(block.script if not interrupted else f"exec {block.script}")
-        shell.stdin.close()
-        if interrupted:
-            poll(lambda: shows(printed.read_text(), before), SECONDS)
-            os.killpg(shell.pid, signal.SIGINT)
-        code = shell.wait(SECONDS)
-    text = printed.read_text()
-    wanted = 130 if interrupted else 0
-    assert code == wanted, f"{block.place}: exit code {code}\n{block.script}\n{text}"
-    return text
+
+    # Terminate only the shell during provisioning. In the next run, press Ctrl-C during the job.
+    for message, send, number in (
+        ("create the namespace", os.kill, signal.SIGTERM),
+        ("Counting", os.killpg, signal.SIGINT),
+    ):
+        with start() as run:
+            assert any(message in line for line in run.stdout), f"{message!r} was never printed"
+            send(run.pid, number)
+            assert run.wait() == 128 + number
+            survivors = subprocess.run(["pgrep", "-s", str(run.pid)], check=False)
+            assert survivors.returncode == 1
+
+    with start() as run:
+        printed = run.communicate()[0]
+    assert run.returncode == 0, printed
+    assert "matches an independent recount" in printed
 
 
-def test_pages_are_typed_from_top_to_bottom(tmp_path: Path, public_folder: Path) -> None:
-    corpus = public_folder / "kjv"
-    corpus.mkdir()
-    for number in range(4):  # 0.4 MB, with more than 1,000 different words
-        lines = (f"the of word{(number + 1) * i % 9973} and the so on" for i in range(3_500))
-        (corpus / f"{number}.txt").write_text("\n".join(lines))
-    with netns_cluster(tmp_path) as cluster:
-        own = {
-            "/var/tmp/": f"{public_folder}/",  # before paths that begin so
-            "/var/lib/faultline-corpora/kjv": str(corpus),
-            "/var/lib/faultline/lab": f"/var/lib/faultline/{cluster.name}",
-            "fl-lab": f"fl-{cluster.name}",
-            "cluster lab": f"cluster {cluster.name}",
-            "pause-worker --all --for 30": "pause-worker --all --for 10",
-        }
+def examples(cluster, public):
+    """Return the blocks of all pages, adapted to the test's cluster and directories."""
+    replacements = {
+        "/var/tmp/": f"{public}/",  # must come first, because `public` is in /var/tmp itself
+        "/var/lib/faultline-corpora/kjv": f"{public}/kjv",
+        "/var/lib/faultline/lab": f"/var/lib/faultline/{cluster.name}",
+        "fl-lab": f"fl-{cluster.name}",
+        "cluster lab": f"cluster {cluster.name}",
+        "pause-worker --all --for 30": "pause-worker --all --for 4",
+    }
+    blocks = []
+    for page in PAGES:
+        text = (CHECKOUT / "docs" / page).read_text()
+        for old, new in replacements.items():
+            text = text.replace(old, new)
+        blocks += shell_blocks(page, text)
+    return blocks
+
+
+def run_block(block, environment):
+    """Run a block in a new shell and return its output. Every command must succeed."""
+    done = subprocess.run(
+        ["bash", "-e", "-s"],
+        input=block.script,
+        cwd=CHECKOUT,
+        env=environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=SECONDS,
+        check=False,
+    )
+    assert done.returncode == 0, f"{block.location}:\n{block.script}\n{done.stdout}"
+    return done.stdout
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(1500)
+def test_the_examples_print_what_the_pages_show(cluster, public):
+    if not cluster.programs("h1"):  # the quickstart test has not run
+        cluster.fab("provision")
+    blocks, mismatches = examples(cluster, public), []
+    assert len(blocks) > 30
+
+    with forking_fab(CHECKOUT, fork_agents=True) as fab:
         environment = os.environ | {
+            "PATH": f"{fab.parent}:{os.environ['PATH']}",
             "FAULTLINE_INVENTORY": str(cluster.path),
-            "COLUMNS": "200",  # tables fold no names
+            "COLUMNS": "200",  # keeps tables from wrapping names
         }
-        environment["PATH"] = f"{CHECKOUT}/.venv/bin:{environment['PATH']}"
-        blocks = [Typed("as quickstart does", "fab provision\n")]
-        for page in PAGES:
-            text = (CHECKOUT / "docs" / page).read_text()
-            for name, path in own.items():
-                text = text.replace(name, path)
-            blocks += typed(page, text)
-        assert len(blocks) > 30
-        wrong = []
         for block in blocks:
-            printed = run(block, tmp_path, environment)
-            expected = (block.output or "").replace("^C\n", "")
-            if not shows(printed, expected):
-                where = f"{block.place}: {block.script}"
-                wrong.append(f"{where}\nprints\n{printed}\nnot\n{expected}")
-        assert not wrong, "\n".join(wrong)
-        assert not list(public_folder.glob("words*"))
+            if not matches(printed := run_block(block, environment), block.output):
+                mismatches.append(
+                    f"{block.location}: {block.script}\nprints\n{printed}\nnot\n{block.output}"
+                )
+    assert not mismatches, "\n".join(mismatches)
+
+    # The pages end by cleaning up after themselves.
+    assert not list(public.glob("words*"))
+    assert not namespaces.of_cluster(cluster.name)
+    assert not cluster.folder("h1").parent.exists()
+    assert not [user for user in pwd.getpwall() if user.pw_name.startswith(f"fl-{cluster.name}")]

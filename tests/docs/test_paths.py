@@ -1,7 +1,7 @@
-"""Documents name only what exists: paths, modules, links, commands.
+"""Every path, module, link and command that the documentation mentions exists.
 
-Paths and modules are words in inline code and in code blocks that begin with one of the project's
-own folders; besides, names of source files.
+Paths and modules are recognized in inline code and code blocks, if they start with one of the
+project's top-level directories. Bare names of source files are checked too.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ DOCUMENTS = (
     *sorted((CHECKOUT / "docs").rglob("*.md")),
 )
 PACKAGES = sorted(path.parent.name for path in CHECKOUT.glob("*/__init__.py"))
-#: A path of ours begins with one of these.
+#: The project's top-level directories.
 FOLDERS = [*PACKAGES, "bench", "docs", "examples", "labs", "scripts", "supervisor"]
 TASKS = set(fabfile.namespace.task_names)
 
@@ -42,7 +42,7 @@ SUFFIXES = {"json", "toml", "log", "md", "py"}
 
 
 def code(text: str) -> Iterator[str]:
-    """Inline code and the lines of code blocks, fenced or indented by four blanks."""
+    """Yield each piece of inline code, and each line of a fenced or indented code block."""
     fences = re.split(r"^```.*$", text, flags=re.MULTILINE)
     yield from "".join(fences[1::2]).splitlines()
     prose = "\n".join(fences[::2])
@@ -51,7 +51,7 @@ def code(text: str) -> Iterator[str]:
 
 
 def is_module(name: str) -> bool:
-    """Whether the first two parts of a dotted name are a module or a package of ours."""
+    """Return True if a dotted name starts with one of the project's modules or packages."""
     parts = name.split(".")
     path = CHECKOUT.joinpath(*parts[:2])
     if parts[-1] in SUFFIXES:
@@ -62,7 +62,7 @@ def is_module(name: str) -> bool:
 
 
 def missing(text: str, document: Path) -> list[str]:
-    """What ``text`` names that is not there."""
+    """Return the references in ``text`` that point to nothing."""
     found = []
     for line in code(text):
         paths = (p.rstrip(".") for p in PATH.findall(line) if "NAME" not in p)
@@ -84,19 +84,17 @@ def missing(text: str, document: Path) -> list[str]:
 
 
 def anchors(document: Path) -> set[str]:
-    """The names of a page's headings in links, as GitHub makes them."""
+    """Return the link anchors that GitHub generates for a page's headings."""
     headings = re.findall(r"^#+ (.*)$", document.read_text(), flags=re.MULTILINE)
     return {re.sub(r"[^\w -]", "", h.lower()).replace(" ", "-") for h in headings}
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda p: str(p.relative_to(CHECKOUT)))
-def test_what_a_document_names_exists(document: Path) -> None:
-    # Given a document; expect each path, module, link and command in it to exist
+def test_a_document_has_no_broken_references(document: Path) -> None:
     assert missing(document.read_text(), document) == []
 
 
-def test_what_is_missing_is_found() -> None:
-    # Given text that names what is not there, beside what is; expect just the former
+def test_only_broken_references_are_reported() -> None:
     text = """
 Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.md#first-count),
 `wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,
@@ -115,14 +113,12 @@ Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.m
 
 
 def test_readme_lists_every_command() -> None:
-    # Given README's table of commands; expect the tasks that fab knows, and no other
     section = (CHECKOUT / "README.md").read_text().split("## Commands")[1].split("\n## ")[0]
     rows = re.findall(r"^\| (`.*?`) \|", section, flags=re.MULTILINE)
     assert {name for row in rows for name in re.findall(r"`([^`]+)`", row)} == TASKS
 
 
-def test_contributing_names_every_package() -> None:
-    # Given the packages at the top; expect each in the table of places
+def test_contributing_describes_every_package() -> None:
     text = (CHECKOUT / "CONTRIBUTING.md").read_text()
     assert [name for name in PACKAGES if f"`{name}/" not in text] == []
 
@@ -135,7 +131,7 @@ def test_the_glossary_defines_each_term_once() -> None:
     assert len(terms) == len(set(terms))
 
 
-def test_python_md_has_the_keys_of_every_result() -> None:
+def test_the_python_manual_lists_the_keys_of_every_result() -> None:
     text = (CHECKOUT / "docs/python.md").read_text()
     rows = dict(re.findall(r"^\| [^|]+ \| `(\w+)` \| (.+) \|$", text, re.MULTILINE))
     for command in COMMANDS.values():

@@ -1,128 +1,210 @@
-"""A change of durability restarts Redis into another file: what it holds has to be there."""
+"""Redis keeps as much data as docs/replication.md promises for each `durability` setting.
 
-from __future__ import annotations
+The cluster has a single host, so repair cannot hide a loss. The tests are ordered so that the
+setting changes as rarely as possible.
+"""
 
 import os
+import platform
 import shutil
 import signal
-from collections.abc import Callable
-from pathlib import Path
+import sys
 
 import pytest
+from redis import RedisError
 
-from tests.netns import TestCluster, netns_cluster, poll
+from cgroups import processes
+from provision.agent.programs import stopping
+from provision.host.gathering.facts import Facts
+from provision.host.redis_users import USERS
+from provision.host.secrets.passwords import Secrets
+from provision.host.site import Site
+from tests.disks import give_disks
+from tests.end_to_end.support import admin
+from tests.netns import netns_cluster, poll, write_inventory
 
-pytestmark = pytest.mark.cluster
-
-
-def test_results_survive_every_change_of_durability(tmp_path: Path) -> None:
-    # Given a counted job on a single replica, whose input is gone: it could not be counted again
-    tmp_path.chmod(0o755)
-    folder = Path(f"/var/tmp/{tmp_path.name}-durability")
-    folder.mkdir()
-    text = folder / "a.txt"
-    text.write_text("one two two three three three " * 1000)
-    try:
-        with netns_cluster(tmp_path, hosts=1, redis={"checkpoint_seconds": 1}) as cluster:
-            cluster.fab("provision")
-            cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "kept")
-            text.unlink()
-            before = cluster.json("top")
-            assert before["words"][0] == ["three", 3000]
-            # Expect the driver to have begun checkpoints, and status to know what they cost
-            poll(lambda: "h1" in cluster.json("status")["checkpoints"])
-            checkpoint = cluster.json("status")["checkpoints"]["h1"][-1]
-            assert (checkpoint["error"], checkpoint["bytes"] > 0) == ("", True)
-            assert "h1: checkpoint " in cluster.fab("status").stdout
-            for change in ({"durability": "none"}, {"durability": "aof"}):
-                # If the inventory's durability changes
-                cluster.edit(lambda document, c=change: document["redis"].update(c))
-                pid = cluster.programs("h1")["redis"]
-                cluster.fab("provision")
-                # Expect Redis to have been restarted, with all it held
-                assert cluster.programs("h1")["redis"] != pid
-                assert cluster.json("top") == before
-                _save_by_hand(cluster)
-            # If it changes while Redis is down, or all of the host's programs. Expect the same
-            control = f"env/bin/supervisorctl -c {cluster.folder('h1')}/etc/supervisord.conf"
-            for durability, what in (("checkpoint", "shutdown"), ("aof", "stop redis")):
-                cluster.edit(lambda document, d=durability: document["redis"].update(durability=d))
-                cluster.connector("h1").run(f"{cluster.folder('h1')}/{control} {what}")
-                poll(lambda: "redis" not in cluster.programs("h1"))
-                cluster.fab("provision")
-                poll(lambda: "redis" in cluster.programs("h1"))
-                assert cluster.json("top") == before
-    finally:
-        text.unlink(missing_ok=True)
-        folder.rmdir()
+NONE = {"durability": "none"}
+RARE_CHECKPOINTS = {"durability": "checkpoint", "checkpoint_seconds": 3600}
+FREQUENT_CHECKPOINTS = {"durability": "checkpoint", "checkpoint_seconds": 1}
+AOF = {"durability": "aof", "aof_fsync": "always"}
+COUNTS = [["three", 3], ["two", 2], ["one", 1]]
+#: A delay per key that keeps a background save from ever finishing.
+KEY_MICROSECONDS = 600_000_000
 
 
-def _save_by_hand(cluster: TestCluster) -> None:
-    """`fab checkpoint`: what it says, when it fails too. The file is Redis' alone."""
-    dump = cluster.folder("h1") / "redis" / "dump.rdb"
-    durability = cluster.inventory.redis.durability
-    answer = cluster.json("checkpoint", "--host", "h1")
-    assert answer["checkpoints"]["h1"]["bytes"] == dump.stat().st_size
-    assert dump.stat().st_mode & 0o777 == 0o600
-    if durability == "aof":
-        assert "append-only file" in answer["meaning"]
-        # Given that it cannot be written
-        dump.unlink()
-        (dump / "in the way").mkdir(parents=True)
-        said = cluster.fab("checkpoint", code=1).stdout
-        assert "h1: checkpoint failed: Error moving temp DB file" in said
-        shutil.rmtree(dump)
-
-
-def test_a_damaged_append_only_file_is_set_aside_and_filled_again(
-    tmp_path: Path, folder: Path
-) -> None:
-    # Given a counted job on two replicas that append what they do to a file
-    text = folder / "a.txt"
-    text.write_text("one two two three three three " * 1000)
-    with netns_cluster(
-        tmp_path, hosts=2, redis={"durability": "aof"}, workers={"per_host": 1}
-    ) as cluster:
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, public):
+    """A host with a finished job. The input is deleted, so that it cannot be recounted."""
+    folder = tmp_path_factory.mktemp("durability")
+    with netns_cluster(folder, 1, redis=RARE_CHECKPOINTS, workers={"per_host": 1}) as cluster:
+        give_disks(cluster, "128MiB")
         cluster.fab("provision")
+        text = public / "durability.txt"
+        text.write_text("one two two three three three")
         cluster.fab("start-job", "--input", str(text), "--name", "kept")
-        data = cluster.folder("h2") / "redis"
+        text.unlink()
+        yield cluster
 
-        def damage(change: Callable[[bytes], bytes]) -> None:
-            pid = cluster.programs("h2")["redis"]
-            os.kill(pid, signal.SIGSTOP)
-            (file,) = (data / "appendonlydir").glob("*.incr.aof")
-            file.write_bytes(change(file.read_bytes()))
-            os.kill(pid, signal.SIGKILL)
-            poll(lambda: cluster.programs("h2").get("redis") != pid)
 
-        def filled() -> bool:
-            return bool(cluster.json("status")["converged"]) and cluster.all_run("h2")
+def configure(cluster, settings):
+    """Provision these [redis] settings if they are not in use, and check that the job survives."""
+    if all(getattr(cluster.inventory.redis, key) == value for key, value in settings.items()):
+        return
+    before = redis_pid(cluster)
+    cluster.edit(lambda document: document.update(redis=settings))
+    cluster.fab("provision")
+    assert redis_pid(cluster) != before
+    assert cluster.json("top")["words"] == COUNTS
 
-        # If the end of the last command is missing; expect Redis to do without that command
-        damage(lambda content: content[:-3])
-        poll(filled)
-        assert not list(data.glob("*.damaged-*"))
-        # If a power cut has left zeros there, and half a checkpoint; expect the same
-        (data / "temp-1.rdb").touch()
-        damage(lambda content: content[:-3] + bytes(100_000))
-        poll(filled)
-        assert not (data / "temp-1.rdb").exists()
-        # If something else stands in its middle; expect `provision` to keep the file under another
-        # name, and the peer to fill the replica
-        damage(lambda content: content.replace(b"\r\n*", b"\r\nx", 1))
-        log = data.parent / "log/redis.log"
-        poll(lambda: "Bad file format reading the append only file" in log.read_text())
-        shown = cluster.fab("provision", "--limit", "h2").stdout
-        assert f"set the damaged {data}/appendonlydir aside" in shown
-        assert len(list(data.glob("appendonlydir.damaged-*"))) == 1
-        poll(filled)
-        assert cluster.json("verify", "--job", "kept")["verdict"] == "valid"
-        # If that Redis sits out for a while, and its data are to have another form afterwards
-        for change in (
-            {"replication": "single"},
-            {"replication": "crdt", "durability": "checkpoint"},
-        ):
-            cluster.edit(lambda document, c=change: document["redis"].update(c))
-            cluster.fab("provision")
-        # Expect it to take part again
-        assert "redis" in cluster.programs("h2")
+
+def redis_pid(cluster):
+    """Return the PID of Redis, or None if it is down or still loading its data."""
+    try:
+        client = admin(cluster, "h1")
+        return client.ping() and client.info("server")["process_id"]
+    except RedisError:
+        return None
+
+
+def damage_append_only_file(cluster, change):
+    """Kill Redis, and replace the file's contents with ``change(contents)`` before it restarts."""
+    redis = processes.look(redis_pid(cluster))
+    redis.send(signal.SIGSTOP)
+    poll(lambda: processes.look(redis.pid).state == "T")
+    (file,) = (cluster.folder("h1") / "redis/appendonlydir").glob("*.incr.aof")
+    file.write_bytes(change(file.read_bytes()))
+    redis.send(signal.SIGKILL)
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("fault", ["power-cut", "kill-redis"])
+@pytest.mark.parametrize(
+    ("settings", "kept"),
+    [
+        pytest.param(RARE_CHECKPOINTS, {b"saved"}, id="checkpoint"),
+        pytest.param(NONE, {b"saved"}, id="none"),
+        pytest.param(AOF, {b"saved", b"later", b"last"}, id="aof"),
+    ],
+)
+def test_a_crash_loses_only_the_documented_writes(cluster, settings, kept, fault):
+    configure(cluster, settings)
+    key, redis = f"{settings['durability']}:{fault}", admin(cluster, "h1")
+    redis.sadd(key, "saved")
+    cluster.fab("checkpoint")
+    redis.sadd(key, "later")
+    if fault == "power-cut":
+        # Cut the power in the middle of the next checkpoint or log rewrite.
+        redis.config_set("rdb-key-save-delay", KEY_MICROSECONDS)
+        redis.execute_command("BGREWRITEAOF" if settings is AOF else "BGSAVE")
+    redis.sadd(key, "last")
+    before = redis_pid(cluster)
+
+    cluster.fab(fault)
+
+    poll(lambda: redis_pid(cluster) not in (None, before))
+    assert admin(cluster, "h1").smembers(key) == kept
+
+
+@pytest.mark.cluster
+def test_durability_can_change_while_the_host_is_shut_down(cluster):
+    configure(cluster, AOF)
+    supervisord = int((cluster.folder("h1") / "run/supervisord.pid").read_text())
+    os.kill(supervisord, signal.SIGTERM)
+    poll(lambda: not processes.look(supervisord).is_alive)
+    configure(cluster, FREQUENT_CHECKPOINTS)
+
+
+@pytest.mark.cluster
+def test_status_shows_the_checkpoints_that_the_driver_takes(cluster):
+    configure(cluster, FREQUENT_CHECKPOINTS)
+    history = cluster.folder("h1") / "jobs/.checkpoints.json"
+    history.unlink(missing_ok=True)
+    admin(cluster, "h1").incr("changes")
+    poll(history.exists)
+
+    checkpoint = cluster.json("status")["checkpoints"]["h1"][-1]
+    assert checkpoint["error"] == ""
+    assert checkpoint["bytes"] > 0
+    assert "h1: checkpoint " in cluster.fab("status").stdout
+
+
+@pytest.mark.cluster
+def test_durability_can_change_while_redis_is_stopped(cluster):
+    configure(cluster, FREQUENT_CHECKPOINTS)
+    stopping.stop(str(cluster.folder("h1")), ["redis"])
+    configure(cluster, AOF)
+
+
+@pytest.mark.cluster
+def test_checkpoint_writes_a_file_that_only_redis_can_read(cluster):
+    configure(cluster, AOF)
+    answer = cluster.json("checkpoint", "--host", "h1")
+    dump = (cluster.folder("h1") / "redis/dump.rdb").stat()
+    assert answer["checkpoints"]["h1"]["bytes"] == dump.st_size
+    assert dump.st_mode & 0o777 == 0o600
+    assert "append-only file" in answer["meaning"]
+
+
+@pytest.mark.cluster
+def test_a_failed_checkpoint_quotes_the_error_from_redis(cluster):
+    configure(cluster, AOF)
+    dump = cluster.folder("h1") / "redis/dump.rdb"
+    dump.unlink(missing_ok=True)
+    (dump / "obstacle").mkdir(parents=True)
+    try:
+        output = cluster.fab("checkpoint", code=1).stdout
+    finally:
+        shutil.rmtree(dump)
+    assert "h1: checkpoint failed: Error moving temp DB file" in output
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("zeros", [0, 100_000])
+def test_redis_starts_after_a_torn_write_to_the_append_only_file(cluster, zeros):
+    """A power cut can leave half a command, trailing zeros and an unfinished checkpoint."""
+    configure(cluster, AOF)
+    unfinished = cluster.folder("h1") / "redis/temp-1.rdb"
+    unfinished.touch()
+    key, redis, before = f"torn:{zeros}", admin(cluster, "h1"), redis_pid(cluster)
+    redis.sadd(key, "complete")
+    redis.sadd(key, "torn")
+
+    damage_append_only_file(cluster, lambda content: content[:-3] + bytes(zeros))
+
+    poll(lambda: redis_pid(cluster) not in (None, before))
+    assert admin(cluster, "h1").sismember(key, "complete")
+    assert not unfinished.exists()
+
+
+@pytest.mark.cluster
+def test_provision_moves_a_corrupt_append_only_file_aside(cluster):
+    """This loses the shared job, so it must be the last test that uses the cluster."""
+    configure(cluster, AOF)
+    data, log = cluster.folder("h1") / "redis", cluster.folder("h1") / "log/redis.log"
+    admin(cluster, "h1").incr("changes")
+    damage_append_only_file(cluster, lambda content: content.replace(b"\r\n*", b"\r\nx", 1))
+    poll(lambda: "Bad file format reading the append only file" in log.read_text())
+
+    assert f"set the damaged {data}/appendonlydir aside" in cluster.fab("provision").stdout
+
+    assert len(list(data.glob("appendonlydir.damaged-*"))) == 1
+    assert redis_pid(cluster)
+
+
+def test_a_host_that_gets_its_redis_back_is_configured_before_its_data_is_converted(tmp_path):
+    """In "single" mode, h2's wc.json does not list a local Redis, which the conversion needs."""
+    document = {"cluster": {"name": "lab", "connection": "netns", "hosts": 2}}
+    inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
+    site = Site(inventory, inventory.host("h2"), Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
+    facts = Facts(
+        python=sys.version_info[:3],
+        machine=platform.machine(),
+        redis=(7, 0, 15),
+        append_only="yes",
+        config={"replicas": [{"host": "h1"}]},
+    )
+
+    steps = [getattr(action, "reason", "") for action in site.files(facts)]
+
+    conversion = steps.index("convert Redis data for durability = checkpoint")
+    assert any("etc/wc.json" in step for step in steps[:conversion])

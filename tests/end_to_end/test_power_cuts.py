@@ -1,195 +1,152 @@
-"""The word count is exact after power cuts in every phase of a job, and after a full disk."""
-
-from __future__ import annotations
+"""The word count is exact after a power cut in any phase of a job, and after a full disk."""
 
 import json
-import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from itertools import count
-from pathlib import Path
-from random import Random
-from typing import Any
+from contextlib import ExitStack, contextmanager
 
-import psutil
 import pytest
 
-import faultline
 from tests import forked
 from tests.disks import give_disks
-from tests.end_to_end.conftest import Corpus
-from tests.end_to_end.support import JOB_SECONDS, count_of, same, stopped, workers
-from tests.netns import CHECKOUT, TestCluster, netns_cluster, poll
+from tests.end_to_end.support import JOB_SECONDS, count_of, job_files, same
+from tests.netns import CHECKOUT, netns_cluster, poll
 from wc.counts.delta import pack
-from wc.jobs.folder import JobFolder
-from wc.jobs.manifests import manifest_file
 from wc.replication.bases.delta_archive import Archive
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 
-CUTS = 30
-HOSTS = ("h1", "h2", "h3")
-PHASES = ("start", "counting", "compaction", "retraction")
+HOSTS = ("h1", "h2")
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+def cluster(tmp_path_factory):
+    """Two hosts with their own disks. They compact at once, and take checkpoints only on demand."""
     with netns_cluster(
         tmp_path_factory.mktemp("power"),
-        workers={"per_host": 1, "lease_seconds": 1},
-        redis={"checkpoint_seconds": 1, "compact_after": 0},
-        repair={"interval_seconds": 0},  # a program less to start; drivers repair, too
-    ) as found:
-        give_disks(found, "128MiB")
-        found.fab("provision")
-        yield found
+        len(HOSTS),
+        workers={"per_host": 1, "lease_seconds": 2},
+        redis={"checkpoint_seconds": 3600, "compact_after": 0},
+        repair={"interval_seconds": 0},  # the drivers also repair
+    ) as cluster:
+        give_disks(cluster, "128MiB")
+        cluster.fab("provision")
+        yield cluster
 
 
-class PowerCuts:
-    """Cuts the power of one host or of all, at seeded moments of a job's phases."""
-
-    def __init__(self, cluster: TestCluster) -> None:
-        self._cluster, self._api = cluster, faultline.Cluster(cluster.path)
-        self._random = Random(57)
-        #: The number of cuts by phase and number of hosts.
-        self.done: Counter[tuple[str, int]] = Counter()
-
-    def during(
-        self, phase: str, begun: Callable[[str], object], over: Callable[[str], object]
-    ) -> None:
-        """Cut a moment after the phase has begun on a host, unless it is over there by then.
-
-        The processes stand still from that moment on, because a cut takes longer than some phases.
-        """
-        host = self._random.choice(HOSTS)
-        hosts = HOSTS if 3 * self.done[phase, 3] < self.done[phase, 1] else (host,)
-        programs = [program for name in hosts for program in self._programs(name)]
-        deadline = time.monotonic() + JOB_SECONDS
-        while not (begun(host) or over(host)):
-            assert time.monotonic() < deadline, f"no {phase} on {host}"
-            time.sleep(0.001)
-        time.sleep(self._random.uniform(0, 0.01))  # the moment itself, not a wait for one
-        with stopped(programs):
-            if not over(host):
-                self._api.power_cut(host=hosts)
-                self.done[phase, len(hosts)] += 1
-
-    def _programs(self, host: str) -> list[int]:
-        supervisord = int((self._cluster.folder(host) / "run/supervisord.pid").read_text())
-        return [child.pid for child in psutil.Process(supervisord).children()]
+@pytest.fixture
+def files(folder):
+    """Four input files of several splits each."""
+    paths = [folder / f"{number}.txt" for number in range(4)]
+    for number, path in enumerate(paths, 1):
+        path.write_text("".join(f"the word{number * line}\n" for line in range(3000)))
+    return paths
 
 
-@contextmanager
-def repeated(cluster: TestCluster, *words: str) -> Iterator[dict[str, Any]]:
-    """Run a command during the block, and again until it succeeds. Yields its later answer."""
-    answer: dict[str, Any] = {}
-
-    def succeeds() -> bool:
-        done = forked.run(cluster.command(*words, "--json"), CHECKOUT, JOB_SECONDS)
-        assert "Traceback" not in done.stderr
-        answer.update(json.loads(done.stdout))
-        if not done.returncode:
-            return True
-        # A retraction may have been done though its answer was lost.
-        return "No file in job" in answer.pop("error")["message"]
-
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(poll, succeeds, JOB_SECONDS)
-        yield answer
-        running.result()
+def start_job(name, files):
+    return "start-job", "--name", name, "--input", f"{files[0].parent}/*", "--split-size", "4KB"
 
 
-def words_of(files: Iterable[Path]) -> Counter[str]:
+def words_of(files):
     return Counter(word for file in files for word in file.read_text().split())
 
 
-def require_valid(cluster: TestCluster, job: str, files: Iterable[Path]) -> None:
-    def is_valid() -> bool:
-        """A host that was slow to start may still be catching up."""
-        done = forked.run(cluster.command("verify", "--job", job, "--json"), CHECKOUT, JOB_SECONDS)
+def run(cluster, *words):
+    """Run a command that is allowed to fail, as long as it does not crash."""
+    done = forked.run(cluster.command(*words), CHECKOUT, JOB_SECONDS)
+    assert "Traceback" not in done.stderr
+    return done
+
+
+@contextmanager
+def hold_everywhere(cluster, point):
+    with ExitStack() as stack:
+        yield [stack.enter_context(cluster.hold(host, point)) for host in HOSTS]
+
+
+def assert_exact(cluster, job, files):
+    """Wait until the replicas have caught up, and check the counts. They may never be invalid."""
+
+    def is_valid():
+        done = run(cluster, "verify", "--job", job, "--json")
         assert json.loads(done.stdout).get("verdict") != "invalid", done.stdout
-        return not done.returncode
+        return done.returncode == 0
 
     poll(is_valid, JOB_SECONDS)
     assert same(count_of(cluster.json("top", "--job", job, "--limit", "0")), words_of(files))
 
 
-def count_under_cuts(cluster: TestCluster, cuts: PowerCuts, job: str, text: Corpus) -> None:
-    """Count the files and retract one, with a cut in each phase."""
-    folders = {host: JobFolder(cluster.folder(host) / "jobs" / job) for host in HOSTS}
+@pytest.mark.parametrize("hosts", [("h1",), HOSTS], ids=["one host", "all hosts"])
+def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts):
+    """Two jobs run side by side, so that each cut hits two phases."""
+    old, new = f"old-{len(hosts)}", f"new-{len(hosts)}"
+    power_cut = ("power-cut", "--host", ",".join(hosts))
 
-    def has(name: str) -> Callable[[str], bool]:
-        return lambda host: (folders[host].path / name).exists()
+    with ThreadPoolExecutor(1) as pool, ExitStack() as holds:
+        # First cut: the old job is half compacted, and the drivers have yet to start the new one.
+        with hold_everywhere(cluster, "before-trim") as compacting:
+            cluster.fab(*start_job(old, files))
+            for hold in compacting:
+                hold.wait()
+            cluster.fab("checkpoint")
+            # Once the new job starts, h1 commits one batch of it and h2 commits nothing.
+            counting = holds.enter_context(cluster.hold("h1", "after-commit"))
+            holds.enter_context(cluster.hold("h2", "after-claim"))
+            cluster.fab(*start_job(new, files), "--no-wait")
+            cluster.fab(*power_cut)
 
-    def is_folded(host: str) -> bool:
-        return f"{job}: compacted" in (cluster.folder(host) / "log/driver.log").read_text()
+        # Second cut: the new job is half counted, and the old job is retracting a file.
+        watching = pool.submit(run, cluster, "start-job", "--name", new)
+        counting.wait()
+        retracting = holds.enter_context(hold_everywhere(cluster, "before-outcome"))
+        cluster.fab("retract", "--job", old, "--input", str(files[0]), "--no-wait")
+        retracting[0].wait()
+        assert not job_files(cluster, new, "outcome.json")
+        cluster.fab(*power_cut)
+    watching.result()
 
-    def is_revised(host: str) -> bool:
-        return manifest_file.revision(folders[host].manifest_path) > 0
-
-    options = ("--input", text.glob, "--split-size", "4KB", "--top", "all")
-    with repeated(cluster, "start-job", "--name", job, *options) as answer:
-        cuts.during("start", has("."), lambda _: all(map(has("spec.json"), HOSTS)))
-        cuts.during(
-            "counting",
-            lambda host: folders[host].read_progress()[0].get("applied"),
-            has("outcome.json"),
-        )
-        cuts.during("compaction", has("archive.sqlite"), is_folded)
-    assert same(count_of(answer), text.counts)
-    retracted, *others = text.files
-    with repeated(cluster, "retract", "--job", job, "--input", str(retracted)):
-        cuts.during(
-            "retraction",
-            lambda host: has("manifest.next")(host) or is_revised(host),
-            lambda host: is_revised(host) and folders[host].outcome(),
-        )
-    require_valid(cluster, job, others)
+    cluster.fab("start-job", "--name", new)
+    assert_exact(cluster, new, files)
+    assert_exact(cluster, old, files[1:])
+    cluster.fab("delete-job", "--all-but", "0")
 
 
-@pytest.mark.timeout(1200)  # thirty power cuts can take over seven minutes on a busy machine
-def test_counts_are_exact_after_power_cuts_and_a_full_disk(
-    cluster: TestCluster, bible: Corpus
-) -> None:
-    # If jobs lose power; expect each command to succeed, at once or when it is repeated
-    cuts = PowerCuts(cluster)
-    for job in (f"job-{number}" for number in count()):
-        count_under_cuts(cluster, cuts, job, bible)
-        if cuts.done.total() >= CUTS and len(cuts.done) == 2 * len(PHASES):
-            break
-        cluster.fab("delete-job", "--job", job)
-    # Given a job that is counted while all disks are full
-    cluster.fab("wait-ready")
-    retracted, *others = bible.files
-    retract = ("retract", "--job", "full", "--input", str(retracted))
-    with stopped(workers(cluster)):
-        cluster.fab("start-job", "--name", "full", "--input", bible.glob, "--no-wait")
-        # A checkpoint that is under way may make room again, by replacing the last one.
-        fill = ("fill-disk", "--all", "--for", "10m")
-        poll(lambda: cluster.fab(*fill) and "is full" in cluster.fab("top", "--job", "full").stdout)
-    # Expect all its words, and a change to be refused
-    poll(lambda: count_of(cluster.json("top", "--job", "full", "--limit", "0")) == bible.counts)
-    assert "No space left on device" in cluster.fab(*retract, code=2).stderr
-    # If there is room again; expect both to succeed
-    cluster.fab("fill-disk", "--off")
+def test_a_job_is_counted_while_all_disks_are_full(cluster, files):
+    retract = ("retract", "--job", "full", "--input", str(files[0]))
+    # Hold the drivers while the disks fill up, because replacing a file would free some space.
+    with hold_everywhere(cluster, "before-turn") as drivers:
+        cluster.fab(*start_job("full", files), "--no-wait")
+        for hold in drivers:
+            hold.wait()
+        cluster.fab("fill-disk", "--all", "--for", "10m")
+    try:
+        top = ("top", "--job", "full", "--limit", "0")
+        poll(lambda: count_of(cluster.json(*top)) == words_of(files))
+        assert "is full" in cluster.fab("top", "--job", "full").stdout
+        assert "No space left on device" in cluster.fab(*retract, code=2).stderr
+        assert "checkpoint failed" in cluster.fab("checkpoint", code=1).stdout
+    finally:
+        cluster.fab("fill-disk", "--off")
+
     cluster.fab(*retract)
-    require_valid(cluster, "full", others)
+    assert_exact(cluster, "full", files[1:])
 
 
-def test_an_archive_keeps_its_last_transaction(cluster: TestCluster) -> None:
-    """Given SQLite, whose transaction ends when its journal is removed."""
-    archive, deltas = Archive(cluster.folder("h1") / "jobs"), {1: pack({"a": 1}), 2: pack({"b": 2})}
+def test_a_job_can_be_deleted_while_all_disks_are_full(cluster, files):
+    cluster.fab("start-job", "--name", "unwanted", "--input", str(files[0]))
+    cluster.fab("fill-disk", "--all", "--for", "10m")
+    try:
+        assert cluster.json("delete-job", "--job", "unwanted")["deleted"] == ["unwanted"]
+    finally:
+        cluster.fab("fill-disk", "--off")
+    assert "unwanted" not in [job["name"] for job in cluster.json("jobs")["jobs"]]
+
+
+def test_an_archive_keeps_its_last_transaction_after_a_power_cut(cluster):
+    """SQLite commits by deleting its journal, so the deletion has to reach the disk too."""
+    archive = Archive(cluster.folder("h1") / "jobs")
+    deltas = {1: pack({"a": 1}), 2: pack({"b": 2})}
     for seq, delta in deltas.items():
         archive.add("h1", [(seq, delta)])
     cluster.fab("power-cut", "--host", "h1")
     assert archive.get("h1", list(deltas)) == deltas
-
-
-def test_a_job_is_deleted_while_all_disks_are_full(cluster: TestCluster, bible: Corpus) -> None:
-    cluster.fab("wait-ready")
-    cluster.fab("start-job", "--name", "old", "--input", str(bible.files[0]))
-    with faultline.Cluster(cluster.path).fill_disk(all=True):
-        assert cluster.json("delete-job", "--job", "old")["deleted"] == ["old"]
-    assert "old" not in [job["name"] for job in cluster.json("jobs")["jobs"]]

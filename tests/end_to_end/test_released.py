@@ -1,10 +1,11 @@
-"""The commands, options, exit codes and JSON keys of the released commit are all still there."""
+"""Scripts that rely on released commands, options, exit codes and JSON keys keep working."""
 
 from __future__ import annotations
 
 import json
 import shlex
 from collections.abc import Iterator
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -14,15 +15,17 @@ import pytest
 import fabfile
 import faultline
 from faultline import results
-from tests.netns import netns_cluster
+from tests.fab_server import forking_fab
+from tests.netns import CHECKOUT, netns_cluster
 
 LINES = Path(__file__).with_name("released.txt").read_text().splitlines()
-#: A counting cluster that also has a program of the user's own.
+#: The session needs both the word count and a user's program.
 TABLES: dict[str, Any] = {
     "programs": [{"name": "node", "command": "sleep 3000"}],
     "workers": {"per_host": 1},
+    "repair": {"interval_seconds": 0},
 }
-#: The result types that the released commit had below faultline.control.
+#: The result types that were released in the package faultline.control.
 MOVED_TYPES = {
     "operations.checkpoint": "Checkpoints",
     "operations.connect": "Place",
@@ -43,12 +46,13 @@ MOVED_TYPES = {
 }
 
 
-def rows(mark: str) -> list[list[str]]:
-    return [line.removeprefix(mark).split(" -> ") for line in LINES if line.startswith(mark)]
+def rows(prefix: str) -> list[list[str]]:
+    """Return the fields of each line in released.txt that starts with ``prefix``."""
+    return [line.removeprefix(prefix).split(" -> ") for line in LINES if line.startswith(prefix)]
 
 
 def keys(value: Any, path: str = "") -> Iterator[str]:
-    """Yield the path of each key, such as hosts.h1.ok. Lists add nothing to it."""
+    """Yield the path of each key, such as hosts.h1.ok. List indexes are omitted."""
     if isinstance(value, dict):
         for key, item in value.items():
             yield f"{path}{key}"
@@ -66,7 +70,7 @@ def write_files(folder: Path) -> None:
     history.save(folder / "history.jsonl")
 
 
-def test_commands_and_options() -> None:
+def test_released_commands_and_options_still_exist() -> None:
     contexts = {context.name: context for context in fabfile.namespace.to_contexts()}
     for name, options in rows("fab "):
         flags = contexts[name].flags.items()
@@ -82,9 +86,12 @@ def test_result_types_keep_their_import_paths(module: str) -> None:
 
 
 @pytest.mark.cluster
-def test_exit_codes_and_keys(folder: Path, tmp_path: Path) -> None:
+def test_released_commands_keep_their_exit_codes_and_json_keys(
+    folder: Path, tmp_path: Path
+) -> None:
     write_files(folder)
-    with netns_cluster(tmp_path, **TABLES) as cluster:
+    with netns_cluster(tmp_path, **TABLES) as hosts, forking_fab(CHECKOUT, fork_agents=True) as fab:
+        cluster = replace(hosts, program=(str(fab),))
         for line, code, expected in rows("$ "):
             words = shlex.split(line.replace("DIR", str(folder)))
             answer = json.loads(cluster.fab(*words, "--json", code=int(code)).stdout)

@@ -1,73 +1,151 @@
-"""A primary with replicas and Sentinels as a person has it: provisioned, killed, cut off, read."""
+"""A provisioned cluster in "wait" mode, with a primary, two replicas and three Sentinels."""
 
-from __future__ import annotations
-
-import json
+import os
+import signal
 import stat
-from pathlib import Path
-from typing import Any
 
 import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
-from tests import forked
-from tests.end_to_end.conftest import WORKERS
-from tests.netns import FAB_SECONDS, TestCluster, netns_cluster, poll
+from tests.end_to_end import tls
+from tests.end_to_end.support import start
+from tests.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 
-
-def primary(cluster: TestCluster) -> str:
-    """The primary's host, once two replicas follow it and all Sentinels answer."""
-    servers: dict[str, dict[str, Any]] = {}
-
-    def settled() -> bool:
-        # Its exit code is 1 as long as no primary answers.
-        said = forked.run(cluster.command("status", "--json"), cluster.checkout, FAB_SECONDS)
-        servers.update({row["host"]: row for row in json.loads(said.stdout)["servers"]})
-        roles = sorted(row["role"] for row in servers.values())
-        sentinels = [row["sentinel"] for row in servers.values()]
-        return roles == ["primary", "replica", "replica"] and all(sentinels)
-
-    poll(settled)
-    return next(name for name, row in servers.items() if row["role"] == "primary")
+HOSTS = ("h1", "h2", "h3")
 
 
-def test_a_primary_is_killed_and_cut_off(tmp_path: Path, folder: Path) -> None:
-    words = "one two two three three three "
-    for number in range(12):
-        (folder / f"{number}.txt").write_text(words * 100)
-    job = ("start-job", "--input", f"{folder}/*.txt", "--name")
-    with netns_cluster(tmp_path, workers=WORKERS, redis={"replication": "wait"}) as cluster:
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("sentinel")
+    workers = {"per_host": 1, "lease_seconds": 2}
+    with netns_cluster(folder, workers=workers, redis={"replication": "wait"}) as cluster:
         cluster.fab("provision")
-        first = primary(cluster)
-        # Expect the password of servers among themselves to be where others cannot read it
-        password = (cluster.folder("h1") / "etc/secrets/peer").read_text()
-        working = cluster.folder("h1") / "sentinel"
-        assert stat.S_IMODE(working.stat().st_mode) == 0o700
-        assert working.owner() == cluster.inventory.redis_user
-        assert password in (working / "redis.conf").read_text()
-        for log in (cluster.folder("h1") / "log").iterdir():
-            assert password not in log.read_text()
-        # And what has no meaning here to be refused
-        assert "write_quorum" in cluster.fab(*job, "x", "--write-quorum", "2", code=2).stderr
-        assert "--every" in cluster.fab("kill-redis", "--primary", "--every", "2", code=2).stderr
-        # If the primary is killed, expect a job to wait for the failover and to be right
-        assert cluster.json("kill-redis", "--primary")["killed"][0]["host"] == first
-        cluster.fab(*job, "killed")
-        assert cluster.json("verify")["verdict"] == "valid"
-        # And another to be the primary, not on the driver's host, which could reach no other when
-        # cut off. Where the Sentinels are too slow to choose one, the old one is it again.
-        for _ in range(3):
-            if (second := primary(cluster)) != "h1":
-                break
-            cluster.fab("kill-redis", "--primary")
-        assert second != "h1"
-        # And nothing to be put right afterwards
-        assert all(not host["changed"] for host in cluster.json("provision")["hosts"].values())
-        # If the new one is cut off, expect the others to go on without it, and it to follow later
-        cluster.fab("partition", "--isolate", second, "--for", "600")
-        cluster.fab(*job, "cut")
+        yield cluster
+
+
+def replication_info(cluster, host):
+    """Return INFO REPLICATION, or {} if Redis is down. The Unix socket works with TLS too."""
+    folder = cluster.folder(host)
+    try:
+        with redis.Redis(
+            unix_socket_path=str(folder / "redis/reader.sock"),
+            username="admin",
+            password=(folder / "etc/secrets/admin").read_text().strip(),
+            protocol=2,
+            retry=Retry(NoBackoff(), 0),
+        ) as client:
+            return client.info("replication")
+    except redis.RedisError:
+        return {}
+
+
+def await_primary(cluster):
+    """Wait until there is one primary and both replicas are in sync. Return the primary's host."""
+    primaries = []
+
+    def is_settled():
+        infos = {host: replication_info(cluster, host) for host in HOSTS}
+        primaries[:] = [host for host in HOSTS if infos[host].get("role") == "master"]
+        links = [info.get("master_link_status") for info in infos.values()]
+        return len(primaries) == 1 and links.count("up") == 2
+
+    poll(is_settled)
+    return primaries[0]
+
+
+def count_without_the_primary(cluster, folder, job):
+    """Kill the primary and keep it down until a job has finished, which forces a failover."""
+    primary = await_primary(cluster)
+    assert cluster.json("kill-redis", "--primary", "--for", "600")["killed"][0]["host"] == primary
+    path = tls.write_input(folder, job)
+    assert cluster.json("start-job", "--input", str(path), "--name", job)["words"] == tls.COUNTS
+    cluster.fab("start-redis", "--host", primary)
+    assert await_primary(cluster) != primary
+
+
+def test_status_lists_the_servers_and_their_roles(cluster):
+    await_primary(cluster)
+    servers = cluster.json("status")["servers"]
+    assert sorted(server["role"] for server in servers) == ["primary", "replica", "replica"]
+    assert all(server["sentinel"] for server in servers)
+
+
+def test_only_redis_can_read_the_replication_password(cluster):
+    password = (cluster.folder("h1") / "etc/secrets/peer").read_text()
+    working = cluster.folder("h1") / "sentinel"
+    assert password in (working / "redis.conf").read_text()
+    assert stat.S_IMODE(working.stat().st_mode) == 0o700
+    assert working.owner() == cluster.inventory.redis_user
+    for log in (cluster.folder("h1") / "log").iterdir():
+        assert password not in log.read_text()
+
+
+def test_a_job_cannot_set_its_own_write_quorum(cluster, folder):
+    path = tls.write_input(folder, "refused")
+    refused = cluster.fab("start-job", "--input", str(path), "--write-quorum", "2", code=2)
+    assert "write_quorum" in refused.stderr
+
+
+def test_the_primary_cannot_be_killed_repeatedly(cluster):
+    assert "--every" in cluster.fab("kill-redis", "--primary", "--every", "2", code=2).stderr
+
+
+def test_a_job_waits_for_the_failover_after_the_primary_is_killed(cluster, folder):
+    count_without_the_primary(cluster, folder, "killed")
+    assert cluster.json("verify")["verdict"] == "valid"
+    # Provisioning must not try to undo the failover.
+    assert not any(host["changed"] for host in cluster.json("provision")["hosts"].values())
+
+
+def test_an_isolated_primary_is_replaced_and_rejoins_as_a_replica(cluster, folder):
+    if await_primary(cluster) == "h1":  # h1 runs the only driver, so it must not be isolated
+        count_without_the_primary(cluster, folder, "moved")
+    primary = await_primary(cluster)
+
+    cluster.fab("partition", "--isolate", primary, "--for", "600", "--unmeasured")
+    try:
+        cluster.fab("start-job", "--input", str(tls.write_input(folder, "cut")), "--name", "cut")
+    finally:
         cluster.fab("heal")
-        assert primary(cluster) != second
-        assert cluster.json("verify")["verdict"] == "valid"
-        assert dict(cluster.json("top")["words"]) == {"one": 1200, "two": 2400, "three": 3600}
+
+    assert await_primary(cluster) != primary
+    assert cluster.json("verify")["verdict"] == "valid"
+    assert cluster.json("top")["words"] == tls.COUNTS
+
+
+def interrupt_the_switch_to_tls(cluster, replica):
+    """Start turning TLS on, but let the change reach only the host ``replica``."""
+    tls.set_tls(cluster, True)
+    obstacles = [cluster.folder(host) / "etc/tls" for host in HOSTS if host != replica]
+    for path in obstacles:
+        path.touch()
+    with start(cluster, command="provision") as provision:
+        try:
+            poll(lambda: "with TLS" in (cluster.folder(replica) / "log/redis.log").read_text())
+        finally:
+            os.killpg(provision.pid, signal.SIGINT)
+    for path in obstacles:
+        path.unlink()
+
+
+@pytest.mark.needs("tcpdump")
+def test_an_interrupted_switch_to_tls_can_be_completed_and_encrypts_failovers(cluster, folder):
+    # A replica that switches early must stay down, or it could be promoted with stale data.
+    replica = "h2" if await_primary(cluster) == "h3" else "h3"
+    interrupt_the_switch_to_tls(cluster, replica)
+    tls.count_once(cluster, folder, "plain")
+    assert not (cluster.folder(replica) / "redis/reader.sock").exists()
+
+    tls.switch_during_a_job(cluster, folder, tls=True)
+
+    with tls.eavesdrop(cluster) as seen:
+        count_without_the_primary(cluster, folder, "hidden")
+    assert not seen
+    settings = cluster.inventory.redis
+    assert tls.open_ports(cluster) == {settings.port, settings.sentinel_port}
+    tls.assert_requires_a_certificate(cluster, settings.sentinel_port)
+    assert cluster.json("top", "--job", "plain")["words"] == tls.COUNTS

@@ -1,30 +1,19 @@
 """Map-reduce jobs that an older version started keep that version's rules after an upgrade."""
 
-from __future__ import annotations
-
 import os
 import signal
-from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
-from tests.end_to_end.support import (
-    admin,
-    applied,
-    ended,
-    job_files,
-    start,
-    until,
-)
-from tests.end_to_end.test_map_reduce import options, parts
-from tests.end_to_end.test_upgrade import tree_of
-from tests.netns import netns_cluster
+from tests.end_to_end.old_versions import old_version
+from tests.end_to_end.support import admin, applied, ended, job_files, start
+from tests.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 
 #: The last release whose map-reduce jobs had no version.
 RELEASE = "fa479e8b199800f9f54498f59a35a79a8be50c2d"
+#: An app that blocks in the phase `wait_in` until the file `gate` exists.
 APP = r"""
 import json, os, time
 
@@ -48,47 +37,57 @@ def reduce(key, values):
 """
 
 
-def test_half_finished_jobs_survive_an_upgrade(folder: Path, tmp_path: Path) -> None:
+def options(cluster, folder, name):
+    """Return the options for a job. The jobs "map" and "reduce" block in the phase of that name."""
+    words = ["--engine", "cluster", "--name", name, "--no-speculation"]
+    words += ["--input", f"{folder}/*.txt", "--output", str(folder / name)]
+    if name == "bundled":
+        return [*words, "--app", "sort"]
+    words += ["--app", os.path.relpath(folder / "app.py", cluster.checkout), "--reduces=3"]
+    return [*words, "--arg=unit=kg", "--arg", f"wait_in={name}", "--arg", f"gate={folder}/gate"]
+
+
+def parts(output):
+    return {path.name: path.read_bytes() for path in output.iterdir()}
+
+
+def test_half_finished_jobs_survive_an_upgrade(folder, tmp_path):
     (folder / "app.py").write_text(APP)
     (folder / "0.txt").write_text("10\n0.5\n")
     (folder / "1.txt").write_text("2.5\n3\n")
-    with netns_cluster(tmp_path, 1, workers={"per_host": 3, "lease_seconds": 2}) as new:
-        old = replace(new, checkout=tree_of(RELEASE, tmp_path))
+    with (
+        netns_cluster(tmp_path, 1, workers={"per_host": 3, "lease_seconds": 2}) as new,
+        old_version(new, RELEASE, tmp_path) as old,
+    ):
 
-        def command(name: str, checkout: Path = new.checkout) -> tuple[str, ...]:
-            app, more = "sort", ["--name", name, "--no-speculation"]
-            if name != "bundled":
-                app = os.path.relpath(folder / "app.py", checkout)
-                more += ["--reduces=3", "--arg=unit=kg"]
-                more += ["--arg", f"wait_in={name}", "--arg", f"gate={folder}/gate"]
-            return options(Path(app), f"{folder}/*.txt", folder / name, *more)
-
-        def interrupt(name: str, job: str, tasks_done: int) -> None:
-            process = start(old, *command(name, old.checkout), command="map-reduce")
-            until(lambda: job_files(old, job, "spec.json"))
-            until(lambda: applied(admin(old, "h1"), job, "h1") >= tasks_done)
+        def interrupt(name, job, tasks_done):
+            """Start a job with the old version, and press Ctrl-C once enough tasks are done."""
+            process = start(old, *options(old, folder, name), command="map-reduce")
+            poll(lambda: job_files(old, job, "spec.json"))
+            poll(lambda: applied(admin(old, "h1"), job, "h1") >= tasks_done)
             os.killpg(process.pid, signal.SIGINT)
             ended(process, 130)
 
-        # Given a finished job, a job in the middle of each phase, and one with a bundled app
+        # Leave a finished job, a job in each phase, and a job with a bundled app.
         old.fab("provision")
-        old.fab("map-reduce", *command("finished", old.checkout))
+        old.fab("map-reduce", *options(old, folder, "finished"))
         interrupt("map", "map-map", 1)
         interrupt("reduce", "reduce", 2)
-        # Expect the old hosts to refuse new jobs
-        refusal = new.json("map-reduce", *command("refused"), code=2)["error"]["message"]
-        assert "fab provision" in refusal
-        # If the cluster is upgraded, and the commands are repeated
-        until(lambda: old.all_run("h1"))
-        for worker in ("worker-0", "worker-1", "worker-2"):  # or provisioning waits for their tasks
+        poll(lambda: old.all_run("h1"))
+        for worker in ("worker-0", "worker-1", "worker-2"):  # or `provision` waits for their tasks
             old.fab("kill", "--process", worker, "--for", "3600")
         interrupt("bundled", "bundled-map", 0)
+
+        # The new version cannot start a job until the host has been upgraded.
+        refusal = new.json("map-reduce", *options(new, folder, "refused"), code=2)
+        assert "fab provision" in refusal["error"]["message"]
+
+        # After the upgrade, repeating each command gives the output of the old version.
         (folder / "gate").touch()
         new.fab("provision")
         new.fab("heal")
         for name in ("map", "reduce", "bundled"):
-            assert "older version" in new.fab("map-reduce", *command(name)).stderr
-        # Expect the output that the old version would have written
+            assert "older version" in new.fab("map-reduce", *options(new, folder, name)).stderr
         assert parts(folder / "map") == parts(folder / "reduce") == parts(folder / "finished")
         assert parts(folder / "bundled")["part-00000"] == b"0.5\n10\n2.5\n3\n"
         for name in ("finished", "map", "reduce"):

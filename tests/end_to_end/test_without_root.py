@@ -1,43 +1,57 @@
-"""An ordinary user of this machine, with a fresh clone, types what the README says."""
-
-from __future__ import annotations
+"""An unprivileged user with a fresh clone can follow the README."""
 
 import os
 import pwd
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
+import sys
+import sysconfig
+from dataclasses import dataclass
 from pathlib import Path
 from tempfile import mkdtemp
 
 import pytest
 
 from provision.build.cache import cache
-from tests.docs.test_guide import typed
+from tests.docs.blocks import shell_blocks
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
-#: Runs a command for the user, who can read the project's environment at its own path: the folders
-#: above it may be private.
-SHOW_ENVIRONMENT = f"""
+
+#: Runs the script $1 as the user $0. The checkout's parent directories may be private, so they are
+#: replaced by empty ones, which lets the user read the virtual environment at its usual path.
+RUN_AS_USER = f"""
 set -e
 mount --bind {CHECKOUT} /mnt
 mount -t tmpfs -o mode=1777 tmpfs /{CHECKOUT.parts[1]}
 mkdir -p {CHECKOUT}
 mount --move /mnt {CHECKOUT}
-packages=$(env | grep -oE '^(PIP|SSL|REQUESTS)_[A-Z_]+' | paste -sd,) # where they come from
-exec "${{@:2}}" su -w "$packages" - "$0" -c "$1"
+index_settings=$(env | grep -oE '^(PIP|SSL|REQUESTS)_[A-Z_]+' | paste -sd,)
+exec "${{@:2}}" su -w "$index_settings" - "$0" -c "$1"
 """
-#: The words before a command whose / is not the machine's: the kernel then refuses namespaces.
-ELSEWHERE = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
+#: A command prefix. The kernel refuses to create user namespaces inside a chroot.
+IN_CHROOT = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
+#: The clone's directory has a non-ASCII name, and the user has no locale.
 CLONE = "répertoire"
-#: A program that prints who and where it is, and listens on a port below 1024.
+SMALL_CLUSTER = """
+[cluster]
+name = "small"
+hosts = 2
+
+[workers]
+per_host = 1
+
+[repair]
+interval_seconds = 0
+"""
+#: A cluster whose program prints its user and host name, and listens on a privileged port.
 WHO = """
 [cluster]
 name = "who"
 counting = false
+hosts = 2
 
 [[programs]]
 name = "who"
@@ -48,17 +62,17 @@ ready = "run:sh -c 'test $(id -u) != 0 && bash -c \\": </dev/tcp/$(hostname)/80\
 """
 
 
+@dataclass
 class Student:
-    def __init__(self, name: str, home: Path) -> None:
-        self.name, self.home = name, home
+    name: str
+    home: Path
 
-    def types(
-        self, script: str, seconds: float = 300, code: int = 0, place: tuple[str, ...] = ()
-    ) -> str:
-        """What the script prints in the clone. The test fails unless it exits with `code`."""
-        words = ["unshare", "--mount", "bash", "-c", SHOW_ENVIRONMENT, self.name]
+    def run(self, script, code=0, prefix=()):
+        """Run a script in the clone, check its exit code and return its output."""
+        setup = f"set -e; unset LANG; export PYTHONPYCACHEPREFIX=~/.bytecode; cd ~/{CLONE}"
+        command = ["unshare", "--mount", "bash", "-c", RUN_AS_USER, self.name]
         done = subprocess.run(
-            [*words, f"set -e; unset LANG; cd ~/{CLONE}; {script}", *place],
+            [*command, f"{setup}; {script}", *prefix],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -69,10 +83,32 @@ class Student:
         assert done.returncode == code, f"{script}\n{done.stdout}"
         return done.stdout
 
+    def has_processes(self):
+        return subprocess.run(["pgrep", "-u", self.name], check=False).returncode != 1
+
+
+def copy_caches(home):
+    """Give the user our wheels, C extension and bytecode, which are slow to build again."""
+
+    def copy(source, target):
+        target.parent.mkdir(parents=True, exist_ok=True)
+        # Other tests may be writing to the cache, so ignore temporary files that disappear.
+        subprocess.run(["cp", "-rT", source, target], check=False, capture_output=True)
+
+    for pattern in ("wheels/", "kernel/"):
+        for path in cache().glob(pattern + "[0-9a-f]" * 16):  # skips unfinished downloads
+            copy(path, home / ".cache/faultline" / path.relative_to(cache()))
+    if sys.pycache_prefix:
+        for library in (sysconfig.get_path("stdlib"), sys.prefix):
+            copy(f"{sys.pycache_prefix}{library}", Path(f"{home}/.bytecode{library}"))
+        # Python also sees the environment through the link in the clone.
+        (clone := Path(f"{home}/.bytecode{home}/{CLONE}")).mkdir(parents=True)
+        (clone / ".venv").symlink_to(f"{home}/.bytecode{sys.prefix}")
+
 
 @pytest.fixture(scope="module")
-def student() -> Iterator[Student]:
-    """A user with a clone of the project, whose Python environment is installed already."""
+def student():
+    """A user with a clone of the project, whose Python environment is already installed."""
     require_root()
     name = f"fl-{unique_name()}"
     folder = Path(mkdtemp(dir="/var/tmp"))
@@ -90,91 +126,100 @@ def student() -> Iterator[Student]:
             pytest.skip(f"needs user namespaces: {allowed.stderr.strip()}")
         subprocess.run(["git", "clone", "-q", CHECKOUT, home / CLONE], check=True)
         (home / CLONE / ".venv").symlink_to(CHECKOUT / ".venv")
-        for wheels in cache().glob("wheels/" + "[0-9a-f]" * 16):  # not those being downloaded
-            shutil.copytree(wheels, home / ".cache/faultline/wheels" / wheels.name)
+        copy_caches(home)
         subprocess.run(["chown", "-Rh", f"{name}:", home], check=True)
         yield Student(name, home)
     finally:
-        # pkill finds none once all have ended
+        # pkill exits with code 1 once the user has no processes left.
         poll(lambda: subprocess.run(["pkill", "-KILL", "-u", name], check=False).returncode == 1)
         subprocess.run(["userdel", name], check=True)
         shutil.rmtree(folder)
 
 
-def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
-    printed = student.types("scripts/quickstart")
+def test_the_readme_commands_work_without_root(student):
+    printed = student.run("scripts/quickstart")
     assert "valid: " in printed
     assert "matches an independent recount" in printed
-    # Given hosts of the user's own. Expect root not to see them
+    # The hosts belong to the user, so nothing appears in the system-wide locations.
     assert not Path("/var/lib/faultline/lab").exists()
     assert not Path("/run/netns/fl-lab-h1").exists()
+
     readme = (CHECKOUT / "README.md").read_text()
-    *six, last = typed("README.md", readme.split("## Six commands")[1].split("\n## ")[0])
-    # On a busy machine replicas may drift apart again at once, and need another repair.
+    *six, check = shell_blocks("README.md", readme.split("## Six commands")[1].split("\n## ")[0])
+    # The sample job is still running, so read-repair exits with code 1 if a replica misses the
+    # next commit. The job then cannot finish without another repair.
     script = "\n".join([". .venv/bin/activate", *(block.script for block in six)])
-    assert "before    h1" in student.types(f"{script} || [ $? = 1 ]")
-    again = "until fab verify; do fab read-repair || :; done"
-    printed = student.types(f". .venv/bin/activate; {last.script.replace('fab verify', again)}")
+    assert "before    h1" in student.run(f"{script} || [ $? = 1 ]")
+    verify = "until fab verify; do fab read-repair || :; done"
+    printed = student.run(f". .venv/bin/activate; {check.script.replace('fab verify', verify)}")
     assert "valid: sample-1" in printed
     assert "runs/sample-1-" in printed
-    printed = student.types(
-        ". .venv/bin/activate; fab kill-worker --host h3; fab kill-redis --host h1; fab wait-ready;"
-        " fab exec --host h1 'ip address'"
-    )
-    assert "198.18.0.1/24" in printed
-    assert "round-trip" in student.types(".venv/bin/fab partition --delay 50ms --for 10m")
-    # If they are destroyed. Expect neither a process nor a file of theirs
-    student.types(".venv/bin/fab destroy --yes")
-    poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
+
+    # Faults and commands that the README does not demonstrate.
+    student.run(".venv/bin/fab kill-worker --host h3 kill-redis --host h1 wait-ready")
+    assert "198.18.0.1/24" in student.run(".venv/bin/fab exec --host h1 'ip address'")
+    assert "round-trip" in student.run(".venv/bin/fab partition --delay 50ms --for 10m")
+
+    # Destroying the cluster leaves only the sample text and the recorded runs.
+    student.run(".venv/bin/fab destroy --yes")
+    poll(lambda: not student.has_processes())
     left = {path.name for path in (student.home / ".local/share/faultline").glob("*/*/*")}
     assert left == {"faultline-corpora"}
-    assert os.listdir(student.home / CLONE / "runs")  # these are the user's
+    assert os.listdir(student.home / CLONE / "runs")
 
 
-def test_a_program_sees_the_user_and_its_host(student: Student) -> None:
+def test_a_program_runs_as_the_user_and_sees_its_own_host_name(student):
     (student.home / CLONE / "who.toml").write_text(WHO)
     fab = "export FAULTLINE_INVENTORY=who.toml PATH=$PWD/.venv/bin:$PATH; fab"
     user = pwd.getpwnam(student.name)
     try:
-        student.types(f"{fab} provision")
-        printed = student.types(f"{fab} logs --host h2 --process who")
+        printed = student.run(f"{fab} provision logs --host h2 --process who")
         assert f"{user.pw_uid} {user.pw_gid} {student.name} h2 198.18.0.1 h1" in printed
-        assert student.types(f"{fab} exec --host h3 hostname") == "h3\n"
+        assert student.run(f"{fab} exec --host h2 hostname") == "h2\n"
     finally:
-        student.types(f"{fab} destroy --yes")
+        student.run(f"{fab} destroy --yes")
 
 
-def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:
+def test_a_separate_worker_user_requires_root(student):
     inventory = "sed 's/^per_host/user = \"nobody\"\\n&/' inventory.toml >own.toml"
-    printed = student.types(f"{inventory}; .venv/bin/fab provision --inventory own.toml", code=2)
+    printed = student.run(f"{inventory}; .venv/bin/fab provision --inventory own.toml", code=2)
     assert '[workers] user = "nobody" requires root' in printed
-    printed = student.types(".venv/bin/fab grade labs/reference", code=2)
+
+
+def test_grading_requires_root(student):
+    printed = student.run(".venv/bin/fab grade labs/reference", code=2)
     assert "requires root" in printed
     assert "\nsudo " in printed
+
+
+def test_forcing_namespaces_where_they_are_blocked_suggests_alternatives(student):
     inventory = 'sed \'/^connection/s/"auto"/"netns"/\' inventory.toml >own.toml'
     status = f"{inventory}; .venv/bin/fab status --inventory own.toml"
-    printed = student.types(status, code=2, place=ELSEWHERE)
+    printed = student.run(status, code=2, prefix=IN_CHROOT)
     assert "Operation not permitted" in printed
     assert "SSH" in printed
     assert "\nsudo " in printed
 
 
-def test_a_user_who_can_make_no_namespaces_gets_plain_processes(student: Student) -> None:
-    slow = ".venv/bin/fab slow-worker --cpu 50; .venv/bin/fab restore-worker"
-    printed = student.types(f"scripts/quickstart; {slow}", place=ELSEWHERE)
+def test_hosts_are_plain_processes_where_namespaces_are_blocked(student):
+    (student.home / CLONE / "small.toml").write_text(SMALL_CLUSTER)
+    small = "export FAULTLINE_INVENTORY=small.toml;"
+    slow = ".venv/bin/fab slow-worker --cpu 50 --unmeasured restore-worker"
+    printed = student.run(f"{small} scripts/quickstart; {slow}", prefix=IN_CHROOT)
     assert "plain processes on 127." in printed
     assert "matches an independent recount" in printed
-    # Expect the cluster to keep its kind where namespaces are allowed
-    printed = student.types(".venv/bin/fab partition")
-    assert "no firewall" in printed
-    student.types(".venv/bin/fab destroy --yes")
-    poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
+
+    # The hosts remain plain processes outside the chroot, where namespaces are available.
+    assert "no firewall" in student.run(f"{small} .venv/bin/fab partition")
+
+    student.run(f"{small} .venv/bin/fab destroy --yes")
+    poll(lambda: not student.has_processes())
     assert not list(student.home.glob(".local/share/faultline/*/hosts"))
 
 
 @pytest.mark.needs("postgresql")
-def test_clients_with_a_library_in_c_need_no_root(student: Student) -> None:
-    """Expect plain pytest to reach PostgreSQL, which refuses root, and to find its stale reads."""
-    pytest_here = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
-    printed = student.types(pytest_here, code=1)
+def test_the_postgres_example_finds_stale_reads_without_root(student):
+    """This is the hardest case: the client library is written in C, and PostgreSQL refuses root."""
+    script = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
+    printed = student.run(script, code=1)
     assert re.search(r"\ninvalid: .* not linearizable", printed), printed

@@ -1,0 +1,31 @@
+"""Helpers for running old commits of this repository."""
+
+import subprocess
+from contextlib import contextmanager
+from dataclasses import replace
+
+from tests.fab_server import forking_fab
+from tests.machine import skip
+from tests.netns import CHECKOUT
+
+
+def tree_of(commit, tmp_path):
+    """Extract a commit's files and return their directory. Skips the test in a shallow clone."""
+    # Under sudo, the checkout may belong to another user, which git refuses by default.
+    command = ["git", "-c", "safe.directory=*", "-C", CHECKOUT, "archive", "--format=tar", commit]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode != 0:
+        error = archive.stderr.decode().strip()
+        skip(f"needs commit {commit} ({error}). Run `git fetch --unshallow`.")
+    tree = tmp_path / "old"
+    tree.mkdir()
+    subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    return tree
+
+
+@contextmanager
+def old_version(cluster, commit, tmp_path):
+    """Yield a copy of ``cluster`` that runs the `fab` of an old commit."""
+    tree = tree_of(commit, tmp_path)
+    with forking_fab(tree) as fab:
+        yield replace(cluster, checkout=tree, program=(str(fab),))
