@@ -22,8 +22,11 @@ FAB = str(Path(sys.executable).with_name("fab"))
 #: The server imports whichever of these modules the checkout has.
 PRELOAD = """
     faultline.program faultline.counts.verify faultline.counts.words faultline.faults.heal
-    faultline.jobs.revise_job faultline.jobs.run_map_reduce faultline.jobs.run_stream
-    faultline.observe.show_status faultline.replicas.merge_counters provision.provisioning
+    faultline.faults.table faultline.jobs.list_and_delete faultline.jobs.mapreduce.running
+    faultline.jobs.progress.word_table faultline.jobs.revise_job faultline.jobs.run_map_reduce
+    faultline.jobs.run_stream faultline.observe.logs faultline.observe.runs
+    faultline.observe.show_status faultline.observe.status.screen faultline.replicas.after_heal
+    faultline.replicas.merge_counters provision.commands provision.provisioning provision.restart
 """.split()  # noqa: SIM905
 CLIENT = """#!{python} -IS
 import json, os, signal, socket, sys
@@ -67,6 +70,8 @@ def serve():
     for module in PRELOAD:
         if Path(*module.split(".")).with_suffix(".py").exists():
             import_module(module)
+    if "faultline.program" in sys.modules:
+        sys.modules["faultline.program"].commands()  # each command caches its parameters
     if "--fork-agents" in sys.argv:
         import_module("provision.connect.agent_fork").enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)

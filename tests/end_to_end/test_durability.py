@@ -6,9 +6,9 @@ setting changes as rarely as possible.
 
 import os
 import platform
-import shutil
 import signal
 import sys
+from contextlib import contextmanager, suppress
 
 import pytest
 from redis import RedisError
@@ -23,7 +23,8 @@ from tests.disks import give_disks
 from tests.end_to_end.support import admin
 from tests.netns import netns_cluster, poll, write_inventory
 
-NONE = {"durability": "none"}
+#: `checkpoint_seconds` must have no effect here.
+NONE = {"durability": "none", "checkpoint_seconds": 1}
 RARE_CHECKPOINTS = {"durability": "checkpoint", "checkpoint_seconds": 3600}
 FREQUENT_CHECKPOINTS = {"durability": "checkpoint", "checkpoint_seconds": 1}
 AOF = {"durability": "aof", "aof_fsync": "always"}
@@ -52,9 +53,11 @@ def configure(cluster, settings):
         return
     before = redis_pid(cluster)
     cluster.edit(lambda document: document.update(redis=settings))
-    cluster.fab("provision")
+    notes = " ".join(cluster.json("provision").get("notes", []))
+    assert ("checkpoint_seconds has no effect" in notes) == (settings is NONE)
     assert redis_pid(cluster) != before
     assert cluster.json("top")["words"] == COUNTS
+    poll(lambda: cluster.all_run("h1"))
 
 
 def redis_pid(cluster):
@@ -64,6 +67,28 @@ def redis_pid(cluster):
         return client.ping() and client.info("server")["process_id"]
     except RedisError:
         return None
+
+
+@contextmanager
+def failing_checkpoints(cluster):
+    """Put a directory where Redis wants to save its checkpoint."""
+    dump = cluster.folder("h1") / "redis/dump.rdb"
+
+    def is_blocked():
+        dump.unlink(missing_ok=True)
+        with suppress(FileExistsError):  # Redis has just saved another checkpoint
+            dump.mkdir()
+        return dump.is_dir()
+
+    poll(is_blocked)
+    try:
+        yield
+    finally:
+        dump.rmdir()
+
+
+def await_restart(cluster, old_pid):
+    poll(lambda: redis_pid(cluster) not in (None, old_pid) and cluster.all_run("h1"))
 
 
 def damage_append_only_file(cluster, change):
@@ -101,7 +126,7 @@ def test_a_crash_loses_only_the_documented_writes(cluster, settings, kept, fault
 
     cluster.fab(fault)
 
-    poll(lambda: redis_pid(cluster) not in (None, before))
+    await_restart(cluster, before)
     assert admin(cluster, "h1").smembers(key) == kept
 
 
@@ -129,6 +154,14 @@ def test_status_shows_the_checkpoints_that_the_driver_takes(cluster):
 
 
 @pytest.mark.cluster
+def test_the_driver_logs_a_failed_checkpoint(cluster):
+    configure(cluster, FREQUENT_CHECKPOINTS)
+    with failing_checkpoints(cluster):
+        admin(cluster, "h1").incr("changes")
+        poll(lambda: "checkpoint failed" in (cluster.folder("h1") / "log/driver.log").read_text())
+
+
+@pytest.mark.cluster
 def test_durability_can_change_while_redis_is_stopped(cluster):
     configure(cluster, FREQUENT_CHECKPOINTS)
     stopping.stop(str(cluster.folder("h1")), ["redis"])
@@ -148,13 +181,8 @@ def test_checkpoint_writes_a_file_that_only_redis_can_read(cluster):
 @pytest.mark.cluster
 def test_a_failed_checkpoint_quotes_the_error_from_redis(cluster):
     configure(cluster, AOF)
-    dump = cluster.folder("h1") / "redis/dump.rdb"
-    dump.unlink(missing_ok=True)
-    (dump / "obstacle").mkdir(parents=True)
-    try:
+    with failing_checkpoints(cluster):
         output = cluster.fab("checkpoint", code=1).stdout
-    finally:
-        shutil.rmtree(dump)
     assert "h1: checkpoint failed: Error moving temp DB file" in output
 
 
@@ -171,7 +199,7 @@ def test_redis_starts_after_a_torn_write_to_the_append_only_file(cluster, zeros)
 
     damage_append_only_file(cluster, lambda content: content[:-3] + bytes(zeros))
 
-    poll(lambda: redis_pid(cluster) not in (None, before))
+    await_restart(cluster, before)
     assert admin(cluster, "h1").sismember(key, "complete")
     assert not unfinished.exists()
 

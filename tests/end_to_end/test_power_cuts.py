@@ -6,10 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
+from redis import RedisError
 
 from tests import forked
 from tests.disks import give_disks
-from tests.end_to_end.support import JOB_SECONDS, count_of, job_files, same
+from tests.end_to_end.support import JOB_SECONDS, admin, count_of, job_files, same
 from tests.netns import CHECKOUT, netns_cluster, poll
 from wc.counts.delta import pack
 from wc.replication.bases.delta_archive import Archive
@@ -64,6 +65,19 @@ def hold_everywhere(cluster, point):
         yield [stack.enter_context(cluster.hold(host, point)) for host in HOSTS]
 
 
+def cut_power(cluster, hosts):
+    """Cut the power, and wait until the hosts' Redis servers are back."""
+
+    def is_back():
+        try:
+            return all(admin(cluster, host).ping() for host in hosts)
+        except RedisError:
+            return False
+
+    cluster.fab("power-cut", "--host", ",".join(hosts))
+    poll(is_back)
+
+
 def assert_exact(cluster, job, files):
     """Wait until the replicas have caught up, and check the counts. They may never be invalid."""
 
@@ -80,7 +94,6 @@ def assert_exact(cluster, job, files):
 def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts):
     """Two jobs run side by side, so that each cut hits two phases."""
     old, new = f"old-{len(hosts)}", f"new-{len(hosts)}"
-    power_cut = ("power-cut", "--host", ",".join(hosts))
 
     with ThreadPoolExecutor(1) as pool, ExitStack() as holds:
         # First cut: the old job is half compacted, and the drivers have yet to start the new one.
@@ -93,7 +106,7 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts)
             counting = holds.enter_context(cluster.hold("h1", "after-commit"))
             holds.enter_context(cluster.hold("h2", "after-claim"))
             cluster.fab(*start_job(new, files), "--no-wait")
-            cluster.fab(*power_cut)
+            cut_power(cluster, hosts)
 
         # Second cut: the new job is half counted, and the old job is retracting a file.
         watching = pool.submit(run, cluster, "start-job", "--name", new)
@@ -102,7 +115,7 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts)
         cluster.fab("retract", "--job", old, "--input", str(files[0]), "--no-wait")
         retracting[0].wait()
         assert not job_files(cluster, new, "outcome.json")
-        cluster.fab(*power_cut)
+        cut_power(cluster, hosts)
     watching.result()
 
     cluster.fab("start-job", "--name", new)
@@ -122,7 +135,7 @@ def test_a_job_is_counted_while_all_disks_are_full(cluster, files):
     try:
         top = ("top", "--job", "full", "--limit", "0")
         poll(lambda: count_of(cluster.json(*top)) == words_of(files))
-        assert "is full" in cluster.fab("top", "--job", "full").stdout
+        poll(lambda: "is full" in cluster.fab("top", "--job", "full").stdout)
         assert "No space left on device" in cluster.fab(*retract, code=2).stderr
         assert "checkpoint failed" in cluster.fab("checkpoint", code=1).stdout
     finally:
@@ -140,6 +153,7 @@ def test_a_job_can_be_deleted_while_all_disks_are_full(cluster, files):
     finally:
         cluster.fab("fill-disk", "--off")
     assert "unwanted" not in [job["name"] for job in cluster.json("jobs")["jobs"]]
+    assert "unwanted" in cluster.fab("top", "--job", "unwanted", "--limit", "0", code=2).stderr
 
 
 def test_an_archive_keeps_its_last_transaction_after_a_power_cut(cluster):

@@ -3,6 +3,7 @@
 import os
 import signal
 import stat
+from contextlib import contextmanager
 
 import pytest
 import redis
@@ -57,21 +58,29 @@ def await_primary(cluster):
     return primaries[0]
 
 
-def count_without_the_primary(cluster, folder, job):
-    """Kill the primary and keep it down until a job has finished, which forces a failover."""
+@contextmanager
+def primary_killed(cluster):
+    """Kill the primary, and keep it down until another server has replaced it."""
     primary = await_primary(cluster)
     assert cluster.json("kill-redis", "--primary", "--for", "600")["killed"][0]["host"] == primary
-    path = tls.write_input(folder, job)
-    assert cluster.json("start-job", "--input", str(path), "--name", job)["words"] == tls.COUNTS
-    cluster.fab("start-redis", "--host", primary)
+    try:
+        yield
+        poll(lambda: any(replication_info(cluster, host).get("role") == "master" for host in HOSTS))
+    finally:
+        cluster.fab("start-redis", "--host", primary)
     assert await_primary(cluster) != primary
+
+
+def fail_over(cluster):
+    with primary_killed(cluster):
+        pass
 
 
 def test_status_lists_the_servers_and_their_roles(cluster):
     await_primary(cluster)
+    poll(lambda: all(server["sentinel"] for server in cluster.json("status")["servers"]))
     servers = cluster.json("status")["servers"]
     assert sorted(server["role"] for server in servers) == ["primary", "replica", "replica"]
-    assert all(server["sentinel"] for server in servers)
 
 
 def test_only_redis_can_read_the_replication_password(cluster):
@@ -95,15 +104,22 @@ def test_the_primary_cannot_be_killed_repeatedly(cluster):
 
 
 def test_a_job_waits_for_the_failover_after_the_primary_is_killed(cluster, folder):
-    count_without_the_primary(cluster, folder, "killed")
+    with primary_killed(cluster):
+        cluster.fab("start-job", "--input", str(tls.write_input(folder, "killed")))
     assert cluster.json("verify")["verdict"] == "valid"
-    # Provisioning must not try to undo the failover.
+
+
+def test_commands_accept_a_primary_that_is_not_the_first_host(cluster):
+    if await_primary(cluster) == "h1":
+        fail_over(cluster)
+    primary = await_primary(cluster)
+    assert f"{primary} redis" in cluster.fab("kill-redis", "--primary", "--dry-run").stdout
     assert not any(host["changed"] for host in cluster.json("provision")["hosts"].values())
 
 
 def test_an_isolated_primary_is_replaced_and_rejoins_as_a_replica(cluster, folder):
     if await_primary(cluster) == "h1":  # h1 runs the only driver, so it must not be isolated
-        count_without_the_primary(cluster, folder, "moved")
+        fail_over(cluster)
     primary = await_primary(cluster)
 
     cluster.fab("partition", "--isolate", primary, "--for", "600", "--unmeasured")
@@ -143,9 +159,10 @@ def test_an_interrupted_switch_to_tls_can_be_completed_and_encrypts_failovers(cl
     tls.switch_during_a_job(cluster, folder, tls=True)
 
     with tls.eavesdrop(cluster) as seen:
-        count_without_the_primary(cluster, folder, "hidden")
+        fail_over(cluster)
+        tls.count_once(cluster, folder, "hidden")
     assert not seen
     settings = cluster.inventory.redis
-    assert tls.open_ports(cluster) == {settings.port, settings.sentinel_port}
+    poll(lambda: tls.open_ports(cluster) == {settings.port, settings.sentinel_port})
     tls.assert_requires_a_certificate(cluster, settings.sentinel_port)
     assert cluster.json("top", "--job", "plain")["words"] == tls.COUNTS

@@ -88,16 +88,15 @@ class Student:
 
 
 def copy_caches(home):
-    """Give the user our wheels, C extension and bytecode, which are slow to build again."""
+    """Give the user our wheels and bytecode, which are slow to download and compile."""
 
     def copy(source, target):
         target.parent.mkdir(parents=True, exist_ok=True)
         # Other tests may be writing to the cache, so ignore temporary files that disappear.
         subprocess.run(["cp", "-rT", source, target], check=False, capture_output=True)
 
-    for pattern in ("wheels/", "kernel/"):
-        for path in cache().glob(pattern + "[0-9a-f]" * 16):  # skips unfinished downloads
-            copy(path, home / ".cache/faultline" / path.relative_to(cache()))
+    for path in cache().glob("wheels/" + "[0-9a-f]" * 16):  # skips unfinished downloads
+        copy(path, home / ".cache/faultline" / path.relative_to(cache()))
     if sys.pycache_prefix:
         for library in (sysconfig.get_path("stdlib"), sys.prefix):
             copy(f"{sys.pycache_prefix}{library}", Path(f"{home}/.bytecode{library}"))
