@@ -19,6 +19,7 @@ from faultline.history.recording import LOG, wall_clock
 from faultline.history.verdict import Verdict
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import cluster_environment
+from faultline.testing.forking import ForkingCluster
 from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
 from faultline.testing.setup_logs import keeping_logs
@@ -36,10 +37,11 @@ MARGIN_SECONDS = 60
 class SessionCluster:
     def __init__(self, cluster: CoreCluster, inventory: Inventory) -> None:
         self.cluster = cluster
+        self._forking = ForkingCluster(inventory.path)
         self._inventory = inventory
         self._began = wall_clock()
         self._verdicts: list[Verdict] = []
-        self._environment = cluster_environment(self.cluster)
+        self._environment = cluster_environment(self._forking)
 
     def note_refusal(self, reason: str) -> None:
         """Record that a connection from outside the cluster was blocked."""
@@ -49,13 +51,13 @@ class SessionCluster:
     def test(self) -> Iterator[CoreCluster]:
         """Reset the cluster before a test, and collect verdicts while the test runs."""
         self._began = wall_clock()
-        self._verdicts, self._environment = [], cluster_environment(self.cluster)
+        self._verdicts, self._environment = [], cluster_environment(self._forking)
         with plain_errors(), keeping_logs(self.cluster, self._inventory):
             self.cluster.heal(all=True)
             if self._inventory.programs:
-                self.cluster.restart(empty=True)
+                self._forking.restart(empty=True)
             if self._inventory.cluster.counting:
-                self.cluster.wait_ready()
+                self._forking.wait_ready()
         self._began = wall_clock()
         LOG.addFilter(self._keep)
         Environment.current = self._environment
@@ -78,7 +80,7 @@ class SessionCluster:
     def _past(self) -> dict[str, Any]:
         """Return the faults and program exits since the test started, plus any lookup errors."""
         last = wall_clock() - self._began + MARGIN_SECONDS
-        past = self.cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+        past = self._forking.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
         return {
             "errors": past["errors"]
             if "errors" in past

@@ -28,6 +28,7 @@ from faultline.testing.clients.stages import ClientError, Stages
 from faultline.testing.clients.state.capture import Modules
 from faultline.testing.clients.state.changes import warning_of_changes
 from faultline.testing.clients.state.snapshot import dumps
+from faultline.testing.forking import ForkingCluster
 from provision.connect.factory import connect_from_outside
 from provision.host.programs import isolation
 from provision.inventory.model import Inventory
@@ -68,7 +69,7 @@ def clients(
 ) -> Iterator[Clients]:
     """Run clients during a `with` block and save the run. ``places`` maps clients to hosts."""
     __tracebackhide__ = True
-    history = Clients(cluster, places, no_answer)
+    history = Clients(ForkingCluster(inventory.path), places, no_answer)
     work, modules = _pickled(function, no_answer), Modules(function)
     running: list[Client] = []
     with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
