@@ -1,4 +1,4 @@
-"""Scenarios, and what checkers say of histories written by hand."""
+"""Chaos scenarios, and the checkers' verdicts on handwritten histories."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+from faultline.api import COMMANDS
 from faultline.chaos import leftovers, scenario
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
 from faultline.chaos.commands import SCENARIOS
@@ -32,15 +33,15 @@ from provision.reporting.result import Listener
 from tests.netns import write_inventory
 
 
-def seen(
+def snapshot(
     at: float, host: str, dots: str, kind: str = "read", job: str = "j", **words: int
 ) -> Operation:
-    """A replica as a client has read it. ``dots``: of h1, a bitmap."""
+    """Return a read of a replica. ``dots`` is a hex bitmap of h1's splits that it has counted."""
     return Operation(host, kind, job, at, at, OK, {"dots": {"h1": dots}, "words": words})
 
 
 def run(*operations: Operation, verdict: str = "valid") -> list[Operation]:
-    """A job that ends, with these in its course."""
+    """Return the history of a finished and verified job, with these operations in the middle."""
     start = Operation("work", "start", "j", 0, 0, OK)
     end = Operation("work", "end", "j", 9, 9, OK)
     settled = Operation("work", "settled", "h1", 9, 9, OK, [])
@@ -48,37 +49,40 @@ def run(*operations: Operation, verdict: str = "valid") -> list[Operation]:
     return [start, *operations, end, verified, settled]
 
 
-def wrong(history: Sequence[Operation]) -> list[str]:
+def violations(history: Sequence[Operation]) -> list[str]:
     return [text for findings in judge(history)["findings"].values() for text in findings]
 
 
-FINAL = seen(8, "h1", "c0", "final", the=5)
-READS = [seen(1, "h1", "80", the=2), seen(1.5, "h1", "c0", the=5)]
+FINAL = snapshot(8, "h1", "c0", "final", the=5)
+READS = [snapshot(1, "h1", "80", the=2), snapshot(1.5, "h1", "c0", the=5)]
 KILLED = Operation("nemesis", "kill-redis", "kill-redis", 2, 3, OK, {"forgets": ["h1"], "until": 3})
 
 
-def test_what_is_right() -> None:
+def test_a_correct_history_is_valid() -> None:
     judged = judge(run(*READS, FINAL))
     checked = {name: [] for name in COUNTS | LEFTOVERS}
     assert (judged["verdict"], judged["findings"]) == ("valid", checked)
     assert list(judged["seen"].values()) == [2, 1, 2, 1, 1, 1]
-    # A Redis that was killed may have less than before; not another one
-    assert judge(run(*READS, KILLED, seen(4, "h1", "80"), FINAL))["verdict"] == "valid"
-    # A job that loses text may have had more
+
+
+def test_a_killed_redis_may_lose_splits() -> None:
+    assert judge(run(*READS, KILLED, snapshot(4, "h1", "80"), FINAL))["verdict"] == "valid"
+
+
+def test_counts_may_shrink_after_a_retraction() -> None:
     retracted = Operation("work", "revise", "j", 2, 3, OK, SHRINKS)
-    assert not wrong(run(seen(1, "h1", "80", the=6), retracted, FINAL))
+    assert not violations(run(snapshot(1, "h1", "80", the=6), retracted, FINAL))
 
 
-def test_own_programs_are_ready_in_the_end() -> None:
-    """Given a run while which only the user's clients worked. Expect no word of counts."""
+def test_a_run_without_a_workload_checks_readiness_instead_of_counts() -> None:
     waited = Operation("work", "none", "", 0, 8, OK)
     settled = Operation("work", "settled", "h1", 9, 9, OK, [])
     ready = replace(settled, kind="ready")
     judged = judge([waited, ready, settled])
     assert judged["verdict"] == "valid"
     assert judged["findings"].keys() == OWN_PROGRAMS.keys() | LEFTOVERS.keys()
-    wrong_one = replace(ready, value=["h1: node is not ready: it does not run"])
-    assert wrong([waited, wrong_one, settled]) == wrong_one.value
+    not_ready = replace(ready, value=["h1: node is not ready: it does not run"])
+    assert violations([waited, not_ready, settled]) == not_ready.value
     assert judge([waited, ready])["verdict"] == "unknown"
 
 
@@ -107,8 +111,7 @@ def test_a_word_count_does_not_vouch_for_user_programs() -> None:
         (run(*READS, FINAL, Operation("work", "settled", "h2", 9, 9, UNKNOWN, "away")), "h2: away"),
     ],
 )
-def test_a_run_that_was_not_seen_is_not_valid(history: list[Operation], unseen: str) -> None:
-    """Given a history with a gap. Expect the verdict unknown, and the gap to be named."""
+def test_a_gap_in_the_history_makes_the_verdict_unknown(history: list[Operation], unseen: str):
     judged = judge(history)
     assert judged["verdict"] == "unknown"
     assert unseen in str(judged["unseen"])
@@ -121,9 +124,8 @@ def test_a_run_whose_faults_all_failed_proves_nothing() -> None:
     assert judge(run(failed, *READS, KILLED, FINAL))["verdict"] == "valid"
 
 
-def test_a_run_has_the_evidence_of_a_history() -> None:
-    """Given a Redis that is stopped from 2 s to 5 s. Expect the reads of that time to be counted,
-    and no verdict on a fault that began after the last read."""
+def test_the_evidence_counts_the_reads_during_each_fault() -> None:
+    """Redis is stopped from 2 s to 5 s, and the read at 4 s gets no response."""
     stopped = replace(KILLED, of="stop-redis", value={"forgets": ["h1"], "until": 5})
     away = Operation("h1", "read", "j", 4, 4, FAIL, "away")
     evidence = judge(run(*READS, stopped, away, FINAL))["evidence"]
@@ -131,12 +133,15 @@ def test_a_run_has_the_evidence_of_a_history() -> None:
     assert [(one["text"], one["answered"], one["unanswered"]) for one in evidence["faults"]] == [
         ("stop-redis", 0, 1)
     ]
+
+
+def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
     late = judge(run(*READS, FINAL, replace(KILLED, began=8.5, ended=8.6)))
     assert late["verdict"] == "unknown"
     assert late["reason"].startswith("the first fault started after the last operation")
 
 
-def test_a_fault_took_effect_where_its_command_did_not_fail() -> None:
+def test_a_fault_counts_only_for_targets_without_an_error() -> None:
     h1, h2 = ({"host": host, "target": "worker-0"} for host in ("h1", "h2"))
     errors = [{"target": "h1 worker-0", "error": "no effect"}]
     assert targets_hit({"killed": [], "errors": errors}) == []
@@ -144,8 +149,8 @@ def test_a_fault_took_effect_where_its_command_did_not_fail() -> None:
     assert targets_hit({"faults": [h1], "dry_run": True}) == []
 
 
-def test_all_jobs_of_a_run_are_deleted() -> None:
-    """Expect that of a map-reduce job's map tasks to be deleted too, and no other's."""
+def test_cleanup_deletes_only_the_jobs_of_its_own_run() -> None:
+    """A map-reduce job has a second job for its map phase, whose name ends in `-map`."""
     jobs = [{"name": name} for name in ("chaos-1-1", "chaos-1-1-map", "chaos-12-1", "books")]
     leftovers.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
     deleted = [call.kwargs["job"] for call in cluster.cancel_job.call_args_list]
@@ -164,8 +169,7 @@ def test_a_run_does_not_start_if_it_would_delete_existing_jobs() -> None:
     cluster.cancel_job.assert_not_called()
 
 
-def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
-    """Expect the runs of its jobs to be named while they are there, and no other's."""
+def test_timeline_rejects_a_chaos_run_and_suggests_the_runs_of_its_jobs(tmp_path: Path) -> None:
     inventory = tmp_path / "inventory.toml"
     inventory.write_text(
         f'{Path("inventory.toml").read_text()}\n[runs]\nfolder = "{tmp_path}/runs"'
@@ -177,16 +181,21 @@ def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
             timeline(lambda: load(inventory), "chaos-1-at", None, Listener(), show=False)
         return str(refused.value)
 
-    for name, kind in (("chaos-1", "chaos"), ("chaos-12-1", "job"), ("chaos-1-1", "job")):
+    def add_run(name: str, kind: str) -> None:
         facts = {"name": name, "kind": kind, "start": 1, "versions": {"faultline": "0.1"}}
-        text = refusal() if name == "chaos-1-1" else ""
         runs.write(f"{name}-at", {RUN: json.dumps(facts)})
-    assert re.search("chaos-1-at.* timeline.*fab runs", text)
-    assert "chaos-12-1" not in text + refusal()
+
+    add_run("chaos-1", "chaos")
+    add_run("chaos-12-1", "job")  # belongs to another chaos run
+    assert re.search("chaos-1-at.* timeline.*fab runs", refusal())
+    assert "chaos-12-1" not in refusal()
+
+    add_run("chaos-1-1", "job")
+    assert "chaos-12-1" not in refusal()
     assert re.search("chaos-1-at.*--run.*chaos-1-1-at", refusal())
 
 
-def test_every_fault_is_printed_where_there_is_no_terminal(
+def test_each_fault_gets_its_own_line_if_the_output_is_not_a_terminal(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     with Printer().activity(0) as show:
@@ -198,35 +207,38 @@ def test_every_fault_is_printed_where_there_is_no_terminal(
 @pytest.mark.parametrize(
     ("history", "found"),
     [
-        (run(seen(1, "h2", "e0"), FINAL), "split h1/2 was counted at 1.0 s on h2, but is missing"),
-        (run(seen(1, "h2", "c0"), KILLED, seen(4, "h2", "80"), FINAL), "no fault affected"),
-        (run(KILLED, seen(4, "h1", "c0"), seen(5, "h1", "80"), FINAL), "no fault affected"),
-        (run(seen(1, "h1", "80", the=6), FINAL), "6 for 'the' at 1.0 s, but the final"),
-        (run(seen(1, "h1", "80", gone=1), FINAL), "1 for 'gone'"),
+        (
+            run(snapshot(1, "h2", "e0"), FINAL),
+            "split h1/2 was counted at 1.0 s on h2, but is missing",
+        ),
+        (run(snapshot(1, "h2", "c0"), KILLED, snapshot(4, "h2", "80"), FINAL), "no fault affected"),
+        (run(KILLED, snapshot(4, "h1", "c0"), snapshot(5, "h1", "80"), FINAL), "no fault affected"),
+        (run(snapshot(1, "h1", "80", the=6), FINAL), "6 for 'the' at 1.0 s, but the final"),
+        (run(snapshot(1, "h1", "80", gone=1), FINAL), "1 for 'gone'"),
         (run(FINAL, verdict="invalid"), "not match a serial recount"),
         (run(FINAL, Operation("work", "end", "j", 5, 8, FAIL, "it hangs")), "j: it hangs"),
         (run(FINAL, Operation("work", "settled", "", 8, 8, OK, ["h1: a rule"])), "h1: a rule"),
     ],
 )
-def test_what_is_wrong(history: list[Operation], found: str) -> None:
+def test_each_violation_is_reported_once(history: list[Operation], found: str) -> None:
     assert judge(history)["verdict"] == "invalid"
-    assert len(texts := wrong(history)) == 1
+    assert len(texts := violations(history)) == 1
     assert found in texts[0]
 
 
-def test_a_history_is_read_again() -> None:
+def test_a_recorded_history_can_be_parsed() -> None:
     history = History()
     with pytest.raises(ZeroDivisionError), history.operation("h1", "read", "j"):
         _ = 1 / 0
     with history.operation("h2", "read", "j") as found:
         found.result, found.value = FAIL, "away"
     first, second = read(history.lines())
-    assert (first.process, first.result) == ("h1", FAIL)  # reading changes nothing
+    assert (first.process, first.result) == ("h1", FAIL)  # a read that raised had no effect
     assert (second.value, second.result) == ("away", FAIL)
     assert first.ended <= second.ended
 
 
-def test_a_scenario_is_drawn_by_a_seed_and_written_down() -> None:
+def test_a_seed_determines_a_scenario_that_can_be_saved_and_loaded() -> None:
     inventory = load("inventory.toml")
 
     def draw(seed: int) -> Scenario:
@@ -235,13 +247,26 @@ def test_a_scenario_is_drawn_by_a_seed_and_written_down() -> None:
 
     assert draw(1) == draw(1) != draw(2)
     assert scenario.load(draw(1).dump(), "x") == draw(1)
-    # A released seed goes on drawing the same
+    # Users record seeds, so a seed must produce the same steps as in earlier releases.
     first = ["pause-worker --host h2 --worker 0 --for 9", "partition --rate 1mbit --for 5"]
     assert [step.run for step in draw(1).steps[:2]] == first
 
 
-def test_faults_of_own_programs(tmp_path: Path) -> None:
-    """Given a program on two of three hosts. Expect faults there, and none of workers."""
+def test_repeated_runs_generate_scenarios_from_consecutive_seeds() -> None:
+    options = {"runs": 2, "seed": 7, "duration": 30, "workload": "stream", "faults": "partition"}
+    with patch("faultline.chaos.commands.trials") as trials:
+        play = trials.return_value.__enter__.return_value.play
+        play.return_value = {"verdict": "valid"}
+        reply = COMMANDS["chaos"].reply("inventory.toml", options)
+    assert (reply.code, [one["seed"] for one in reply.answer["runs"]]) == (0, [7, 8])
+    settings = {"seconds": 30, "interval": 5, "intensity": 1}
+    assert [call.args[0] for call in play.call_args_list] == [
+        scenario.draw(load("inventory.toml"), "stream", ["partition"], seed=seed, **settings)
+        for seed in (7, 8)
+    ]
+
+
+def test_scenarios_target_a_user_program_only_on_its_hosts(tmp_path: Path) -> None:
     program = {"name": "node", "command": "./node", "hosts": ["h1", "h3"]}
     cluster = {"name": "own", "connection": "netns", "counting": False}
     document = {"cluster": cluster, "programs": [program]}
@@ -256,12 +281,12 @@ def test_faults_of_own_programs(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", sorted(SCENARIOS.glob("*.toml")), ids=lambda path: path.stem)
-def test_what_came_along_can_be_played(path: Path) -> None:
+def test_built_in_scenarios_are_valid(path: Path) -> None:
     assert scenario.load(path.read_text(), path.name).steps
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("steps = [{at = 1, run = 'partitoin'}]", 'Did you mean "partition"?'),
         ("steps = [{at = 'x', run = 'heal'}]", "step 1: 'at' .* seconds, got 'x'"),
@@ -277,13 +302,13 @@ def test_what_came_along_can_be_played(path: Path) -> None:
         ("=", "x.toml .*TOML"),
     ],
 )
-def test_a_scenario_that_is_refused(text: str, said: str) -> None:
-    with pytest.raises(UsageError, match=said.replace("?", r"\?")):
+def test_an_invalid_scenario_file_is_rejected(text: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message.replace("?", r"\?")):
         scenario.load(text, "x.toml")
 
 
 @pytest.mark.parametrize(
-    ("command", "said"),
+    ("command", "message"),
     [
         ("kill-redis --host h9", 'no host "h9"'),
         ("kill-redis --hots h1", "Did you mean --host?"),
@@ -292,15 +317,14 @@ def test_a_scenario_that_is_refused(text: str, said: str) -> None:
         ("heal --host h1", "No such option: --host"),
     ],
 )
-def test_a_step_that_the_cluster_refuses(command: str, said: str) -> None:
-    """Expect it to be found in the right step, before a run begins."""
+def test_a_dry_run_finds_the_step_with_an_invalid_command(command: str, message: str) -> None:
     steps = (Step(2, "kill-worker --all"), Step(1, command))
-    with pytest.raises(UsageError, match=re.escape(said)) as refused:
+    with pytest.raises(UsageError, match=re.escape(message)) as refused:
         rehearse("inventory.toml", Scenario("job", 2, steps), "x.toml")
     assert str(refused.value).startswith(f"x.toml, step 2: Cannot run {command!r}.")
 
 
-def test_the_smallest_part_that_fails() -> None:
+def test_shrinking_finds_the_smallest_failing_subset() -> None:
     tried: list[Any] = []
 
     def fails(items: Sequence[int]) -> bool:
@@ -309,4 +333,4 @@ def test_the_smallest_part_that_fails() -> None:
 
     assert shrink(range(16), fails) == [3, 11]
     assert len(tried) < 50
-    assert shrink([1], lambda _: True) == []  # whatever is broken
+    assert shrink([1], lambda _: True) == []  # it fails even without any steps

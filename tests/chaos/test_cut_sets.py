@@ -1,4 +1,7 @@
-"""scripts/cut_sets: a real cluster of its own, made and destroyed; and what its report says."""
+"""The options, temporary cluster and report of scripts/cut_sets.
+
+tests/faults/network/test_partition_job.py runs a trial on an existing cluster.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,7 @@ from cgroups import dispositions
 from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Coverage, Trial
 from provision.reporting.printer import code_of
+from tests import forked
 from tests.large import large
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll, unique_name
@@ -34,44 +38,39 @@ def start(*arguments: str) -> subprocess.Popen[str]:
     )
 
 
-def left(name: str) -> list[Path]:
-    """What there is of a cluster of that name: namespaces, and its folder."""
+def leftovers(name: str) -> list[Path]:
+    """Return the namespaces and the directory of the cluster with this name, if they exist."""
     found = list(Path("/run/netns").glob(f"fl-{name}-*"))
     return found + list(Path("/var/lib/faultline").glob(name))
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("links", ["h2:h3", pytest.param("h1:h2,h1:h3,h2:h1,h3:h1", marks=large)])
-def test_a_set_is_tried(tmp_path: Path, links: str) -> None:
-    # Given no cluster
+@large
+def test_a_long_trial_on_a_temporary_cluster_is_exact(tmp_path: Path) -> None:
     require_root()
     name, page = unique_name(), tmp_path / "cuts.md"
-    # If a set of links is tried
+    links = "h1:h2,h1:h3,h2:h1,h3:h1"
     process = start("--links", links, "--name", name, "--json", "--report", str(page))
     out, err = process.communicate(timeout=SECONDS)
-    # Expect it to be exact, a page that says so, and nothing left
     assert process.returncode == 0, err
     answer = json.loads(out)
     assert (answer["sets"], answer["run"], answer["exact"]) == (1, 1, 1)
     assert answer["adoptions"] > 0 or not answer["long"]
     assert "1 exact, 0 not exact, 0 unknown" in page.read_text()
-    assert left(name) == []
+    assert leftovers(name) == []
 
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_interrupted_it_leaves_nothing(number: int) -> None:
-    # Given a run that has begun to make its cluster
+def test_a_signal_during_provisioning_destroys_the_temporary_cluster(number: int) -> None:
     require_root()
     name = unique_name()
     process = start("--only", "1", "--name", name)
-    poll(lambda: left(name))
-    # If it is interrupted
+    poll(lambda: leftovers(name))
     process.send_signal(number)
     _, err = process.communicate(timeout=SECONDS)
-    # Expect it to say so, and to destroy what there was
     assert process.returncode == 130, err
-    assert left(name) == []
+    assert leftovers(name) == []
 
 
 @pytest.mark.parametrize(
@@ -84,14 +83,12 @@ def test_interrupted_it_leaves_nothing(number: int) -> None:
         (["--links", "h1:h1", "--classes"], "not allowed with"),
     ],
 )
-def test_wrong_usage(arguments: list[str], message: str) -> None:
-    # Given no cluster; if it is asked for what it cannot do
-    process = start(*arguments)
-    out, err = process.communicate(timeout=60)
-    # Expect a message that says what is allowed, before anything is made
-    assert process.returncode == 2
-    assert message in err
-    assert "creating" not in out or "Not A Name" in message
+def test_invalid_options_are_rejected_before_a_cluster_is_created(arguments, message, tmp_path):
+    process = forked.Daemon("faultline.chaos.cuts", arguments, tmp_path / "output")
+    assert process.wait(SECONDS) == 2
+    output = (tmp_path / "output").read_text()
+    assert message in output
+    assert "creating" not in output or "Not A Name" in message
 
 
 def trial(verdict: str, reason: str = "", after: int = 5) -> Trial:
@@ -104,20 +101,18 @@ def trial(verdict: str, reason: str = "", after: int = 5) -> Trial:
     [
         ([trial(EXACT), trial(EXACT)], 0),
         ([trial(EXACT)], 2),
-        ([trial(EXACT), trial(EXACT, after=0)], 2),  # its job had ended before the cut
+        ([trial(EXACT), trial(EXACT, after=0)], 2),  # the second job finished before the partition
         ([trial(EXACT), trial(UNKNOWN, "away")], 2),
         ([trial(UNKNOWN, "away"), trial(INEXACT, "differs")], 1),
     ],
 )
-def test_exit_codes(trials: list[Trial], code: int) -> None:
-    """Given trials of two sets. Expect 0 only when both have run, and were exact."""
+def test_the_exit_code_is_0_only_if_both_sets_were_exact(trials: list[Trial], code: int) -> None:
     assert code_of(Coverage(2, "all", 1, trials).result()) == code
 
 
-def test_a_failure_is_named_with_the_command_that_repeats_it() -> None:
-    # Given a set that was not exact, and one whose job was over before the cut
+def test_the_report_shows_how_to_repeat_each_unsuccessful_trial() -> None:
+    """One trial has wrong counts, and the other one's job finished before the partition."""
     coverage = Coverage(2, "all", 1, [trial(INEXACT, "h2: a | differs"), trial(EXACT, after=0)])
-    # Expect the commands for both, and one job in the middle
     page = report.page(coverage)
     assert (
         page.count("scripts/cut_sets --links h1:h1,h2:h3") == page.count("--schedule s.toml") == 2

@@ -1,4 +1,7 @@
-"""Chaos finds planted bugs: each within a few runs, whose number is reported."""
+"""Random chaos runs find a planted bug.
+
+tests/faults/network/test_partition_job.py has a quicker test of this kind, with a fixed scenario.
+"""
 
 from __future__ import annotations
 
@@ -14,52 +17,28 @@ from tests.netns import netns_cluster
 from tests.wc.support import mutants
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]
-#: It does no harm until a cut makes repair copy something.
-WRONG_COPY = mutants.LuaBug(
-    "repair stores the first counts of a batch for all its dots",
-    "  return as_numbers(merge(results(keys), args[1], seqs, deltas))\n",
-    "  local new = merge(results(keys), args[1], seqs, deltas)\n"
-    "  for i, seq in ipairs(seqs) do\n"
-    "    if new[i] then redis.call('HSET', results(keys).deltas, seq, deltas[1]) end\n"
-    "  end\n"
-    "  return as_numbers(new)\n",
-)
-FORGOTTEN = next(bug for bug in mutants.LUA if bug.name.startswith("what is retracted inside"))
-RUNS = 10
+MAX_RUNS = 10
+#: This checker always complains, because planting the bug changes the provisioned Redis library.
 LEFTOVERS = "every fault ends, and leaves nothing"
 
 
-@pytest.mark.parametrize(
-    ("bug", "compact_after", "options"),
-    [
-        # Faults that leave the changed library where it is.
-        pytest.param(
-            WRONG_COPY, 3600, "--workload stream --duration 5 --faults partition", id="wrong copy"
-        ),
-        pytest.param(
-            FORGOTTEN, 1, "--duration 4 --faults pause,kill-worker", id="retraction", marks=large
-        ),
-    ],
-)
-def test_a_planted_bug_is_found(
-    tmp_path: Path, bug: mutants.LuaBug, compact_after: int, options: str
-) -> None:
+@large
+def test_random_runs_find_a_planted_bug_in_retraction(tmp_path: Path) -> None:
+    bug = next(bug for bug in mutants.LUA if bug.name.startswith("what is retracted inside"))
     workers = {"per_host": 1, "lease_seconds": 2}
-    with netns_cluster(
-        tmp_path, workers=workers, redis={"compact_after": compact_after}
-    ) as cluster:
+    # These faults do not restart Redis, which would reload the correct library.
+    options = ["--faults", "pause,kill-worker", "--duration", "4", "--interval", "1.5"]
+    with netns_cluster(tmp_path, workers=workers, redis={"compact_after": 1}) as cluster:
         cluster.fab("provision")
         for host in host_names(cluster):
             admin(cluster, host).function_load(bug.source(), replace=True)
-        for seed in range(1, RUNS + 1):
-            given = [*options.split(), "--interval", "1.5", "--no-shrink"]
-            typed = cluster.command("chaos", *given, "--seed", str(seed), "--json")
-            done = subprocess.run(typed, cwd=cluster.checkout, capture_output=True, check=False)
+        for seed in range(1, MAX_RUNS + 1):
+            command = cluster.command("chaos", *options, "--no-shrink", f"--seed={seed}", "--json")
+            done = subprocess.run(command, cwd=cluster.checkout, capture_output=True, check=False)
             findings = json.loads(done.stdout)["runs"][0]["findings"]
-            # What is planted is itself not as it was provisioned.
             if any(texts for checker, texts in findings.items() if checker != LEFTOVERS):
                 break
         else:
-            pytest.fail(f"not found in {RUNS} runs")
+            pytest.fail(f"The bug was not found in {MAX_RUNS} runs.")
         assert done.returncode == 1
         print(f"{bug.name}: found in run {seed}: {findings}")

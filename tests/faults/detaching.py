@@ -1,7 +1,11 @@
-"""A program whose processes detach in every way. Each adds a byte to its own file, 100 a second.
+"""A test program whose child processes detach from their parent, each in a different way.
 
-The file `exit` makes the main process end with the status in it, or by that signal if negative.
-At its start, `stubborn` makes one process ignore SIGTERM, and `fail-once` makes it exit with 3.
+As a heartbeat, every process keeps appending bytes to its own `.beats` file. Tests control the
+program by creating files in its directory:
+
+- `exit`: exit with the status in the file. A negative number means dying from that signal.
+- `stubborn`: after the next start, one process ignores SIGTERM.
+- `fail-once`: exit with status 3 at the next start.
 """
 
 import ctypes
@@ -23,17 +27,18 @@ def beat(folder: str, way: str, step: Callable[[], object] = lambda: None) -> No
     while True:
         os.write(file, b".")
         step()
-        time.sleep(0.01)
+        # The "forking" process changes its PID on every beat, and must be hard to catch.
+        time.sleep(0.01 if way == "forking" else 0.05)
 
 
-def leave() -> None:
-    """Go on as an orphan in a new session."""
+def daemonize() -> None:
+    """Continue as an orphan in a new session."""
     if os.fork():
         os._exit(0)
     os.setsid()
 
 
-def end_on_request() -> None:
+def exit_on_request() -> None:
     with suppress(FileNotFoundError, ValueError):
         code = int(Path("exit").read_text())
         os.unlink("exit")
@@ -50,14 +55,14 @@ def detach(folder: str, way: str) -> None:
     elif way == "session":
         os.setsid()
     else:
-        leave()
+        daemonize()
     os.chdir("/")
     if way == "cleared":
         os.execve(sys.executable, [sys.executable, "-IS", f"{folder}/detaching.py", folder], {})
-    elif way == "thread":  # without its first thread, a process looks like a zombie
+    elif way == "thread":  # a process whose main thread has exited looks like a zombie
         threading.Thread(target=beat, args=(folder, way)).start()
         ctypes.CDLL(None).pthread_exit(None)
-    steps = {"forking": leave, "spawning": lambda: subprocess.run(["true"], check=False)}
+    steps = {"forking": daemonize, "spawning": lambda: subprocess.run(["true"], check=False)}
     beat(folder, way, steps.get(way, lambda: None))
 
 
@@ -70,4 +75,4 @@ if __name__ == "__main__":
     for name in WAYS[1:]:
         if os.fork() == 0:
             detach(os.getcwd(), name)
-    beat(os.getcwd(), "main", end_on_request)
+    beat(os.getcwd(), "main", exit_on_request)

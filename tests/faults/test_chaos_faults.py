@@ -1,74 +1,80 @@
-"""The faults that chaos draws, and whether they took effect."""
+"""Which faults a chaos run generates, and how it finds out whether they took effect."""
 
 from __future__ import annotations
 
 import os
 import signal
 import threading
-from pathlib import Path
 
 import pytest
 
 import faultline
-from faultline.chaos import checkers, scenario
+from faultline.chaos import scenario
+from faultline.chaos.judgement import judged
 from faultline.chaos.nemesis import Nemesis
 from faultline.faults.kinds.crash import REACHED
-from faultline.history.operation import read
 from faultline.history.recording import History
 from provision.inventory.model import load
 from provision.reporting.exit_codes import UsageError
-from tests.faults.worker import Worker
-from tests.netns import TestCluster
+from tests.faults.commands import run
 
 
-def drawn(workload: str, *faults: str) -> list[list[str]]:
+def random_steps(workload, *faults):
+    """Return the command of each step in a long random scenario, as a list of words."""
     plan = scenario.draw(
         load("inventory.toml"), workload, faults, seconds=200, interval=1, intensity=1, seed=1
     )
     return [step.words for step in plan.steps]
 
 
-def test_only_crash_points_that_the_work_reaches_are_drawn() -> None:
-    assert {words[2] for words in drawn("job", "crash")} == set(REACHED)
-    assert {words[0] for words in drawn("none", "crash", "pause")} == {"pause-worker"}
+def test_scenarios_use_only_crash_points_that_the_workload_reaches():
+    assert {words[2] for words in random_steps("job", "crash")} == set(REACHED)
+    assert {words[0] for words in random_steps("none", "crash", "pause")} == {"pause-worker"}
     with pytest.raises(UsageError, match=r"--faults crash .* --workload none"):
-        drawn("none", "crash")
+        random_steps("none", "crash")
 
 
-def test_bridges_and_one_way_cuts_are_drawn() -> None:
-    shapes = {" ".join(words[1:3]) for words in drawn("job", "partition")}
+def test_scenarios_include_bridges_and_one_way_partitions():
+    shapes = {" ".join(words[1:3]) for words in random_steps("job", "partition")}
     assert {"--groups h2,h1|h2,h3", "--one-way h1:h2"} <= shapes
 
 
-@pytest.mark.cluster
-@pytest.mark.xdist_group("faults")
-@pytest.mark.parametrize(
-    ("point", "fires"), [("between-increments", False), ("before-commit", True)]
-)
-def test_a_crash_point_counts_if_it_fired(
-    cluster: TestCluster, tmp_path: Path, point: str, fires: bool
-) -> None:
-    """Given a stream that goes on until a crash point is armed, and beyond."""
-    schedule = tmp_path / "crash.toml"
-    step = f"{{at = 0, run = 'crash-worker --at {point} --all --for 10m'}}"
-    schedule.write_text(f"workload = 'stream'\nseconds = 6\nsteps = [{step}]")
-    python = faultline.Cluster(cluster.path)
-    (run,) = python.run("chaos", "--schedule", str(schedule), codes=(0, 2))["runs"]
-    assert run["faults"] == ({"crash-worker": 1} if fires else {})
-    assert fires or (run["verdict"], "never fired" in run["failed"][0]) == ("unknown", True)
-
-
-@pytest.mark.cluster
-@pytest.mark.xdist_group("faults")
-def test_a_fault_that_vanishes_makes_a_run_unknown(workers: list[Worker]) -> None:
-    cluster, history = workers[0].cluster, History()
+@pytest.fixture
+def nemesis(cluster):
+    history = History()
     history.begin()
-    python = faultline.Cluster(cluster.path)
-    nemesis = Nemesis(python, cluster.inventory, history, threading.Event(), lambda _: None)
+    api = faultline.Cluster(cluster.path)
+    return Nemesis(api, cluster.inventory, history, threading.Event(), lambda _: None)
+
+
+def judge(cluster, nemesis):
+    """Heal all faults and check the history, as a chaos run does at its end."""
+    run(cluster, "heal --all")
+    nemesis.finish()
+    return judged("chaos", nemesis.history.lines())
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+@pytest.mark.usefixtures("workers")
+def test_a_crash_point_counts_as_a_fault_only_if_it_fired(cluster, nemesis, folder):
+    # The default commit method never reaches the second crash point.
+    nemesis.take(scenario.Step(0, "crash-worker --at before-commit --host h1 --for 10m"))
+    nemesis.take(scenario.Step(0, "crash-worker --at between-increments --host h2 --for 10m"))
+    (folder / "a.txt").write_text("word\n")
+    run(cluster, f"start-job --input {folder}/a.txt --name crash --workers 1")
+    result = judge(cluster, nemesis)
+    assert result["faults"] == {"crash-worker": 1}
+    (failed,) = result["failed"]
+    assert "between-increments" in failed
+    assert "never fired" in failed
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_vanished_fault_makes_the_verdict_unknown(cluster, workers, nemesis):
     nemesis.take(scenario.Step(0, "pause-worker --for 10m"))
     os.kill(workers[0].pid, signal.SIGCONT)
-    python.heal(all=True)
-    nemesis.finish()
-    judged = checkers.judge(read(history.lines()))
-    assert judged["verdict"] == "unknown"
-    assert "ended early on h1" in judged["reason"]
+    result = judge(cluster, nemesis)
+    assert result["verdict"] == "unknown"
+    assert "ended early on h1" in result["reason"]

@@ -1,49 +1,37 @@
-"""Variants of commit as a person tries them: a warning, a crash at the wrong moment, a verdict."""
+"""A crash at the wrong moment corrupts the counts, unless the commit is atomic."""
 
 from __future__ import annotations
 
-import shutil
-import tempfile
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
-from tests.faults.worker import Worker
+from tests.faults.commands import run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
-TEXT = "one two two three three three\n" * 200
+COUNTS = [["three", 600], ["two", 400], ["one", 200]]
 
 
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    """One that workers may enter."""
-    path = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
-    path.chmod(0o755)
-    yield path
-    shutil.rmtree(path)
+def start_job(cluster, folder, commit):
+    """Run a job on one worker. The job is named after its commit method."""
+    (folder / "a.txt").write_text("one two two three three three\n" * 200)
+    options = f"--input {folder}/*.txt --name {commit} --commit {commit} --workers 1"
+    return run(cluster, f"start-job {options}")
 
 
-def test_crash_and_verdict(workers: list[Worker], folder: Path) -> None:
-    """Given a worker that dies after its increments. Expect the job that is not atomic to have
-    warned of that, and to be found wrong; and the one that is to be right."""
-    cluster = workers[0].cluster
-    (folder / "a.txt").write_text(TEXT)
-    cluster.fab("crash-worker", "--at", "after-increments", *workers[0].options, "--for", "600")
-    ends = {}
-    for commit in ("fcall", "pipeline"):
-        job = ("--input", f"{folder}/*.txt", "--name", commit, "--commit", commit)
-        ends[commit] = cluster.json("start-job", *job, "--workers", "1")
-    assert ends["fcall"]["words"] == [["three", 600], ["two", 400], ["one", 200]]
-    assert "warning" not in ends["fcall"]
-    assert "pipeline, which is not atomic" in ends["pipeline"]["warning"]
-    said = cluster.fab("verify", "--job", "fcall").stdout
-    assert "sorted set, which holds all" in said
-    said = cluster.fab("verify", "--job", "pipeline", code=1).stdout
-    assert "(published): expected 200 for 'one', found 400" in said
-    # A job is what it was started with, and what is new is added
-    job = ("--input", f"{folder}/*.txt", "--name", "fcall", "--commit", "delta")
-    assert "--commit fcall" in cluster.fab("start-job", *job, code=2).stderr
+def test_a_non_atomic_job_warns_and_fails_verification_after_a_crash(cluster, workers, folder):
+    run(cluster, "crash-worker --at after-increments --for 10m", *workers[0].options)
+    assert "pipeline, which is not atomic" in start_job(cluster, folder, "pipeline")["warning"]
+    output = cluster.fab("verify", "--job", "pipeline", code=1).stdout
+    assert "(published): expected 200 for 'one', found 400" in output
+
+
+def test_an_atomic_job_is_exact_and_keeps_its_commit_method(cluster, workers, folder):
+    run(cluster, "crash-worker --at after-increments --for 10m", *workers[0].options)
+    answer = start_job(cluster, folder, "fcall")
+    assert answer["words"] == COUNTS
+    assert "warning" not in answer
+    assert "sorted set, which holds all" in cluster.fab("verify", "--job", "fcall").stdout
+
+    other = run(cluster, f"start-job --input {folder}/*.txt --name fcall --commit delta", code=2)
+    assert "--commit fcall" in other["error"]["message"]
     (folder / "b.txt").write_text("four\n")
-    updated = cluster.json("start-job", "--update", "--name", "fcall")
-    assert updated["words"] == [["three", 600], ["two", 400], ["one", 200], ["four", 1]]
+    assert run(cluster, "start-job --update --name fcall")["words"] == [*COUNTS, ["four", 1]]

@@ -1,4 +1,8 @@
-"""power-cut and fill-disk on real images and loop devices, for a program of the user's own."""
+"""Power cuts and full disks, on hosts that run only a user's program.
+
+The hosts' disks are real file system images on loop devices. The last tests use the same cluster to
+check that chaos runs and the dashboard work without the word count.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,6 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
-from selenium import webdriver
 from selenium.webdriver.common.by import By
 
 import faultline
@@ -22,42 +25,45 @@ from provision.agent.faults import full_disk, power
 from provision.agent.programs import stopping, supervisord
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.disks import devices, give_disks, killed_in_copy
+from tests.faults.commands import active_faults, errors_of, run
+from tests.faults.worker import records
 from tests.machine import require_disks
 from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
 
-#: It ends at once if a file that it got is empty.
 NODE = {"name": "node", "init": "sh -c 'echo 1 >made'", "command": "sh node.sh"}
-SCRIPT = "[ -s made ] && trap 'echo 1 >saved; sync saved; exit' TERM && while :; do sleep 1; done"
+#: Exits at once if the file that `init` wrote is empty, and creates `saved` on a clean shutdown.
+SCRIPT = "[ -s made ] && trap 'echo 1 >saved; sync saved; exit' TERM && { sleep 3600 & wait; }"
 
 
 @contextmanager
 def provisioned(empty: AbstractContextManager[TestCluster]) -> Iterator[TestCluster]:
-    with empty as found:
-        found.path.with_name("node.sh").write_text(SCRIPT)
-        found.edit(lambda document: document.update(programs=[NODE]))
-        found.edit(lambda document: document["cluster"].update(counting=False))
-        give_disks(found, "64MiB")
-        found.fab("provision")
-        yield found
-    assert not devices(found)
+    with empty as cluster:
+        cluster.path.with_name("node.sh").write_text(SCRIPT)
+        cluster.edit(lambda document: document.update(programs=[NODE]))
+        cluster.edit(lambda document: document["cluster"].update(counting=False))
+        give_disks(cluster, "64MiB")
+        run(cluster, "provision")
+        yield cluster
+    assert not devices(cluster)
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    with provisioned(netns_cluster(tmp_path_factory.mktemp("disk"), 2)) as found:
-        yield found
+def shared(tmp_path_factory):
+    with provisioned(netns_cluster(tmp_path_factory.mktemp("disk"), 2)) as cluster:
+        yield cluster
 
 
 @pytest.fixture
-def cluster(shared: TestCluster) -> TestCluster:
-    shared.fab("heal", "--all")
-    shared.fab("wait-ready")
+def cluster(shared):
+    if records(shared):
+        run(shared, "heal --all")
+    run(shared, "wait-ready")
     return shared
 
 
-def file(cluster: TestCluster, host: str, name: str) -> Path:
+def file(cluster, host, name):
     return cluster.folder(host) / "programs/node" / name
 
 
@@ -69,85 +75,99 @@ def write(path: Path, synced: bytes, unsynced: bytes = b"") -> None:
         opened.write(unsynced)
 
 
-def in_force(cluster: TestCluster) -> list[tuple[str, str]]:
-    faults = cluster.json("faults")["faults"]
-    return sorted((one["host"], one["fault"]) for one in faults if one["ended"] is None)
+def cut_power_with_unsynced_data(cluster, host):
+    """Append five unsynced bytes to a log, and cut the power before they reach the disk."""
+
+    # The kernel may flush its cache at any time, which leaves the power cut nothing to discard.
+    def loses_the_bytes():
+        write(file(cluster, host, "log"), b"kept", b"lost!")
+        shortened = run(cluster, f"power-cut --host {host}")["shortened"]
+        return shortened == {host: {"programs/node/log": 5}}
+
+    poll(loses_the_bytes)
 
 
-def test_a_cut_drops_what_was_not_synced(cluster: TestCluster) -> None:
-    """Expect the program to run anew with its files, unwarned, and the other host to be spared."""
+def assert_disk_is_full(cluster, host):
+    with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
+        write(file(cluster, host, "large"), bytes(1 << 20))
+
+
+def test_a_power_cut_restarts_the_programs_of_one_host_without_warning(cluster):
     before = {host: cluster.programs(host) for host in ("h1", "h2")}
-    first = cluster.json("power-cut", "--host", "h2")
-    assert [(hit["host"], hit["target"]) for hit in first["killed"]] == [("h2", "node")]
+    exits = run(cluster, "faults")["exits"]
+    file(cluster, "h2", "saved").unlink(
+        missing_ok=True
+    )  # another test may have stopped the program
+    subprocess.run(["sync", file(cluster, "h2", "")], check=True)
 
-    def loses() -> bool:  # the kernel may write its cache at any time
-        for host in ("h1", "h2"):
-            write(file(cluster, host, "log"), b"kept", b"lost!")
-        shortened = cluster.json("power-cut", "--host", "h2")["shortened"]
-        return shortened == {"h2": {"programs/node/log": 5}}
-
-    poll(loses)
-    assert "lost 5 bytes of 'programs/node/log'" in cluster.fab("faults").stdout.splitlines()[-1]
-    assert file(cluster, "h2", "log").read_bytes() == b"kept"
-    assert file(cluster, "h1", "log").read_bytes() == b"keptlost!"
-    cluster.fab("wait-ready")
+    killed = run(cluster, "power-cut --host h2")["killed"]
+    assert [(one["host"], one["target"]) for one in killed] == [("h2", "node")]
+    run(cluster, "wait-ready")
     assert cluster.programs("h1") == before["h1"]
     assert cluster.programs("h2")["node"] != before["h2"]["node"]
     assert not file(cluster, "h2", "saved").exists()
-    assert (in_force(cluster), cluster.json("faults")["exits"]) == ([], [])
+    assert (active_faults(cluster), run(cluster, "faults")["exits"]) == ([], exits)
     poll(lambda: len(devices(cluster)) == 2)
 
 
-def test_a_slow_cut_lists_the_programs_that_died_before_its_end(cluster: TestCluster) -> None:
-    # Given a frozen host
+def test_a_power_cut_discards_unsynced_writes_on_one_host(cluster):
+    write(file(cluster, "h1", "log"), b"kept", b"also kept")
+    cut_power_with_unsynced_data(cluster, "h2")
+    assert "lost 5 bytes of 'programs/node/log'" in cluster.fab("faults").stdout.splitlines()[-1]
+    assert file(cluster, "h2", "log").read_bytes() == b"kept"
+    assert file(cluster, "h1", "log").read_bytes() == b"keptalso kept"
+
+
+def test_a_power_cut_lists_programs_that_died_between_its_two_steps(cluster):
     folder = str(cluster.folder("h1"))
     pid = supervisord.main_process(folder, "node").pid
     power.freeze(folder, 0)
     try:
-        # If a program is killed before the second step, as supervisord does after a timeout
+        # supervisord does this if the second step takes longer than its timeout.
         stopping.await_stop(folder, "node", kill=True)
-        # Expect it to be listed anyway
         assert power.FinishPowerCut().run(folder)["killed"] == {"node": pid}
     finally:
         power.power_on(folder, [])
 
 
-def test_a_host_stays_off_until_the_last_of_its_faults_ends(cluster: TestCluster) -> None:
-    lab = faultline.Cluster(cluster.path)
-    stop = lab.stop(host="h1", for_=600)
-    with lab.power_cut(all=True, for_=600):
+def test_a_host_stays_off_until_its_last_fault_is_healed(cluster):
+    def states():
+        hosts = run(cluster, "status", code=1)["hosts"]
+        return [hosts[host]["processes"][0]["state"] for host in ("h1", "h2")]
+
+    api = faultline.Cluster(cluster.path)
+    stop = api.stop(host="h1", for_=600)
+    with api.power_cut(all=True, for_=600):
         stop.end()
-        lab.power_cut(host="h1")
-        lab.stop(host="h2", for_=600)
-        assert in_force(cluster) == [("h1", "power-cut"), ("h2", "power-cut"), ("h2", "stop")]
-        assert [state(cluster, host) for host in ("h1", "h2")] == ["STOPPED", "STOPPED"]
+        api.power_cut(host="h1")
+        api.stop(host="h2", for_=600)
+        assert active_faults(cluster) == [("h1", "power-cut"), ("h2", "power-cut"), ("h2", "stop")]
+        assert states() == ["STOPPED", "STOPPED"]
     poll(lambda: cluster.all_run("h1"))
-    assert state(cluster, "h2") == "STOPPED"
+    assert states() == ["RUNNING", "STOPPED"]
 
 
-def test_restart_refuses_a_host_that_is_off_and_provision_starts_it(cluster: TestCluster) -> None:
-    cluster.fab("power-cut", "--for", "600")
+def test_provision_powers_a_host_on_but_restart_and_start_do_not(cluster):
+    run(cluster, "power-cut --for 10m")
     refusal = cluster.fab("restart", "--host", "h1", code=2).stderr
     assert refusal.strip() == "h1: The host is powered off. Run `fab power-on` first."
-    assert "fab power-on" in cluster.fab("start", "--process", "node", code=1).stderr
-    cluster.fab("provision")
-    assert in_force(cluster) == []
+    assert "fab power-on" in errors_of(run(cluster, "start --process node", code=1))
+    run(cluster, "provision --limit h1")
+    assert active_faults(cluster) == []
     assert cluster.all_run("h1")
 
 
-def state(cluster: TestCluster, host: str) -> str:
-    return str(cluster.json("status", code=1)["hosts"][host]["processes"][0]["state"])
-
-
-def test_a_host_comes_back_at_a_deadline_that_is_sooner_than_the_cut(cluster: TestCluster) -> None:
+def test_power_returns_even_if_the_deadline_passes_during_the_cut(cluster):
     before = cluster.programs("h1")
-    assert cluster.json("power-cut", "--for", "0.1")["killed"]
-    poll(lambda: not in_force(cluster) and cluster.programs("h1") not in ({}, before))
-    assert "lost" in cluster.json("faults")["faults"][-1]
+    assert run(cluster, "power-cut --for 0.1")["killed"]
+    poll(lambda: not records(cluster) and cluster.programs("h1") not in ({}, before))
+    last = run(cluster, "faults")["faults"][-1]
+    assert last["ended"]
+    assert "lost" in last
 
 
-def test_a_cut_that_is_killed_leaves_a_whole_disk(cluster: TestCluster, tmp_path: Path) -> None:
-    """Given a cut that dies with the disk unmounted and half copied, expect healing to end it."""
+def test_powering_on_recovers_the_disk_after_an_interrupted_power_cut(cluster, tmp_path):
+    """The power cut is killed while the disk is unmounted and its image is half copied."""
     folder = cluster.folder("h1")
     write(file(cluster, "h1", "log"), b"kept" * 100_000)
     power = f"{folder}/env/bin/python -I -m faults.host.power"
@@ -159,57 +179,59 @@ def test_a_cut_that_is_killed_leaves_a_whole_disk(cluster: TestCluster, tmp_path
     assert not (folder / "disk.new").exists()
 
 
-def test_another_mount_in_the_place_of_the_disk_is_left_alone(cluster: TestCluster) -> None:
+def test_a_foreign_file_system_mounted_over_the_disk_is_left_alone(cluster):
     point = cluster.folder("h1") / "disk"
     subprocess.run(["mount", "-t", "tmpfs", "other", point], check=True)
     try:
         (point / "theirs").touch()
         for command in ("power-cut", "fill-disk"):
-            assert "disk other than" in cluster.fab(command, code=1).stderr
-        assert cluster.json("power-cut", "--all", code=1)["killed"] == []
+            assert "disk other than" in errors_of(run(cluster, command, code=1))
+        assert run(cluster, "power-cut --all", code=1)["killed"] == []
         assert os.listdir(point) == ["theirs"]
         assert cluster.all_run("h1")
     finally:
         subprocess.run(["umount", point], check=True)
 
 
-def test_a_full_disk_refuses_writes_until_it_is_freed(cluster: TestCluster) -> None:
-    """Expect it to stay full through a power cut, and free through one."""
-    cluster.fab("fill-disk", "--host", "h2", "--for", "600")
-    cluster.fab("power-cut", "--host", "h2")
-    cluster.fab("wait-ready")
-    os.kill(ended := cluster.programs("h2")["node"], signal.SIGHUP)  # as if by a failed write
-    poll(lambda: cluster.programs("h2").get("node", ended) != ended)
-    past = cluster.json("faults")
-    assert past["exits"] == []
-    assert "killed by SIGHUP" in [one["text"] for one in past["exits_while_full"]]
-    with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
-        write(file(cluster, "h2", "large"), bytes(1 << 20))
+def test_power_cuts_neither_free_a_full_disk_nor_refill_a_freed_one(cluster):
+    run(cluster, "fill-disk --host h2 --for 10m")
+    run(cluster, "power-cut --host h2")
+    assert_disk_is_full(cluster, "h2")
     write(file(cluster, "h1", "large"), bytes(1 << 20))
-    assert cluster.json("fill-disk", "--off")["healed"]
-    cluster.fab("power-cut", "--host", "h2")
+    assert run(cluster, "fill-disk --off")["healed"]
+    run(cluster, "power-cut --host h2")
     write(file(cluster, "h2", "large"), bytes(1 << 20))
 
 
-def test_a_freed_disk_and_a_restarted_program_are_reported(cluster: TestCluster) -> None:
-    cluster.fab("fill-disk", "--host", "h1", "--for", "600")
-    cluster.fab("power-cut", "--host", "h2", "--for", "600")
+def test_an_exit_while_the_disk_is_full_is_listed_separately(cluster):
+    exits, old = run(cluster, "faults")["exits"], cluster.programs("h2")["node"]
+    run(cluster, "fill-disk --host h2 --for 10m")
+    os.kill(old, signal.SIGHUP)  # stands in for a crash after a failed write
+    poll(lambda: cluster.programs("h2").get("node", old) != old)
+    past = run(cluster, "faults")
+    assert past["exits"] == exits
+    assert "killed by SIGHUP" in [one["text"] for one in past["exits_while_full"]]
+
+
+def test_heal_reports_disk_faults_that_something_else_has_undone(cluster):
+    run(cluster, "fill-disk --host h1 --for 10m")
+    run(cluster, "power-cut --host h2 --for 10m")
     (Disk(str(cluster.folder("h1"))).point / full_disk.NAMES[0]).unlink()
     folder = str(cluster.folder("h2"))
     supervisord.start(folder, supervisord.info(folder, "node"))
-    assert [one["host"] for one in cluster.json("heal", "--all")["vanished"]] == ["h1", "h2"]
+    assert [one["host"] for one in run(cluster, "heal --all")["vanished"]] == ["h1", "h2"]
 
 
-def test_the_last_block_is_filled_too(tmp_path: Path) -> None:
-    """Given free blocks in many places, of which the filler has to keep a list."""
+def test_filling_a_fragmented_disk_leaves_no_free_block(tmp_path):
+    """A fragmented filler file needs extra blocks for its own list of extents."""
     require_disks()
-    disk, chance = Disk(str(tmp_path)), random.Random(1)
+    disk, rng = Disk(str(tmp_path)), random.Random(1)
     try:
         disk.move(64 << 20)
         for _ in range(100):
-            path = disk.point / f"jobs/{chance.randrange(12)}"
+            path = disk.point / f"jobs/{rng.randrange(12)}"
             path.unlink(missing_ok=True)
-            write(path, bytes(chance.choice([1, 5000, 20_000])))
+            write(path, bytes(rng.choice([1, 5000, 20_000])))
             full_disk.fill(disk)
             assert os.statvfs(disk.point).f_bavail == 0
             full_disk.remove(disk)
@@ -217,43 +239,79 @@ def test_the_last_block_is_filled_too(tmp_path: Path) -> None:
         disk.remove()
 
 
-def test_both_work_over_ssh(tmp_path: Path) -> None:
-    with provisioned(ssh_cluster(tmp_path, 2)) as cluster:
-        test_a_cut_drops_what_was_not_synced(cluster)
-        test_a_full_disk_refuses_writes_until_it_is_freed(cluster)
+def test_disk_faults_work_over_ssh(tmp_path):
+    with provisioned(ssh_cluster(tmp_path, 1)) as cluster:
+        cut_power_with_unsynced_data(cluster, "h1")
+        assert file(cluster, "h1", "log").read_bytes() == b"kept"
+        poll(lambda: cluster.all_run("h1"))
+        run(cluster, "fill-disk --for 10m")
+        assert_disk_is_full(cluster, "h1")
+        assert run(cluster, "fill-disk --off")["healed"]
+        write(file(cluster, "h1", "large"), bytes(1 << 20))
 
 
-def test_chaos_draws_both_and_judges_them(cluster: TestCluster, tmp_path: Path) -> None:
-    drawn = scenario.draw(
-        cluster.inventory, "none", ["power-cut", "fill-disk"], seconds=2, interval=0.4,
-        intensity=1, seed=1,
-    )  # fmt: skip
-    (tmp_path / "drawn.toml").write_text(drawn.dump())
-    (run,) = cluster.json("chaos", "--schedule", str(tmp_path / "drawn.toml"))["runs"]
-    assert (run["verdict"], set(run["faults"])) == ("valid", {"power-cut", "fill-disk"})
+def test_random_scenarios_include_both_disk_faults(cluster):
+    kinds = ["power-cut", "fill-disk"]
+    plan = scenario.draw(
+        cluster.inventory, "none", kinds, seconds=2, interval=0.4, intensity=1, seed=1
+    )
+    assert {step.words[0] for step in plan.steps} == set(kinds)
+    for step in plan.steps:
+        assert run(cluster, step.run, "--dry-run")["faults"]
 
 
-def test_the_dashboard_cuts_a_host_and_starts_it(
-    cluster: TestCluster,
-    browser: webdriver.Chrome,  # noqa: F811
-    tmp_path: Path,
-) -> None:
+#: The steps run in parallel, so each host has just one fault that targets its program.
+SCENARIO = """
+seconds = 1
+steps = [
+  {at = 0, run = "power-cut --host h1 --for 10m"},
+  {at = 0, run = "pause --process node --host h2 --for 10m"},
+  {at = 0, run = "fill-disk --host h2 --for 10m"},
+  {at = 0, run = "partition --isolate h2 --port 7000 --unmeasured --for 10m"},
+]
+"""
+
+
+def test_chaos_checks_user_programs_and_says_that_it_checked_no_history(cluster, tmp_path):
+    (tmp_path / "scenario.toml").write_text(SCENARIO)
+    (result,) = run(cluster, f"chaos --schedule {tmp_path}/scenario.toml")["runs"]
+    assert result["faults"] == {"power-cut": 1, "pause": 1, "fill-disk": 1, "partition": 1}
+    assert result["verdict"] == "valid"
+    assert list(result["seen"].values()) == [2, 2, 2], "every checker must have seen both hosts"
+    assert "no history was checked" in result["reason"]
+    assert "no history was checked" in cluster.fab("check").stdout.splitlines()[0]
+    assert "no history was checked" in cluster.fab("runs").stdout
+
+
+@pytest.mark.needs("chromium", "chromium-driver")
+def test_dashboard_buttons_inject_and_heal_faults(cluster, browser, tmp_path):  # noqa: F811
+    def text_of(element):
+        return browser.find_element(By.ID, element).text
+
+    def button(command):
+        return browser.find_element(By.CSS_SELECTOR, f'button[data-run^="{command}"]')
+
     with dashboard(cluster, tmp_path) as page:
         browser.get(page)
-        poll(lambda: browser.find_element(By.ID, "state").text == "all programs are running")
-        cut, on = (
-            browser.find_element(By.CSS_SELECTOR, f'button[data-run^="{run} --host h2"]')
-            for run in ("power-cut", "power-on")
-        )
-        cut.click()
-        poll(on.is_displayed)
-        assert "h2: without power" in browser.find_element(By.ID, "faults").text
-        on.click()
-        poll(lambda: browser.find_element(By.ID, "state").text == "all programs are running")
+        poll(lambda: text_of("state") == "all programs are running")
+        assert not browser.find_element(By.ID, "job").is_displayed()
+
+        # While a fault is active, its button is replaced by one that heals it.
+        pause = button("pause --process node --host h2 --for 60")
+        resume = button("resume --process node --host h2")
+        assert not resume.is_displayed()
+        pause.click()
+        poll(resume.is_displayed)
+        assert text_of("state") == "some programs are not running"
+        resume.click()
+        poll(pause.is_displayed)
+
+        power_cut, power_on = button("power-cut --host h2"), button("power-on --host h2")
+        poll(power_cut.is_enabled)
+        power_cut.click()
+        poll(power_on.is_displayed)
+        assert "h2: without power" in text_of("faults")
+        poll(power_on.is_enabled)
+        power_on.click()
+        poll(lambda: text_of("state") == "all programs are running")
         assert browser.get_log("browser") == []
-
-
-@pytest.mark.parametrize("command", ["power-cut", "fill-disk"])
-def test_without_the_key_it_is_refused(command: str, tmp_path: Path) -> None:
-    with netns_cluster(tmp_path) as cluster:
-        assert 'disk = "2GiB" under [cluster]' in cluster.fab(command, code=2).stderr

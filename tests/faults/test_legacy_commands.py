@@ -11,7 +11,7 @@ from tests.faults.worker import Worker, records
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
 
 
-def test_a_fault_of_shell_commands(workers: list[Worker]) -> None:
+def test_the_old_commands_inject_list_and_heal_faults(workers: list[Worker]) -> None:
     worker, cluster = workers[1], workers[1].cluster
     data = cluster.folder("h1")
     program = f"{data}/env/bin/python -I -m faults.host"
@@ -19,14 +19,15 @@ def test_a_fault_of_shell_commands(workers: list[Worker]) -> None:
     def run(words: str, stdin: str = "") -> str:
         return cluster.connector("h1").run(program + words, stdin=stdin).stdout
 
-    order = {
+    # In the old format, shell commands describe the fault.
+    request = {
         **{"id": "pause-1", "fault": "pause", "target": worker.name, "text": "paused"},
         **{"seconds": 600, "inherit": False},
         "before": f"{program} identify workers:{worker.name} --data {data}",
         "apply": f"{program} signal STOP $FAULT_BEFORE",
         "heal": f"{program} signal CONT $FAULT_BEFORE --group",
     }
-    before = json.loads(run(f" begin --data {data}", json.dumps(order)))["before"]
+    before = json.loads(run(f" begin --data {data}", json.dumps(request)))["before"]
     assert (int(before.split()[0]), worker.stopped) == (worker.pid, True)
     assert run(f" family {worker.pid}").startswith(before)
     assert [one["id"] for one in json.loads(run(f" list --data {data}"))] == ["pause-1"]
@@ -35,6 +36,7 @@ def test_a_fault_of_shell_commands(workers: list[Worker]) -> None:
     assert (records(cluster), worker.stopped) == ([], False)
     assert json.loads(run(f" history --data {data} --since 0"))[-1]["id"] == "pause-1"
 
+    # The helper modules stop, start and probe programs.
     old = worker.pid
     run(f".halt {data} workers:{worker.name} --kill")
     assert worker.pid == 0
@@ -45,7 +47,7 @@ def test_a_fault_of_shell_commands(workers: list[Worker]) -> None:
     assert json.loads(run(f".round_trip 30 {redis}"))[redis] is not None
 
 
-def test_the_scaler_keeps_its_earlier_name(workers: list[Worker]) -> None:
+def test_the_scaler_still_runs_under_its_old_module_name(workers: list[Worker]) -> None:
     cluster = workers[0].cluster
     command = f"{cluster.folder('h1')}/env/bin/python -I -m wc.driver.scaler"
     assert cluster.connector("h1").run(command, stdin="").stdout == "READY\n"

@@ -1,71 +1,109 @@
-"""Faults reach every process of a user's program, with and without control groups."""
+"""Faults reach every process of a user's program, with and without cgroups."""
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import psutil
 import pytest
 
 import faultline
 from provision.agent.programs import lifecycle, supervisord
+from tests.faults import commands
 from tests.faults.detaching import WAYS
 from tests.machine import require_root
-from tests.netns import FAB, TestCluster, netns_cluster, poll, unique_name, write_inventory
+from tests.netns import CHECKOUT, FAB_SECONDS, TestCluster, poll, unique_name, write_inventory
 
 pytestmark = pytest.mark.cluster
 
-NO_GROUPS = ("unshare", "--mount", "sh", "-c", 'mount -t tmpfs no /sys/fs/cgroup; exec "$@"', "sh")
-with_groups = pytest.mark.parametrize("cluster", ["netns"], indirect=True)
+PROGRAM = {"name": "node", "command": "python3 -IS detaching.py"}
+HIDE_CGROUPS = ("unshare", "--mount", "sh", "-c", 'mount -t tmpfs no /sys/fs/cgroup; exec "$@"', "")
+#: Does the same as `commands.run` for each line of its input.
+CONTROLLER = f"""
+import faultline, json, sys
+for words, code in map(json.loads, sys.stdin):
+    try:
+        answer = faultline.Cluster(sys.argv[1]).run(*words, codes=[code], timeout={FAB_SECONDS})
+    except faultline.Error as error:
+        answer = str(error)
+    print(json.dumps(answer), flush=True)
+"""
+
+with_cgroups = pytest.mark.parametrize("cluster", ["netns"], indirect=True)
+with_and_without_cgroups = pytest.mark.parametrize("cluster", ["netns", "loopback"], indirect=True)
+
+
+@contextmanager
+def controller(cluster: TestCluster, *, hide_cgroups: bool):
+    """Yield a function that runs commands, optionally in a process that cannot see any cgroups."""
+    if not hide_cgroups:
+        yield partial(commands.run, cluster)
+        return
+
+    def run(line, code=0):
+        print(json.dumps([line.split(), code]), file=process.stdin, flush=True)
+        answer = json.loads(process.stdout.readline())
+        assert isinstance(answer, dict), answer
+        return answer
+
+    command = [*HIDE_CGROUPS, sys.executable, "-c", CONTROLLER, cluster.path]
+    with subprocess.Popen(
+        command, cwd=CHECKOUT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
+        yield run
 
 
 @pytest.fixture(scope="module")
-def cluster(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[TestCluster]:
-    """One host: a namespace, or plain processes that see no control groups."""
+def cluster(request, tmp_path_factory) -> Iterator[TestCluster]:
+    """One host that runs detaching.py, with a `run` function for commands.
+
+    The "netns" host has cgroups, and the "loopback" host does not. The teardown checks that
+    `destroy` kills all of the program's processes, even if they are paused.
+    """
     require_root()
-    folder = tmp_path_factory.mktemp("family")
+    folder = tmp_path_factory.mktemp("process-tree")
     shutil.copy(Path(__file__).with_name("detaching.py"), folder)
-    document = {
-        "cluster": {
-            "name": unique_name(),
-            "counting": False,
-            "connection": request.param,
-            "hosts": 1,
-        },
-        "programs": [{"name": "node", "command": "python3 detaching.py"}],
-    }
-    found = write_inventory(folder / "inventory.toml", document)
-    if request.param == "loopback":
-        found.program = (*NO_GROUPS, str(FAB))
-    try:
-        found.fab("provision")
-        yield found
-    finally:
-        found.fab("destroy", "--yes")
+    settings = {"name": unique_name(), "counting": False, "connection": request.param, "hosts": 1}
+    document = {"cluster": settings, "programs": [PROGRAM]}
+    cluster = write_inventory(folder / "inventory.toml", document)
+    with controller(cluster, hide_cgroups=request.param == "loopback") as cluster.run:
+        try:
+            cluster.run("provision")
+            yield cluster
+            processes = wait_until_running(cluster)
+            cluster.run("pause --for 10m")
+        finally:
+            cluster.run("destroy --yes")
+    assert not any(map(lives, processes))
 
 
-def beats(cluster: TestCluster) -> dict[str, int]:
-    files = (cluster.folder("h1") / "programs/node").glob("*.beats")
-    return {file.stem: file.stat().st_size for file in files}
+def program_file(cluster, name=""):
+    return cluster.folder("h1") / "programs/node" / name
 
 
-def all_beat(cluster: TestCluster) -> None:
-    before = beats(cluster)
-    poll(lambda: all(beats(cluster).get(way, 0) > before.get(way, 0) for way in WAYS))
+def heartbeats(cluster):
+    """Return how many heartbeats each process has written."""
+    return {file.stem: file.stat().st_size for file in program_file(cluster).glob("*.beats")}
 
 
-def process_tree(cluster: TestCluster) -> set[psutil.Process]:
-    """Return the program's living processes, by their user: that needs no line of descent."""
-    uid, found = (cluster.folder("h1") / "programs/node").stat().st_uid, set()
+def wait_for_heartbeats(cluster):
+    before = heartbeats(cluster)
+    poll(lambda: all(heartbeats(cluster).get(way, 0) > before.get(way, 0) for way in WAYS))
+
+
+def process_tree(cluster):
+    """Return the program's live processes. They are found by user, so orphans are included."""
+    uid, found = program_file(cluster).stat().st_uid, set()
     for process in psutil.process_iter():
         with suppress(psutil.NoSuchProcess):
             if process.uids().real == uid and lives(process):
@@ -79,181 +117,184 @@ def lives(process: psutil.Process) -> bool:
     return False
 
 
-def running(cluster: TestCluster) -> set[psutil.Process]:
+def wait_until_running(cluster):
+    """Wait until all of the program's processes are running, and return them."""
     poll(lambda: cluster.all_run("h1"))
-    all_beat(cluster)
+    wait_for_heartbeats(cluster)
     return process_tree(cluster)
 
 
-def assert_down(cluster: TestCluster) -> None:
-    """A list of processes may miss the one that keeps forking, but its beats show it."""
-    before = beats(cluster)
+def assert_down(cluster):
+    """A process listing can miss the process that keeps forking, so check the heartbeats too."""
+    before = heartbeats(cluster)
     assert not process_tree(cluster)
     assert not cluster.programs("h1")
-    assert beats(cluster) == before
+    assert heartbeats(cluster) == before
 
 
-def exits(cluster: TestCluster) -> list[str]:
-    return [one["text"] for one in cluster.json("faults")["exits"]]
+def unexpected_exits(cluster):
+    return [one["text"] for one in cluster.run("faults")["exits"]]
 
 
-@pytest.mark.parametrize("cluster", ["netns", "loopback"], indirect=True)
-def test_each_fault_reaches_all_processes(cluster: TestCluster) -> None:
-    running(cluster)
-    earlier = exits(cluster)
-    # If it is slowed. Expect the command's own check to find all processes in the group
-    assert cluster.json("slow", "--cpu", "50", "--for", "10m")["measured"]
-    cluster.fab("restore")
-    # If it is paused. Expect no beat, also when a limit begins and ends
-    cluster.fab("pause", "--for", "10m")
-    paused = beats(cluster)
-    cluster.fab("slow", "--cpu", "50", "--unmeasured")
-    cluster.fab("restore")
-    assert cluster.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
-    assert beats(cluster) == paused
-    cluster.fab("resume")
-    all_beat(cluster)
-    cluster.fab("pause", "--for", "0.2")
-    all_beat(cluster)
+@with_and_without_cgroups
+def test_slow_limits_all_processes(cluster):
+    """The command fails if its measurement finds a process outside the limit."""
+    wait_until_running(cluster)
+    assert cluster.run("slow --cpu 20 --for 10m")["measured"]
+    cluster.run("restore")
 
-    for words in (["kill"], ["restart"], ["restart", "--empty"]):
-        old = running(cluster)
-        cluster.fab(*words)
-        assert not any(map(lives, old)), words
-    for words in (["stop"], ["kill"]):
-        running(cluster)
-        cluster.fab(*words, "--for", "10m")
+
+@with_and_without_cgroups
+def test_pause_stops_all_processes_even_if_a_limit_comes_and_goes(cluster):
+    wait_until_running(cluster)
+    cluster.run("pause --for 10m")
+    paused = heartbeats(cluster)
+    cluster.run("slow --cpu 50 --unmeasured")
+    cluster.run("restore")
+    assert cluster.run("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
+    assert heartbeats(cluster) == paused
+    cluster.run("resume")
+    wait_for_heartbeats(cluster)
+
+    cluster.run("pause --for 0.2")
+    wait_for_heartbeats(cluster)
+
+
+@with_and_without_cgroups
+def test_kill_restart_and_stop_end_all_processes(cluster):
+    earlier = unexpected_exits(cluster)
+    for line in ("kill", "restart --empty"):
+        old = wait_until_running(cluster)
+        cluster.run(line)
+        assert not any(map(lives, old)), line
+    for line in ("stop --for 10m", "kill --for 10m"):
+        wait_until_running(cluster)
+        cluster.run(line)
         assert_down(cluster)
-        cluster.fab("start")
-    assert exits(cluster) == earlier
+        cluster.run("start")
+    assert unexpected_exits(cluster) == earlier
 
 
-@pytest.mark.parametrize("cluster", ["netns", "loopback"], indirect=True)
-def test_an_exit_ends_all_processes_and_is_listed(cluster: TestCluster) -> None:
-    earlier = exits(cluster)
+@with_and_without_cgroups
+def test_an_exit_of_the_main_process_kills_the_others_and_is_listed(cluster):
+    earlier = unexpected_exits(cluster)
     for code in (70, -signal.SIGSEGV):
-        old = running(cluster)
-        (cluster.folder("h1") / "programs/node/exit").write_text(f"{code:d}")
+        old = wait_until_running(cluster)
+        program_file(cluster, "exit").write_text(f"{code:d}")
         poll(lambda old=old: not any(map(lives, old)))
-    assert exits(cluster) == [*earlier, "exited with status 70", "killed by SIGSEGV"]
+    assert unexpected_exits(cluster) == [*earlier, "exited with status 70", "killed by SIGSEGV"]
     assert "h1 node: killed by SIGSEGV (not caused by a fault)" in cluster.fab("faults").stdout
     assert "(exit status 70;" in (cluster.folder("h1") / "log/supervisord.log").read_text()
 
 
-@with_groups
-def test_a_killed_reaper_leaves_nothing_beside_the_next_start(cluster: TestCluster) -> None:
-    old, reaper = running(cluster), cluster.programs("h1")["node"]
+@with_cgroups
+def test_the_next_start_kills_the_processes_of_a_killed_reaper(cluster):
+    old, reaper = wait_until_running(cluster), cluster.programs("h1")["node"]
     os.kill(reaper, signal.SIGKILL)
     poll(lambda: cluster.programs("h1").get("node", reaper) != reaper)
-    poll(lambda: any("(the reaper) was killed" in text for text in exits(cluster)[-1:]))
+    poll(lambda: any("(the reaper) was killed" in text for text in unexpected_exits(cluster)[-1:]))
     assert not any(map(lives, old))
-    cluster.fab("stop", "--for", "10m")
+    cluster.run("stop --for 10m")
     assert_down(cluster)
-    cluster.fab("start")
+    cluster.run("start")
 
 
-@with_groups
-def test_a_lasting_kill_does_not_wait_for_supervisord(
-    cluster: TestCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # Given a running program
-    old, earlier, stop = running(cluster), exits(cluster), supervisord.stop
-    log = cluster.folder("h1") / "log/supervisord.log"
-    starts, survivors = log.read_text().count("spawned:"), []
+@with_cgroups
+def test_a_program_is_killed_before_supervisord_is_asked_to_keep_it_down(cluster, monkeypatch):
+    old, earlier = wait_until_running(cluster), unexpected_exits(cluster)
+    folder, log = str(cluster.folder("h1")), cluster.folder("h1") / "log/supervisord.log"
+    starts, survivors, real_stop = log.read_text().count("spawned:"), [], supervisord.stop
 
-    def watched_stop(folder: str, program: dict[str, Any]) -> bool:
+    def stop(folder, program):
         survivors.append(list(filter(lives, old)))
-        return stop(folder, program)
+        return real_stop(folder, program)
 
-    # If it is killed and kept down
-    monkeypatch.setattr(supervisord, "stop", watched_stop)
+    monkeypatch.setattr(supervisord, "stop", stop)
     try:
-        lifecycle.KillPrograms(names=["node"]).run(str(cluster.folder("h1")))
-        # Expect it to be dead, rather than frozen, before supervisord is told, and not to restart
+        lifecycle.KillPrograms(names=["node"]).run(folder)
         assert survivors[0] == []
         assert_down(cluster)
-        assert exits(cluster) == earlier
+        assert unexpected_exits(cluster) == earlier
         assert log.read_text().count("spawned:") == starts
     finally:
-        cluster.fab("restart")
+        cluster.run("restart")
 
 
-@with_groups
-def test_a_kill_lasts(cluster: TestCluster) -> None:
-    running(cluster)
-    api = faultline.Cluster(cluster.path)
-    api.wait_ready()  # `status` fails during the program's first second
-    (shown,) = api.status()["hosts"]["h1"]["processes"]
+@with_cgroups
+def test_a_kill_block_keeps_the_program_down(cluster):
+    wait_until_running(cluster)
+    cluster.run("wait-ready")  # `status` fails during the program's first second
+    (shown,) = cluster.run("status")["hosts"]["h1"]["processes"]
     assert psutil.Process(shown["pid"]) in process_tree(cluster)
+    api = faultline.Cluster(cluster.path)
     with api.kill(host="h1", for_="10m") as fault:
         assert fault["killed"] == [{"host": "h1", "target": "node", "pid": shown["pid"]}]
-        # If another fault that keeps it down ends. Expect it to stay down
+        # Healing an overlapping stop must not start the program.
         api.stop(for_="10m").end()
         assert_down(cluster)
-    running(cluster)
-    # If a second one replaces the first. Expect its deadline to start the program
-    api.kill(for_="10m")
-    asked = time.time()  # the deadline counts from before the injection, which may be slow
-    api.kill(for_=1)
-    running(cluster)
-    poll(lambda: api.faults()["faults"][-1]["ended"])
-    last = api.faults()["faults"][-1]
-    assert last["fault"] == "kill"
-    assert last["ended"] - asked > 0.9
+    wait_until_running(cluster)
     with pytest.raises(faultline.Error, match="for_=SECONDS to keep"), api.kill():
         pass
 
 
-@with_groups
+@with_cgroups
+def test_a_second_kill_replaces_the_deadline_of_the_first(cluster):
+    wait_until_running(cluster)
+    cluster.run("kill --for 10m")
+    asked = time.time()  # the deadline counts from before the injection, which may be slow
+    cluster.run("kill --for 1")
+    wait_until_running(cluster)
+    poll(lambda: cluster.run("faults")["faults"][-1]["ended"])
+    last = cluster.run("faults")["faults"][-1]
+    assert last["fault"] == "kill"
+    assert last["ended"] - asked > 0.9
+
+
+@with_cgroups
 @pytest.mark.parametrize("fault", ["kill", "stop", "pause"])
-def test_a_restart_ends_the_fault_that_keeps_it_down(cluster: TestCluster, fault: str) -> None:
-    running(cluster)
-    cluster.fab(fault, "--for", "10m")
-    cluster.fab("restart")
-    assert cluster.json("status")["faults"] == []
-    poll(lambda: cluster.json("faults")["faults"][-1]["ended"])
+def test_restart_heals_a_fault_that_keeps_the_program_down(cluster, fault):
+    wait_until_running(cluster)
+    cluster.run(f"{fault} --for 10m")
+    cluster.run("restart")
+    assert cluster.run("status")["faults"] == []
+    poll(lambda: cluster.run("faults")["faults"][-1]["ended"])
 
 
-@with_groups
-def test_a_stop_that_waits_says_so(cluster: TestCluster) -> None:
-    stubborn = cluster.folder("h1") / "programs/node/stubborn"
-    stubborn.touch()
-    cluster.fab("restart")
-    running(cluster)
-    stubborn.unlink()
+@with_cgroups
+def test_stop_warns_when_a_process_ignores_sigterm(cluster):
+    program_file(cluster, "stubborn").touch()
+    cluster.run("restart")
+    wait_until_running(cluster)
+    program_file(cluster, "stubborn").unlink()
     assert "10 s after SIGTERM" in cluster.fab("stop", "--for", "10m").stderr
     assert_down(cluster)
-    cluster.fab("start")
-    log = cluster.fab("logs", "--host", "h1", "--process", "node").stdout
-    assert "(python3), still running 10 s after SIGTERM" in log
+    cluster.run("start")
+    log = cluster.run("logs --host h1 --process node")["lines"]
+    assert "(python3), still running 10 s after SIGTERM" in "\n".join(log)
 
 
-@with_groups
-def test_chaos_finds_an_exit(cluster: TestCluster, tmp_path: Path) -> None:
-    """Given a program that fails at its next start. Expect that exit, and not the kill."""
-    running(cluster)
-    cluster.fab("wait-ready")
-    (cluster.folder("h1") / "programs/node/fail-once").touch()
+@with_cgroups
+def test_chaos_reports_an_unexpected_exit_but_not_its_own_kill(cluster, tmp_path):
+    wait_until_running(cluster)
+    cluster.run("wait-ready")
+    program_file(cluster, "fail-once").touch()
     scenario = tmp_path / "scenario.toml"
-    scenario.write_text('seconds = 2\nsteps = [{at = 0, run = "kill --for 0.5"}]')
-    (run,) = cluster.json("chaos", "--schedule", str(scenario), code=1)["runs"]
-    assert (run["verdict"], run["faults"]) == ("invalid", {"kill": 1})
-    (finding,) = run["findings"]["no program ends unless a fault ends it"]
+    scenario.write_text('seconds = 1\nsteps = [{at = 0, run = "kill --for 0.1"}]')
+    (result,) = cluster.run(f"chaos --schedule {scenario}", code=1)["runs"]
+    assert (result["verdict"], result["faults"]) == ("invalid", {"kill": 1})
+    (finding,) = result["findings"]["no program ends unless a fault ends it"]
     assert finding.startswith("h1: node exited with status 3 at ")
 
 
-def test_destroy_ends_all_and_a_daemon_is_refused(tmp_path: Path) -> None:
-    shutil.copy(Path(__file__).with_name("detaching.py"), tmp_path)
-    programs = [{"name": "node", "command": "python3 detaching.py"}]
-    with netns_cluster(tmp_path, hosts=1, programs=programs) as cluster:
-        cluster.edit(lambda document: document["cluster"].update(counting=False))
-        cluster.fab("provision")
-        old = running(cluster)
-        cluster.fab("pause", "--for", "10m")
-        cluster.fab("destroy", "--yes")
-        assert not any(map(lives, old))
-        # Given a launcher that ends when its server answers, as pg_ctl does
-        wait = 'until bash -c ": </dev/tcp/{address}/7000" 2>&-; do sleep 0.01; done'
-        daemon = f"sh -c 'setsid --fork python3 -m http.server 7000; {wait}'"
-        cluster.edit(lambda d: d["programs"][0].update(command=daemon, ready="tcp:7000"))
+@with_cgroups
+def test_provision_rejects_a_program_that_daemonizes(cluster):
+    # Like pg_ctl, this launcher exits as soon as its server accepts connections.
+    wait = 'until bash -c ": </dev/tcp/{address}/7000" 2>&-; do sleep 0.05; done'
+    command = f"sh -c 'setsid --fork redis-server --port 7000; {wait}'"
+    launcher = {"name": "node", "command": command, "ready": "tcp:7000"}
+    cluster.edit(lambda document: document.update(programs=[launcher]))
+    try:
         assert "must stay in the foreground" in cluster.fab("provision", code=1).stdout
+    finally:
+        cluster.edit(lambda document: document.update(programs=[PROGRAM]))
+        cluster.run("provision")

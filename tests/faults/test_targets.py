@@ -1,4 +1,4 @@
-"""Choice of targets and checks of options, on an inventory that is only written down."""
+"""Selecting the targets of a fault, and the table of fault commands. No cluster is started."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from wc.worker.crash_points import NAMES
 
 @pytest.fixture
 def inventory(tmp_path: Path) -> Inventory:
-    """One Redis, a program on h2, and on each host two workers and two extra ones."""
+    """Three hosts with two regular and two extra workers each. h1 runs Redis and h2 runs `node`."""
     document = {
         "cluster": {"name": "lab", "connection": "netns"},
         "redis": {"replication": "single"},
@@ -51,7 +51,9 @@ def inventory(tmp_path: Path) -> Inventory:
         (ANY, {}, "h2 node"),
     ],
 )
-def test_choice(inventory: Inventory, program: str, options: dict[str, Any], expected: str) -> None:
+def test_options_select_targets(
+    inventory: Inventory, program: str, options: dict[str, Any], expected: str
+) -> None:
     chosen, seed = select(FaultCall(inventory, Listener(), **options), program)
     assert (", ".join(target.label for target in chosen), seed) == (expected, None)
 
@@ -62,7 +64,7 @@ def test_extra_workers_can_be_included(inventory: Inventory) -> None:
     assert [one.name for one in chosen] == [f"worker-{number}" for number in range(4)]
 
 
-def test_chance_can_be_repeated(inventory: Inventory) -> None:
+def test_a_seed_reproduces_a_random_target(inventory: Inventory) -> None:
     request = FaultCall(inventory, Listener(), random=True)
     first, seed = select(request, "worker")
     assert select(request._replace(seed=seed), "worker") == (first, seed)
@@ -71,7 +73,7 @@ def test_chance_can_be_repeated(inventory: Inventory) -> None:
     assert len({target.label for (target,), _ in drawn}) == 6
 
 
-REFUSED: dict[str, dict[str, Any]] = {
+ERRORS: dict[str, dict[str, Any]] = {
     "--host: There is no host": {"host": "h1,h9"},
     "Choose from h1": {"process": "redis", "host": "h2"},
     'Did you mean "node"': {"process": "nodes"},
@@ -84,18 +86,17 @@ REFUSED: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("message", REFUSED)
-def test_a_choice_that_cannot_be_is_refused(inventory: Inventory, message: str) -> None:
+@pytest.mark.parametrize("message", ERRORS)
+def test_an_invalid_selection_is_rejected(inventory: Inventory, message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        select(FaultCall(inventory, Listener(), **{"process": "worker"} | REFUSED[message]), ANY)
+        select(FaultCall(inventory, Listener(), **{"process": "worker"} | ERRORS[message]), ANY)
 
 
-def test_crash_points_are_the_workers() -> None:
-    """The command's list and the worker's, which know nothing of each other, are the same."""
+def test_the_command_and_the_worker_list_the_same_crash_points() -> None:
     assert POINTS == NAMES
 
 
-def test_every_kind_has_its_commands() -> None:
+def test_every_kind_of_fault_has_commands_to_inject_and_heal_it() -> None:
     assert set(table.COMMANDS) <= CoreCluster.commands().keys()
     assert all(kind.ends for kind in table.KINDS.values() if kind.lasts)
 
@@ -107,15 +108,15 @@ ALIASES = [
 
 
 @pytest.mark.parametrize("name", ALIASES)
-def test_a_short_command_is_its_long_form(name: str) -> None:
+def test_an_alias_runs_the_general_command_with_a_preset_process(name: str) -> None:
     verb, process = name.split("-")
-    short, long = CoreCluster.commands()[name], CoreCluster.commands()[verb]
-    assert (short.body, short.preset) == (long.body, {"process": process})
-    assert {*short.parameters, "process"} == {*long.parameters} - {*short.hidden}
-    assert short.doc.startswith(f"Alias for `{verb} --process {process}`.")
+    alias, general = CoreCluster.commands()[name], CoreCluster.commands()[verb]
+    assert (alias.body, alias.preset) == (general.body, {"process": process})
+    assert {*alias.parameters, "process"} == {*general.parameters} - {*alias.hidden}
+    assert alias.doc.startswith(f"Alias for `{verb} --process {process}`.")
 
 
-def test_both_forms_of_an_ending_command_are_recognized() -> None:
+def test_a_healing_command_is_recognized_with_or_without_its_alias() -> None:
     for line in ("kill-redis --off", "kill --process redis --off"):
         assert table.ended_by(line.split()) is table.KINDS["kill-redis"]
     assert table.ended_by(["kill", "--process", "redis"]) is None

@@ -1,8 +1,10 @@
-"""What tests check: a worker's limit, state and orders; records and timers of a cluster."""
+"""Inspect workers, fault records and fault timers directly, without running a command."""
 
 from __future__ import annotations
 
 import os
+import re
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -35,7 +37,7 @@ class Worker:
 
     @property
     def pid(self) -> int:
-        """0 when it does not run just now."""
+        """The worker's PID, or 0 if it is not running."""
         return self.cluster.programs(self.host).get(f"workers:{self.name}", 0)
 
     @property
@@ -44,7 +46,7 @@ class Worker:
 
     @property
     def stopped(self) -> bool:
-        """Looks at its group: cheaper than asking supervisord."""
+        """Whether the worker is paused. Reading its cgroup is cheaper than asking supervisord."""
         return any(processes.look(pid).state == "T" for pid in hierarchy().pids(self.group))
 
     @property
@@ -57,25 +59,27 @@ class Worker:
 
     @property
     def sound(self) -> bool:
+        """Whether the worker has no CPU limit, is not paused and has no armed crash point."""
         return self.limit is None and not self.stopped and not self.crash_file.exists()
 
 
 def records(cluster: TestCluster) -> list[str]:
-    """Names of the faults that are written down on any host."""
+    """Return the IDs of the faults that are recorded on the hosts, once for each host."""
     found = (cluster.folder(h.name) / "run/faults" for h in cluster.inventory.hosts)
     return sorted(path.stem for folder in found for path in folder.glob("*.json"))
 
 
 def timers(cluster: str) -> list[int]:
-    """Timers still waiting for deadlines of a cluster, by what is on their command line."""
+    """Return the PIDs of a cluster's fault timers, and of agents that may be about to start one."""
+    networks = [path.stat().st_ino for path in Path("/run/netns").glob(f"fl-{cluster}-*")]
     found = []
-    for name in filter(str.isdigit, os.listdir("/proc")):
-        try:
-            command = Path(f"/proc/{name}/cmdline").read_bytes()
-        except OSError:
-            continue
-        if (
-            b"provision.agent\0" in command or b"faults.host" in command
-        ) and f"/{cluster}/".encode() in command:
-            found.append(int(name))
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):  # the process has exited
+            command = Path(f"/proc/{pid}/cmdline").read_bytes()
+            if re.search(rb"provision\.agent[\0 ]|faults\.host", command):
+                if f"/{cluster}/".encode() in command:
+                    found.append(int(pid))
+            # The Python API forks its agents, so their command lines do not name the cluster.
+            elif b"command_server" in command and os.stat(f"/proc/{pid}/ns/net").st_ino in networks:
+                found.append(int(pid))
     return found

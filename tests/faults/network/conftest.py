@@ -1,4 +1,4 @@
-"""One cluster of three hosts for all partitions."""
+"""A cluster of three hosts that all the partition tests share."""
 
 from __future__ import annotations
 
@@ -6,29 +6,33 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.faults.network.wires import all_rules, heal
+from tests.faults.commands import run
+from tests.faults.network.wires import all_rules
 from tests.faults.worker import records, timers
 from tests.netns import TestCluster, netns_cluster, poll
 
-LATE = 90  # what a loaded machine may add to a deadline, seconds
 WORKERS = {"per_host": 1, "lease_seconds": 2}
 
 
 @pytest.fixture(scope="package")
-def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+def three_hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
     folder = tmp_path_factory.mktemp("partition")
-    with netns_cluster(folder, workers=WORKERS, repair={"interval_seconds": 0}) as found:
-        found.fab("provision")
-        yield found
+    with netns_cluster(folder, workers=WORKERS, repair={"interval_seconds": 0}) as cluster:
+        cluster.fab("provision")
+        yield cluster
+
+
+@pytest.fixture(scope="package")
+def original_rules(three_hosts: TestCluster) -> dict[str, str]:
+    return all_rules(three_hosts)
 
 
 @pytest.fixture
-def cluster(three: TestCluster) -> Iterator[TestCluster]:
-    """Expect of every test that it leaves the hosts' rules as it found them."""
-    before = all_rules(three)
-    yield three
-    if records(three):
-        heal(three)
-        pytest.fail("a fault was left in force")
-    assert all_rules(three) == before
-    poll(lambda: not timers(three.name), LATE)
+def cluster(three_hosts: TestCluster, original_rules: dict[str, str]) -> Iterator[TestCluster]:
+    """The shared cluster. A test fails if it leaves a fault, a firewall rule or a timer behind."""
+    yield three_hosts
+    if records(three_hosts):
+        run(three_hosts, "heal --all")
+        pytest.fail("The test left a fault active.")
+    assert all_rules(three_hosts) == original_rules
+    poll(lambda: not timers(three_hosts.name))

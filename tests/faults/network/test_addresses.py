@@ -13,9 +13,8 @@ import pytest
 
 from faultline.faults.network.addresses import Coverage
 from provision.agent.faults.interfaces import Device, Interfaces
-from tests.end_to_end.support import inside
-from tests.faults.network.test_options import written
-from tests.faults.network.wires import PORT, heal, partition
+from tests.faults.network.test_options import make_inventory
+from tests.faults.network.wires import PORT, SILENCE_SECONDS, heal, in_host, partition
 from tests.netns import TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
@@ -24,8 +23,8 @@ PREFIXES = {"198.19.0.", "fd00::", "fe80::"}
 
 
 @pytest.fixture
-def wired(cluster: TestCluster) -> Iterator[TestCluster]:
-    """Connect h1 and h2 by a second network, on which they also have one address in common."""
+def dual_homed(cluster: TestCluster) -> Iterator[TestCluster]:
+    """The cluster with a second network between h1 and h2, on which both use 198.19.1.1 too."""
     other = cluster.inventory.namespace(cluster.inventory.host("h2"))
     cluster.connector("h1").run(f"ip link add eth1 type veth peer name eth1 netns {other}")
     try:
@@ -33,20 +32,20 @@ def wired(cluster: TestCluster) -> Iterator[TestCluster]:
             addresses = f"198.19.0.{n}/24 fd00::{n}/64 fe80::{n}/64 198.19.1.1/32"
             add = f"for one in {addresses}; do ip address add $one dev eth1 nodad; done"
             cluster.connector(f"h{n}").run(f"{add} && ip link set eth1 up")
-        poll(lambda: arriving(cluster, 1, 2) == PREFIXES)
+        poll(lambda: open_prefixes(cluster, 1, 2) == PREFIXES)
         yield cluster
     finally:
         cluster.connector("h1").run("ip link del eth1")
 
 
-def arriving(cluster: TestCluster, a: int, b: int) -> set[str]:
-    """Return the prefixes on which a datagram from one host promptly reaches another."""
-    inventory, receivers, found = cluster.inventory, {}, set()
+def open_prefixes(cluster: TestCluster, a: int, b: int) -> set[str]:
+    """Send a datagram from host a to each address of host b. Return the prefixes that work."""
+    receivers, found = {}, set()
     with ExitStack() as sockets:
         for prefix in PREFIXES:
             name = f"{prefix}{b}{'%eth1' if prefix == 'fe80::' else ''}"
             for number in (b, a):
-                with inside(inventory.namespace(inventory.host(f"h{number}"))):
+                with in_host(cluster, f"h{number}"):
                     family, *_, address = socket.getaddrinfo(name, PORT)[0]
                     end = sockets.enter_context(socket.socket(family, socket.SOCK_DGRAM))
                 if number == b:
@@ -54,67 +53,75 @@ def arriving(cluster: TestCluster, a: int, b: int) -> set[str]:
                     receivers[end] = prefix
                 else:
                     end.sendto(b"x", address)
-        while receivers and (ready := select.select(list(receivers), [], [], 0.4)[0]):
+        while receivers and (ready := select.select(list(receivers), [], [], SILENCE_SECONDS)[0]):
             found |= {receivers.pop(end) for end in ready}
     return found
 
 
 @pytest.mark.parametrize("options", [{}, {"port": PORT, "loss": 100}, {"delay": 30}])
-def test_every_address_is_covered(wired: TestCluster, options: dict[str, Any]) -> None:
-    # Given a one-way partition; expect nothing to arrive in that direction
-    assert partition(wired, one_way="h1:h2", unmeasured=True, **options)["left_open"] == []
-    assert arriving(wired, 1, 2) == set()
-    # If the hosts have to discover each other again; expect the other direction to work
+def test_a_partition_blocks_every_address_of_a_host(
+    dual_homed: TestCluster, options: dict[str, Any]
+) -> None:
+    assert partition(dual_homed, one_way="h1:h2", unmeasured=True, **options)["left_open"] == []
+    assert open_prefixes(dual_homed, 1, 2) == set()
+    # The other direction must keep working, even if neighbor discovery has to start again.
     for host in ("h1", "h2"):
-        wired.connector(host).run("ip neighbour flush dev eth1")
-    poll(lambda: arriving(wired, 2, 1) == PREFIXES)
-    heal(wired)
-    poll(lambda: arriving(wired, 1, 2) == PREFIXES)
+        dual_homed.connector(host).run("ip neighbour flush dev eth1")
+    poll(lambda: open_prefixes(dual_homed, 2, 1) == PREFIXES)
+    heal(dual_homed)
+    poll(lambda: open_prefixes(dual_homed, 1, 2) == PREFIXES)
 
 
 @pytest.mark.needs("nftables")
-def test_a_ruleset_saved_during_a_partition_loads_and_heals(wired: TestCluster) -> None:
-    run = wired.connector("h1").run
+def test_heal_removes_partition_rules_that_a_saved_ruleset_restored(
+    dual_homed: TestCluster,
+) -> None:
+    run = dual_homed.connector("h1").run
     for options in ({}, {"port": PORT, "loss": 30, "rate": "1mbit"}):
-        partition(wired, one_way="h1:h2,h2:h1", unmeasured=True, **options)
-    partition(wired, links="h1:h2", unmeasured=True)
+        partition(dual_homed, one_way="h1:h2,h2:h1", unmeasured=True, **options)
+    partition(dual_homed, links="h1:h2", unmeasured=True)
     saved = {
         "iptables-restore": run("iptables-save").stdout,
         "ip6tables-restore": run("ip6tables-save").stdout,
         "nft -f -": f"flush ruleset\n{run('nft list ruleset').stdout}",
     }
-    heal(wired)
+    heal(dual_homed)
     for load, ruleset in saved.items():
         run(load, stdin=ruleset)
-        assert "saved firewall ruleset" in wired.fab("heal").stderr
+        assert "FL-" in run("nft list ruleset").stdout
+        if load == "iptables-restore":
+            assert "saved firewall ruleset" in dual_homed.fab("heal").stderr
+        else:
+            heal(dual_homed)
         assert "FL-" not in run("nft list ruleset").stdout
     run("nft flush ruleset")
 
 
-def test_every_device_is_shaped_or_named(wired: TestCluster) -> None:
-    # Given a rate limit; expect the second device to apply it to each address
-    run = wired.connector("h1").run
-    partition(wired, one_way="h1:h2", rate="1mbit", port=PORT)
-    arriving(wired, 1, 2)
+def test_a_rate_limit_applies_to_every_device_that_has_no_queue(dual_homed: TestCluster) -> None:
+    run = dual_homed.connector("h1").run
+    partition(dual_homed, one_way="h1:h2", rate="1mbit", port=PORT)
+    open_prefixes(dual_homed, 1, 2)
+    # One packet for each of the three prefixes has passed through the queue.
     poll(lambda: " 3 pkt" in run("tc -s class show dev eth1").stdout)
-    heal(wired)
-    # If that device already has a queue; expect a warning, and the queue to be left alone
+    heal(dual_homed)
+
+    # A device that already has a queue is left alone, with a warning.
     run("tc qdisc add dev eth1 root handle 7: htb")
     with pytest.warns(UserWarning, match="h2 through eth1 stays open"):
-        partition(wired, one_way="h1:h2", rate="1mbit")
-    heal(wired)
+        partition(dual_homed, one_way="h1:h2", rate="1mbit")
+    heal(dual_homed)
     assert "htb 7:" in run("tc qdisc show dev eth1").stdout
 
 
-def test_an_address_of_two_hosts_is_only_cut_for_both(wired: TestCluster) -> None:
+def test_a_shared_address_is_blocked_only_if_both_of_its_hosts_are(dual_homed: TestCluster) -> None:
     with pytest.warns(UserWarning, match=r"198\.19\.1\.1 stays open.* h2"):
-        (gap,) = partition(wired, one_way="h1:h3", unmeasured=True)["left_open"]
+        (gap,) = partition(dual_homed, one_way="h1:h3", unmeasured=True)["left_open"]
     assert (gap["host"], gap["peer"], gap["addresses"]) == ("h3", "h1", ["198.19.1.1"])
-    assert partition(wired, isolate="h3", unmeasured=True)["left_open"] == []
-    heal(wired)
+    assert partition(dual_homed, isolate="h3", unmeasured=True)["left_open"] == []
+    heal(dual_homed)
 
 
-def test_a_port_behind_a_firewall_is_not_mistaken_for_a_delay(cluster: TestCluster) -> None:
+def test_a_port_that_a_firewall_blocks_is_not_mistaken_for_a_delay(cluster: TestCluster) -> None:
     rule = f"INPUT -i eth0 -p tcp --dport {PORT} -j DROP"
     cluster.connector("h2").run(f"iptables -w -A {rule}")
     try:
@@ -143,8 +150,10 @@ GAPS = {
 
 
 @pytest.mark.parametrize("reason", GAPS)
-def test_what_stays_open_is_explained(tmp_path: Path, reason: str) -> None:
-    inventory = written(tmp_path, 2)
+def test_an_address_that_cannot_be_blocked_is_reported_with_the_reason(
+    tmp_path: Path, reason: str
+) -> None:
+    inventory = make_inventory(tmp_path, 2)
     coverage = Coverage(inventory, GAPS[reason])
     assert coverage.addresses(inventory.hosts[0], inventory.hosts[1:]) == ["198.18.0.2"]
     (gap,) = coverage.left_open

@@ -1,4 +1,4 @@
-"""Options of `fab partition`: what is chosen, and what is refused with what is allowed."""
+"""Parsing and validating the options of `fab partition`."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ HOSTS = ("h1", "h2", "h3")
 
 @pytest.fixture
 def inventory(tmp_path: Path) -> Inventory:
-    return written(tmp_path, 3)
+    return make_inventory(tmp_path, 3)
 
 
-def written(folder: Path, hosts: int, **tables: Any) -> Inventory:
+def make_inventory(folder: Path, hosts: int, **tables: Any) -> Inventory:
     document = {
         "cluster": {"name": "options", "connection": "netns"},
         "hosts": [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)],
@@ -32,7 +32,7 @@ def written(folder: Path, hosts: int, **tables: Any) -> Inventory:
     return write_inventory(folder / "inventory.toml", document).inventory
 
 
-REFUSED = [
+ERRORS = [
     ({"isolate": "h9"}, "'h9' in --isolate. Choose from h1, h2, h3"),
     ({"isolate": ""}, "--isolate must not be empty"),
     ({"isolate": "h1", "ring": True}, "--isolate and --ring cannot"),
@@ -57,43 +57,56 @@ REFUSED = [
 ]
 
 
-@pytest.mark.parametrize(("shape", "message"), REFUSED)
-def test_refused(inventory: Inventory, shape: dict[str, Any], message: str) -> None:
+@pytest.mark.parametrize(("shape", "message"), ERRORS)
+def test_invalid_options_are_rejected(
+    inventory: Inventory, shape: dict[str, Any], message: str
+) -> None:
     with pytest.raises(UsageError, match=re.escape(message)):
         parse_partition(inventory, PartitionOptions(**shape))
 
 
-def test_fewer_hosts_and_one_redis(tmp_path: Path) -> None:
-    alone = written(tmp_path, 1)
+def test_a_shape_is_rejected_if_the_cluster_has_too_few_hosts_or_replicas(tmp_path: Path) -> None:
+    alone = make_inventory(tmp_path, 1)
     with pytest.raises(UsageError, match="only one host"):
         parse_partition(alone, PartitionOptions())
     assert parse_partition(alone, PartitionOptions(links="h1:h1"))[0].links == {("h1", "h1")}
     with pytest.raises(UsageError, match="--ring needs at least 3"):
-        parse_partition(written(tmp_path, 2), PartitionOptions(ring=True))
-    single = written(tmp_path, 3, redis={"replication": "single"})
+        parse_partition(make_inventory(tmp_path, 2), PartitionOptions(ring=True))
+    single = make_inventory(tmp_path, 3, redis={"replication": "single"})
     with pytest.raises(UsageError, match=r"h2.* has no Redis.* h1"):
         parse_partition(single, PartitionOptions(links="h1:h2"))
 
 
-def test_chosen(inventory: Inventory) -> None:
-    """Expect the last host without a shape, the seed returned, and only hosts with a part in it."""
+def test_the_last_host_is_isolated_by_default(inventory: Inventory) -> None:
     found, words, seed = parse_partition(inventory, PartitionOptions())
     assert (found.cuts, words, seed) == (topology.isolate(HOSTS, ["h3"]), "--isolate 'h3'", None)
+
+
+def test_a_group_of_one_host_isolates_it(inventory: Inventory) -> None:
     found, *_ = parse_partition(inventory, PartitionOptions(groups="h1|h2,h3"))
     assert found.cuts == topology.isolate(HOSTS, ["h1"])
+
+
+def test_a_random_partition_reports_its_seed(inventory: Inventory) -> None:
     found, words, seed = parse_partition(inventory, PartitionOptions(random=True))
     assert words == f"--random --seed {seed}"
     assert parse_partition(inventory, PartitionOptions(random=True, seed=str(seed)))[0] == found
-    parts = {
-        "h2": PartitionOptions(one_way="h1:h2"),
-        "h2 ": PartitionOptions(one_way="h1:h2", loss="5"),
-        "h1": PartitionOptions(one_way="h1:h2", rate="1mbit"),
-        "h1 h2": PartitionOptions(one_way="h1:h2", rate="1mbit", loss="5"),
-        "h1 ": PartitionOptions(links="h1:h1,h1:h3"),
-    }
-    for names, shape in parts.items():
-        hosts = affected_hosts(inventory, parse_partition(inventory, shape)[0])
-        assert [host.name for host in hosts] == names.split()
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({"one_way": "h1:h2"}, ["h2"]),
+        ({"one_way": "h1:h2", "loss": "5"}, ["h2"]),
+        ({"one_way": "h1:h2", "rate": "1mbit"}, ["h1"]),
+        ({"one_way": "h1:h2", "rate": "1mbit", "loss": "5"}, ["h1", "h2"]),
+        ({"links": "h1:h1,h1:h3"}, ["h1"]),
+    ],
+)
+def test_only_hosts_that_need_rules_are_affected(inventory, options, expected) -> None:
+    """Packets are dropped by their receiver. Rate limits and --links apply at the sender."""
+    hosts = affected_hosts(inventory, parse_partition(inventory, PartitionOptions(**options))[0])
+    assert [host.name for host in hosts] == expected
 
 
 def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
@@ -108,7 +121,7 @@ def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
 
 def test_a_firewalled_redis_port_does_not_hide_a_host_without_redis(tmp_path: Path) -> None:
     (tmp_path / "keys").touch()
-    inventory = written(
+    inventory = make_inventory(
         tmp_path,
         1,
         cluster={"name": "options", "connection": "ssh", "counting": False, "known_hosts": "keys"},

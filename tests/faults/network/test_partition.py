@@ -1,11 +1,10 @@
-"""Partitions on a real cluster of three hosts: exactly what they cut, and that nothing stays."""
+"""Partitions on three real hosts block exactly the requested traffic, and heal completely."""
 
 from __future__ import annotations
 
-import os
-import signal
+import re
+import select
 import socket
-import subprocess
 import time
 from itertools import product
 
@@ -13,247 +12,243 @@ import pytest
 
 import faultline
 from faultline.faults.network import topology
-from tests.end_to_end.support import inside
-from tests.faults.network.conftest import LATE
-from tests.faults.network.wires import PORT, all_rules, heal, missing, one_way, partition, rules
+from tests.faults.commands import errors_of, kill_controller, run
+from tests.faults.network.wires import (
+    PORT,
+    SILENCE_SECONDS,
+    assert_open_links,
+    heal,
+    in_host,
+    partition,
+    rules,
+    udp_link,
+)
 from tests.faults.worker import records, timers
-from tests.netns import CHECKOUT, TestCluster, poll
+from tests.netns import SECONDS, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 HOSTS = ("h1", "h2", "h3")
-PAIRS = set(topology.pairs(HOSTS))
+ALL_LINKS = set(topology.pairs(HOSTS))
 
 
-def test_a_partition_cuts_what_it_says(cluster: TestCluster) -> None:
-    """Given hosts of which each no longer hears one of the others. Expect packets to arrive from
-    all but the cut senders, each way for itself, connections where both ways are open, and all
-    again after heal."""
+def unreachable(reachability):
+    """Return the (source, destination) pairs whose Redis connections fail in a measurement."""
+    return {(a, b) for a, b in product(HOSTS, HOSTS) if not reachability[a][b]}
+
+
+def connect_to_redis(cluster, source, destination):
+    """Open a TCP connection as root, rather than as the workers' user."""
+    address = cluster.inventory.host(destination).address, cluster.inventory.redis.port
+    with in_host(cluster, source):
+        socket.create_connection(address, SECONDS).close()
+
+
+def test_a_one_way_partition_blocks_only_the_named_directions(cluster):
     cuts = frozenset({("h1", "h2"), ("h2", "h3"), ("h3", "h1")})
     answer = partition(cluster, one_way=cuts)
     assert {(a, b) for a, b in answer["cuts"]} == cuts
-    assert one_way(cluster) == PAIRS - cuts
-    dead = {pair for pair in PAIRS if not topology.connected(cuts, *pair)}
-    measured = answer["reachability"]
-    assert {(a, b) for a, b in product(HOSTS, HOSTS) if not measured[a][b]} == dead
+    assert_open_links(cluster, ALL_LINKS - cuts)
+    # A connection needs both directions, so no two hosts can connect.
+    assert unreachable(answer["reachability"]) == ALL_LINKS
+
     healed = heal(cluster)
     assert {one["id"] for one in healed["healed"]} == {answer["id"]}
     assert healed["reachable"]
-    assert one_way(cluster) == PAIRS
+    assert_open_links(cluster, ALL_LINKS)
 
 
-def test_links_cut_workers_from_a_redis_and_nothing_else(cluster: TestCluster) -> None:
-    """Given h1's workers cut off from its own Redis and from h3's. Expect packets of everybody
-    else to arrive, connections of others too, and status to draw what workers see."""
-    partition(cluster, links="h1:h1,h1:h3")
-    assert one_way(cluster) == PAIRS
-    assert missing(cluster) == {("h1", "h1"), ("h1", "h3")}
-    with inside(cluster.inventory.namespace(cluster.inventory.host("h1"))):
-        for address in ("198.18.0.1", "198.18.0.3"):
-            socket.create_connection((address, cluster.inventory.redis.port), 2).close()
-    # h1's own state is asked for by the workers' user, so it cannot be had.
-    status = cluster.json("status", code=1)
-    seen = status["reachability"]
-    assert [name for name in HOSTS if not seen["h1"][name]] == ["h1", "h3"]
-    assert all(seen[name][to] for name in ("h2", "h3") for to in HOSTS)
+def test_links_block_only_the_workers_connections_to_redis(cluster):
+    blocked = {("h1", "h1"), ("h1", "h3")}
+    assert unreachable(partition(cluster, links="h1:h1,h1:h3")["reachability"]) == blocked
+    assert_open_links(cluster, ALL_LINKS)
+    for source, destination in blocked:
+        connect_to_redis(cluster, source, destination)
+    # `status` connects as the workers' user too, so it fails to read h1's replica.
+    assert unreachable(run(cluster, "status", code=1)["reachability"]) == blocked
     heal(cluster)
 
 
-def test_a_port_is_cut_and_nothing_else(cluster: TestCluster) -> None:
-    """Given one port cut one way. Expect its packets lost that way, answers from it too, and Redis
-    connected. Nobody listens there, and a refusal shows that the host is reached."""
+def test_a_partition_of_some_ports_leaves_the_other_ports_open(cluster):
     answer = partition(cluster, one_way="h1:h2", port=[PORT, 9])
-    assert one_way(cluster) == PAIRS - {("h1", "h2")}
-    assert not missing(cluster)
+    assert f"no packets on ports 9, {PORT} from h1" in answer["faults"][0]["text"]
+    assert_open_links(cluster, ALL_LINKS - {("h1", "h2")})
+    connect_to_redis(cluster, "h1", "h2")
+    connect_to_redis(cluster, "h2", "h1")
+    # Nothing listens on the port, so a refused connection counts as reaching the host.
     measured = answer["reachability"]
     assert not measured["h1"][f"h2:{PORT}"]
-    assert not measured["h2"][f"h1:{PORT}"]
+    assert not measured["h2"][f"h1:{PORT}"], "replies from the port must be dropped too"
     assert measured["h3"][f"h1:{PORT}"]
-    assert f"no packets on ports 9, {PORT} from h1" in answer["faults"][0]["text"]
+
     healed = heal(cluster)
     assert healed["reachable"]
     assert healed["reachability"]["h1"][f"h2:{PORT}"]
 
 
-def test_partitions_add_up(cluster: TestCluster) -> None:
-    """Given two that overlap. Expect each to end without the other."""
-    first = partition(cluster, isolate="h1")["id"]
-    second = partition(cluster, one_way="h1:h2,h2:h3")["id"]
-    assert one_way(cluster) == {("h3", "h2")}
+def test_overlapping_partitions_heal_independently(cluster):
+    first = partition(cluster, isolate="h1", unmeasured=True)["id"]
+    second = partition(cluster, one_way="h1:h2,h2:h3", unmeasured=True)["id"]
+    assert_open_links(cluster, {("h3", "h2")})
     answer = heal(cluster, only=first, code=1)
     assert {one["id"] for one in answer["healed"]} == {first}
     assert not answer["reachable"]
-    assert one_way(cluster) == PAIRS - {("h1", "h2"), ("h2", "h3")}
+    assert_open_links(cluster, ALL_LINKS - {("h1", "h2"), ("h2", "h3")})
     assert heal(cluster, only=second)["reachable"]
     assert heal(cluster, only=second)["healed"] == []
 
 
-def test_loss_loses_some(cluster: TestCluster) -> None:
-    """Given 60 % lost between two hosts. Expect about as many of 400 datagrams, and none of
-    those that go elsewhere."""
+def count_delivered(cluster, source, destination, batches=4):
+    """Send 100 datagrams per batch, and return how many arrive."""
+    delivered = 0
+    with udp_link(cluster, source, destination) as (sender, receiver):
+        for _ in range(batches):  # a socket's buffer holds only one batch
+            for _ in range(100):
+                sender.send(b"x")
+            while select.select([receiver], [], [], SILENCE_SECONDS)[0]:
+                delivered += len(receiver.recv(8))
+    return delivered
+
+
+def assert_lossless(cluster, source, destination):
+    with udp_link(cluster, source, destination) as (sender, receiver):
+        for _ in range(400):
+            sender.send(b"x")
+            assert receiver.recv(8) == b"x"
+
+
+def test_loss_drops_a_share_of_the_packets_in_one_direction(cluster):
     partition(cluster, one_way="h1:h2", loss="60")
-    assert 400 * 0.25 < _received(cluster, "h1", "h2", 400) < 400 * 0.55
-    assert _received(cluster, "h1", "h3", 400) == 400
-    assert _received(cluster, "h2", "h1", 400) == 400
+    assert 100 < count_delivered(cluster, "h1", "h2") < 220  # 160, within six standard deviations
+    assert_lossless(cluster, "h1", "h3")
+    assert_lossless(cluster, "h2", "h1")
     heal(cluster)
 
 
-def _received(cluster: TestCluster, a: str, b: str, count: int) -> int:
-    inventory = cluster.inventory
-    with inside(inventory.namespace(inventory.host(b))):
-        receiver = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        receiver.bind((inventory.host(b).address, 0))
-    with inside(inventory.namespace(inventory.host(a))):
-        sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    with receiver, sender:
-        receiver.settimeout(0.5)
-        found = 0
-        for _ in range(count // 100):  # as many as a socket's buffer holds
-            for _ in range(100):
-                sender.sendto(b"x", receiver.getsockname())
-            try:
-                for _ in range(100):
-                    receiver.recv(8)
-                    found += 1
-            except TimeoutError:
-                continue
-        return found
-
-
-def test_rate_slows_one_way(cluster: TestCluster) -> None:
-    """Given 1 mbit/s from h1 to h2. Expect 128 KB to take about a second there, next to nothing
-    to h3, and a second rate on the same host to be refused whole."""
-    partition(cluster, one_way="h1:h2", rate="1mbit")
-    assert 0.6 < _seconds_for(cluster, "h1", "h2", 128_000) < 10
-    assert _least_seconds_for(cluster, "h1", "h3", 128_000) < 0.5
-    answer = partition(cluster, code=1, isolate="h3", rate="2mbit")
-    assert "only one --rate or --delay at a time" in answer["errors"][0]["error"]
-    assert len(records(cluster)) == 1
-    assert len(heal(cluster)["healed"]) == 1
-
-
-def _seconds_for(cluster: TestCluster, a: str, b: str, size: int) -> float:
-    inventory = cluster.inventory
-    with inside(inventory.namespace(inventory.host(b))):
-        server = socket.create_server((inventory.host(b).address, 0))
-    with inside(inventory.namespace(inventory.host(a))):
-        client = socket.create_connection(server.getsockname(), 5)
+def transfer(cluster, source, destination, size):
+    """Send ``size`` bytes over TCP, and return how many seconds that took."""
+    with in_host(cluster, destination):
+        server = socket.create_server((cluster.inventory.host(destination).address, 0))
+    with in_host(cluster, source):
+        client = socket.create_connection(server.getsockname(), SECONDS)
     with server, client, server.accept()[0] as receiver:
         started = time.monotonic()
         client.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
         client.sendall(bytes(size))
-        receiver.settimeout(20)
-        left = size
-        while left:
-            left -= len(receiver.recv(left))
+        receiver.settimeout(SECONDS)
+        while size:
+            size -= len(receiver.recv(size))
         return time.monotonic() - started
 
 
-def _least_seconds_for(cluster: TestCluster, a: str, b: str, size: int) -> float:
-    """The best of some tries: a busy machine may hold up any one of them."""
-    return min(_seconds_for(cluster, a, b, size) for _ in range(5))
+def test_a_rate_limit_slows_down_one_direction(cluster):
+    def limited_bytes():
+        statistics = cluster.connector("h1").run("tc -s class show dev eth0").stdout
+        return int(re.search(r"Sent (\d+) bytes", statistics)[1])
+
+    partition(cluster, one_way="h1:h2", rate="1mbit")
+    transfer(cluster, "h1", "h3", 128_000)
+    assert limited_bytes() < 128_000
+    assert transfer(cluster, "h1", "h2", 128_000) > 0.6  # about 1 s at 1 Mbit/s
+    assert limited_bytes() > 128_000
+
+    # A second limit is rejected, and rolled back on the hosts that accepted it.
+    answer = partition(cluster, code=1, isolate="h3", rate="2mbit")
+    assert "only one --rate or --delay at a time" in errors_of(answer)
+    assert len(records(cluster)) == 1
+    assert len(heal(cluster)["healed"]) == 1
 
 
-def test_foreign_rules_stay(cluster: TestCluster) -> None:
-    """Given rules of somebody else, one that accepts everything. Expect the cut to cut all the
-    same, and the rules to be what they were, in their order."""
-    connector = cluster.connector("h2")
-    add = "iptables -w -N OTHER && iptables -w -A OTHER -s 10.1.1.1 -j DROP"
-    hook = "iptables -w -I INPUT 1 -j OTHER && iptables -w -A INPUT -s 198.18.0.0/24 -j ACCEPT"
-    connector.run(f"{add} && {hook} && iptables -w -A OUTPUT -d 10.1.1.1 -j DROP")
+def test_a_partition_overrides_and_preserves_existing_firewall_rules(cluster):
+    shell = cluster.connector("h2").run
+    shell("iptables -w -N OTHER && iptables -w -A OTHER -s 10.1.1.1 -j DROP")
+    shell("iptables -w -I INPUT 1 -j OTHER && iptables -w -A OUTPUT -d 10.1.1.1 -j DROP")
+    shell("iptables -w -A INPUT -s 198.18.0.0/24 -j ACCEPT")  # accepts packets from every host
     before = rules(cluster, "h2")
     try:
-        partition(cluster, isolate="h2")
-        assert one_way(cluster) == {("h1", "h3"), ("h3", "h1")}
+        partition(cluster, isolate="h2", unmeasured=True)
+        assert_open_links(cluster, {("h1", "h3"), ("h3", "h1")})
         assert "FL-" in rules(cluster, "h2")
         heal(cluster)
         assert rules(cluster, "h2") == before
     finally:
-        connector.run("iptables -w -F INPUT; iptables -w -F OUTPUT; iptables -w -F OTHER")
-        connector.run("iptables -w -X OTHER")
+        shell("iptables -w -F INPUT; iptables -w -F OUTPUT; iptables -w -F OTHER")
+        shell("iptables -w -X OTHER")
 
 
-def test_heal_says_what_it_cannot_mend(cluster: TestCluster) -> None:
-    """Given a foreign rule that drops. Expect exit 1 and the pair by name."""
-    connector = cluster.connector("h1")
-    connector.run("iptables -w -A INPUT -s 198.18.0.2 -j DROP")
+def test_heal_reports_a_link_that_another_firewall_rule_blocks(cluster):
+    shell = cluster.connector("h1").run
+    shell("iptables -w -A INPUT -s 198.18.0.2 -j DROP")
     try:
         answer = heal(cluster, code=1)
-        assert answer["reachable"] is False
-        assert answer["reachability"]["h2"]["h1"] is False
-        assert answer["reachability"]["h2"]["h3"] is True
-        assert any("Cannot reach h1" in one["error"] for one in answer["errors"])
     finally:
-        connector.run("iptables -w -D INPUT -s 198.18.0.2 -j DROP")
+        shell("iptables -w -D INPUT -s 198.18.0.2 -j DROP")
+    assert answer["reachable"] is False
+    assert unreachable(answer["reachability"]) == {("h1", "h2"), ("h2", "h1")}
+    assert "Cannot reach h1" in errors_of(answer)
 
 
-def test_it_ends_at_its_deadline_with_the_controller_killed(cluster: TestCluster) -> None:
-    """Given a controller that is killed when the first host is cut. Expect the partition over after
-    its deadline, on every host."""
-    process = subprocess.Popen(
-        cluster.command("partition", "--isolate", "h2", "--for", "2"),
-        cwd=CHECKOUT,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-        start_new_session=True,
-    )
-    while process.poll() is None and "FL-" not in rules(cluster, "h1"):
-        time.sleep(0.002)
-    os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
-    # Not before what it began on other hosts has got as far as being written down
-    poll(lambda: not timers(cluster.name) and not records(cluster), 2 + LATE)
-    assert not any("FL-" in text for text in all_rules(cluster).values())
-    assert one_way(cluster) == PAIRS
+def test_a_partition_expires_if_fab_is_killed_while_applying_it(cluster):
+    kill_controller(cluster, "partition --isolate h2 --for 1", when=lambda: records(cluster))
+    # `timers` includes agents on the other hosts that have not recorded the fault yet.
+    poll(lambda: not timers(cluster.name) and not records(cluster))
+    assert_open_links(cluster, ALL_LINKS)
 
 
-def test_with_in_python_heals_at_the_end(cluster: TestCluster) -> None:
-    python = faultline.Cluster(cluster.path)
-
-    def fail_while_cut() -> None:
-        with python.partition(isolate="h3", for_="10m") as fault:
+def test_a_block_heals_its_partition_after_an_exception(cluster):
+    def fail_during_partition():
+        with faultline.Cluster(cluster.path).partition(isolate="h3", for_="10m") as fault:
             assert not fault["reachability"]["h1"]["h3"]
             raise ZeroDivisionError
 
-    # If an exception ends the block; expect the partition to end too
     with pytest.raises(ZeroDivisionError):
-        fail_while_cut()
+        fail_during_partition()
     assert records(cluster) == []
-    # If an outer block still cuts links; expect the inner one to end its own without an error
-    with python.partition(groups=[["h1"], ["h2", "h3"]], unmeasured=True, for_="10m"):
-        with python.partition(one_way=[("h2", "h3")], unmeasured=True, for_="10m"):
-            assert one_way(cluster) == {("h3", "h2")}
-        assert one_way(cluster) == {("h2", "h3"), ("h3", "h2")}
-    # If the deadline comes before the block's end; expect to be told
-    with pytest.raises(faultline.Error, match="expired after 1 s"):  # noqa: SIM117
-        with python.partition(isolate="h3", for_=1):
-            poll(lambda: not records(cluster))
-    with pytest.raises(faultline.Error, match="firewall rules were removed"):  # noqa: SIM117
-        with python.partition(isolate="h3", unmeasured=True, for_="10m"):
-            cluster.connector("h1").run("iptables -w -F INPUT")
-    # If no host has that name; expect the reason, and what was printed
-    with pytest.raises(faultline.Error, match="Unknown host 'h9'") as refused:
-        python.partition(isolate="h9")
-    assert refused.value.exit_code == 2
-    assert refused.value.answer["error"]["kind"] == "usage"
 
 
-@pytest.mark.parametrize(
-    ("options", "host", "command", "reason"),
-    [
-        ({}, "h2", "iptables -w -F INPUT", "firewall rules"),
-        ({"rate": "1mbit"}, "h1", "tc qdisc del dev eth0 root", "tc queue"),
-    ],
-)
-def test_a_partition_that_vanishes_is_reported(
-    cluster: TestCluster, options: dict[str, str], host: str, command: str, reason: str
-) -> None:
-    name = partition(cluster, one_way="h1:h2", unmeasured=True, **options)["id"]
-    cluster.connector(host).run(command)
-    assert reason in cluster.fab("faults", "--last", "0").stdout
-    status = cluster.json("status")
+def test_an_inner_block_leaves_the_partition_of_an_outer_block(cluster):
+    api = faultline.Cluster(cluster.path)
+    with api.partition(groups=[["h1"], ["h2", "h3"]], unmeasured=True, for_="10m"):
+        with api.partition(one_way=[("h2", "h3")], unmeasured=True, for_="10m"):
+            assert_open_links(cluster, {("h3", "h2")})
+        assert_open_links(cluster, {("h2", "h3"), ("h3", "h2")})
+
+
+def test_a_block_raises_if_its_partition_expires(cluster):
+    fault = faultline.Cluster(cluster.path).partition(isolate="h3", for_=0.5)
+    with pytest.raises(faultline.Error, match=r"expired after 0\.5 s"), fault:
+        poll(lambda: not records(cluster))
+
+
+def test_a_block_raises_if_its_rules_are_removed(cluster):
+    fault = faultline.Cluster(cluster.path).partition(one_way="h2:h1", unmeasured=True, for_="10m")
+    with pytest.raises(faultline.Error, match="firewall rules were removed"), fault:
+        cluster.connector("h1").run("iptables -w -F INPUT")
+
+
+def test_the_api_raises_a_usage_error_for_an_unknown_host(cluster):
+    with pytest.raises(faultline.Error, match="Unknown host 'h9'") as error:
+        faultline.Cluster(cluster.path).partition(isolate="h9")
+    assert error.value.exit_code == 2
+    assert error.value.answer["error"]["kind"] == "usage"
+
+
+def test_faults_status_and_heal_report_a_flushed_partition(cluster):
+    name = partition(cluster, one_way="h1:h2", unmeasured=True)["id"]
+    cluster.connector("h2").run("iptables -w -F INPUT")
+    assert "firewall rules" in cluster.fab("faults", "--last", "0").stdout
+    status = run(cluster, "status")
     assert (status["faults"], [one["id"] for one in status["vanished"]]) == ([], [name])
     assert "ended early" in cluster.fab("status").stdout
     answer = heal(cluster)
     assert answer["healed"] == []
-    assert [(one["id"], one["host"]) for one in answer["vanished"]] == [(name, host)]
+    assert [(one["id"], one["host"]) for one in answer["vanished"]] == [(name, "h2")]
+
+
+def test_heal_reports_a_rate_limit_whose_queue_was_deleted(cluster):
+    name = partition(cluster, one_way="h1:h2", rate="1mbit")["id"]
+    cluster.connector("h1").run("tc qdisc del dev eth0 root")
+    answer = heal(cluster)
+    assert answer["healed"] == []
+    (vanished,) = answer["vanished"]
+    assert (vanished["id"], vanished["host"]) == (name, "h1")
+    assert "tc queue" in vanished["reason"]

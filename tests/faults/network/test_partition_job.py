@@ -1,99 +1,147 @@
-"""A job that goes on while hosts are cut off from each other, and ends exact.
-
-Workers stand still while a partition begins, so that it is in force before the next split is
-counted: it begins in the middle of the job on a machine of any speed.
-"""
+"""Jobs keep running during partitions and finish with exact counts, which chaos runs verify."""
 
 from __future__ import annotations
 
+import json
 import random
-import shutil
-import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+import subprocess
+import sys
+from contextlib import ExitStack, closing
 from dataclasses import replace
-from functools import partial
-from pathlib import Path
 
 import pytest
 
+from faultline.api import COMMANDS
+from faultline.chaos.work import Work
 from faultline.faults.network import topology
 from faultline.jobs.planning import specifying, submission
 from faultline.wc_client.hosts import JobHosts
-from tests.end_to_end.support import admin, applied, stopped, until, workers
-from tests.faults.network.wires import heal, partition
-from tests.netns import TestCluster
+from tests.end_to_end.support import admin, applied
+from tests.faults.commands import run
+from tests.faults.network.wires import heal, partition, rules
+from tests.netns import CHECKOUT, poll
+from tests.wc.support import mutants
+from wc.backends.redis import functions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 HOSTS = ("h1", "h2", "h3")
-FILES, FILE_BYTES, SPLIT_BYTES = 6, 900_000, 8192
-#: Splits that more are counted of while the partition is in force, and begin before it.
-FEW = 3
+#: Each origin gets about 200 splits, far more than the workers are allowed to count step by step.
+FILES, WORDS_PER_FILE, SPLIT_BYTES = 3, 100_000, 4096
 
 
-@contextmanager
-def slow(cluster: TestCluster) -> Iterator[list[int]]:
-    """The workers' process ids. They are slow meanwhile: a job has a middle on any machine."""
-    cluster.fab("slow-worker", "--unmeasured", "--all", "--cpu", "3", "--for", "86400")
-    try:
-        yield workers(cluster)
-    finally:
-        cluster.fab("restore-worker")
+class Turnstile:
+    """Holds the workers of all hosts, and lets each of them count at most one batch per turn.
+
+    One of two hold points is always held, so the job cannot finish early on a fast machine.
+    """
+
+    def __init__(self, cluster):
+        self._cluster, self._held = cluster, ExitStack()
+        self._points = ["after-claim", "after-commit"]
+        self.turn()
+
+    def turn(self):
+        with self._held:  # release the old point only after the new one is held
+            self._held = ExitStack()
+            for host in HOSTS:
+                self._held.enter_context(self._cluster.hold(host, self._points[0]))
+        self._points.reverse()
+
+    def close(self):
+        self._held.close()
 
 
-@pytest.fixture
-def inputs() -> Iterator[str]:
-    """Some 5 MB of words, in a folder that the workers' user may enter."""
-    folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
-    folder.chmod(0o755)
-    chance = random.Random(7)
-    words = [f"word{n}" for n in range(5000)]
+def submit_job(cluster, folder, job):
+    """Start a job of many small splits, which the workers claim one at a time."""
+    rng, words = random.Random(7), [f"word{number}" for number in range(500)]
     for number in range(FILES):
-        text = " ".join(chance.choices(words, k=FILE_BYTES // 8))
-        (folder / f"{number}.txt").write_text(text)
-    yield f"{folder}/*.txt"
-    shutil.rmtree(folder)
-
-
-def counter(cluster: TestCluster, job: str) -> Callable[[], int]:
-    """How many splits are applied: of each origin the most that any replica has."""
-    clients = {host: admin(cluster, host) for host in HOSTS}
-    return lambda: sum(max(applied(c, job, origin) for c in clients.values()) for origin in HOSTS)
-
-
-def begin(cluster: TestCluster, pattern: str, job: str) -> None:
-    """Start a job of many splits, of which workers claim two at a time."""
+        (folder / f"{number}.txt").write_text(" ".join(rng.choices(words, k=WORDS_PER_FILE)))
+    pattern = f"{folder}/*.txt"
     request = specifying.JobRequest(pattern, job, "whitespace", "strict", SPLIT_BYTES, shared=True)
     with JobHosts(cluster.inventory) as hosts:
         shares = submission.files_by_origin(hosts, request)
-        spec = replace(specifying.specify(cluster.inventory, request, shares), batch=2)
+        spec = replace(specifying.specify(cluster.inventory, request, shares), batch=1)
         submission.prepare(hosts, submission.submission(spec, shares), HOSTS)
         submission.activate(hosts, spec)
 
 
-def test_every_kind_of_cut_during_one_job(cluster: TestCluster, inputs: str) -> None:
-    """Given a long job. If packets are lost from some hosts to some others, in each of the 15 ways
-    there are but for the hosts' names, then the workers of one host lose two Redis, and splits are
-    counted in each partition and between any two. Expect exact counts; and of two read repairs the
-    second to find and copy nothing."""
-    job = "cut"
-    classes = topology.classes(topology.pairs(HOSTS), HOSTS)
-    counted = counter(cluster, job)
-    with slow(cluster) as running:
-        begin(cluster, inputs, job)
-        until(lambda: counted() >= FEW)
-        for damage in [*({"one_way": cuts} for cuts in classes), {"links": "h1:h1,h1:h3"}]:
-            print(f"partition {damage}")
-            for change in (partial(partition, unmeasured=True, **damage), heal):
-                with stopped(running):
-                    change(cluster)
-                    before = counted()
-                assert before < FILES * FILE_BYTES // SPLIT_BYTES - FEW, (
-                    "the job was over too early"
-                )
-                until(lambda least=before + FEW: counted() >= least)
-    cluster.fab("start-job", "--name", job)
-    assert sorted(cluster.json("verify", "--job", job)["replicas"]) == list(HOSTS)
-    assert cluster.json("read-repair", "--job", job)["converged"]
-    again = cluster.json("read-repair", "--job", job)
+def test_a_job_makes_progress_in_every_kind_of_partition_and_ends_exact(cluster, folder):
+    """Ignoring host names, there are 15 ways to drop packets between three hosts."""
+    shapes = [{"one_way": cuts} for cuts in topology.classes(topology.pairs(HOSTS), HOSTS)]
+    shapes.insert(0, {"links": "h1:h1,h1:h3"})
+    replicas = [admin(cluster, host) for host in HOSTS]
+
+    def counted():
+        return sum(max(applied(one, "cut", origin) for one in replicas) for origin in HOSTS)
+
+    def count_three_more_splits():
+        target = counted() + 3
+        poll(lambda: turnstile.turn() or counted() >= target)
+
+    with closing(Turnstile(cluster)) as turnstile:
+        submit_job(cluster, folder, "cut")
+        count_three_more_splits()
+        for shape in shapes:
+            print(f"partition {shape}")
+            fault = partition(cluster, unmeasured=True, **shape)
+            count_three_more_splits()
+            heal(cluster, only=fault["id"])
+            count_three_more_splits()
+
+    run(cluster, "start-job --name cut")
+    assert sorted(run(cluster, "verify --job cut")["replicas"]) == list(HOSTS)
+    assert run(cluster, "read-repair --job cut")["converged"]
+    again = run(cluster, "read-repair --job cut")
     assert (again["missing"], again["copied"]) == (0, 0)
+
+
+def test_cut_sets_blocks_a_link_in_the_middle_of_a_job_and_writes_a_report(cluster, tmp_path):
+    options = ["--links", "h2:h3", "--inventory", cluster.path, "--report", tmp_path / "cuts.md"]
+    command = [sys.executable, "scripts/cut_sets", *options, "--json"]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    answer = json.loads(done.stdout)
+    assert (answer["sets"], answer["run"], answer["exact"]) == (1, 1, 1)
+    assert "1 exact, 0 not exact, 0 unknown" in (tmp_path / "cuts.md").read_text()
+
+
+#: This bug stays hidden until a partition makes repair copy several splits at once.
+BAD_REPAIR = mutants.LuaBug(
+    "repair stores the counts of a batch's first split for all of its splits",
+    "  return as_numbers(merge(results(keys), args[1], seqs, deltas))\n",
+    "  local new = merge(results(keys), args[1], seqs, deltas)\n"
+    "  for i, seq in ipairs(seqs) do\n"
+    "    if new[i] then redis.call('HSET', results(keys).deltas, seq, deltas[1]) end\n"
+    "  end\n"
+    "  return as_numbers(new)\n",
+)
+ISOLATE_H3 = """
+workload = "stream"
+seconds = 1
+steps = [{at = 0, run = "partition --isolate h3 --unmeasured --for 10m"}]
+"""
+
+
+def test_chaos_finds_a_planted_bug_in_repair(cluster, tmp_path, monkeypatch):
+    replicas = {host: admin(cluster, host) for host in HOSTS}
+    run_workload = Work.until
+
+    def run_workload_during_partition(work, end):
+        """Keep the partition active from before the stream starts until h3 has fallen behind."""
+        poll(lambda: all("FL-" in rules(cluster, host) for host in HOSTS))
+        run_workload(work, end)
+        poll(lambda: applied(replicas["h1"], work.jobs[0], "h1") >= 10)
+
+    monkeypatch.setattr(Work, "until", run_workload_during_partition)
+    (tmp_path / "scenario.toml").write_text(ISOLATE_H3)
+    options = {"schedule": str(tmp_path / "scenario.toml"), "no_shrink": True}
+    try:
+        for replica in replicas.values():
+            replica.function_load(BAD_REPAIR.source(), replace=True)
+        reply = COMMANDS["chaos"].reply(str(cluster.path), options)
+    finally:
+        for replica in replicas.values():
+            replica.function_load(functions.STREAMS.source, replace=True)
+    (result,) = reply.answer["runs"]
+    assert (reply.code, result["verdict"]) == (1, "invalid")
+    assert "not match a serial recount" in str(result["findings"])

@@ -1,4 +1,4 @@
-"""Shapes of partitions, on literals and by property. No network."""
+"""Which links each shape of partition cuts. These tests need no network."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FIVE = ("a", "b", "c", "d", "e")
 
 
 def cuts(text: str) -> topology.Cuts:
-    """ "h1>h2 h2>h1" as cuts."""
+    """Parse directed links that are written like "h1>h2 h2>h1"."""
     return frozenset((a, b) for a, b in (word.split(">") for word in text.split()))
 
 
@@ -31,7 +31,7 @@ def cuts(text: str) -> topology.Cuts:
         (topology.ring(FIVE), "a>c a>d b>d b>e c>a c>e d>a d>b e>b e>c"),
     ],
 )
-def test_shapes(found: topology.Cuts, expected: str) -> None:
+def test_each_shape_cuts_the_expected_links(found: topology.Cuts, expected: str) -> None:
     assert found == cuts(expected)
 
 
@@ -39,8 +39,7 @@ names = st.integers(1, 7).map(lambda count: [f"h{n}" for n in range(1, count + 1
 
 
 @given(names, st.data())
-def test_groups_are_symmetric_and_whole(hosts: list[str], data: st.DataObject) -> None:
-    """Expect both directions cut or neither, and all within a group connected."""
+def test_hosts_are_connected_only_within_their_group(hosts: list[str], data: st.DataObject) -> None:
     colours = [data.draw(st.integers(0, 2)) for _ in hosts]
     colour = dict(zip(hosts, colours, strict=True))
     cut = topology.groups(hosts, [[h for h in hosts if colour[h] == c] for c in range(3)])
@@ -50,29 +49,29 @@ def test_groups_are_symmetric_and_whole(hosts: list[str], data: st.DataObject) -
 
 
 @pytest.mark.parametrize("count", range(3, 13))
-def test_in_a_ring_each_connects_with_another_majority(count: int) -> None:
+def test_each_host_in_a_ring_reaches_a_different_majority(count: int) -> None:
     hosts = [f"h{n}" for n in range(count)]
     cut = topology.ring(hosts)
-    heard = {frozenset(a for a in hosts if topology.connected(cut, a, b)) for b in hosts}
-    assert sorted(map(len, heard))[:-1] == [count // 2 + 1] * (count - 1)
-    assert len(heard) == count
+    reached = {frozenset(a for a in hosts if topology.connected(cut, a, b)) for b in hosts}
+    assert sorted(map(len, reached))[:-1] == [count // 2 + 1] * (count - 1)
+    assert len(reached) == count
 
 
 @given(names.filter(lambda hosts: len(hosts) > 1), st.integers(0, 2**32 - 1))
-def test_chance_repeats_itself(hosts: list[str], seed: int) -> None:
+def test_a_seed_reproduces_a_random_partition(hosts: list[str], seed: int) -> None:
     found = topology.at_random(hosts, seed)
     assert found == topology.at_random(hosts, seed)
     assert set() < found <= set(topology.pairs(hosts))
 
 
-def test_chance_reaches_every_set() -> None:
+def test_every_possible_partition_can_be_chosen_at_random() -> None:
     assert {topology.at_random(THREE, seed) for seed in range(2000)} == set(
         topology.every_set(topology.pairs(THREE))
     )
 
 
-def test_the_sets_are_renamings_of_their_classes() -> None:
-    """Expect the renamings of 15 sets of cuts to be all 63, and of 103 sets of links all 511."""
+def test_renaming_the_hosts_of_each_class_yields_every_set_of_links() -> None:
+    """A class stands for all the sets of links that differ only in the names of the hosts."""
     sizes = []
     for possible in (topology.pairs(THREE), topology.links(THREE)):
         classes, sets = topology.classes(possible, THREE), list(topology.every_set(possible))

@@ -1,79 +1,76 @@
-"""What tests check: packets one way, connections, and rules inside the hosts of a cluster."""
+"""Send packets between the hosts of a cluster, inspect their firewalls, and partition them."""
 
 from __future__ import annotations
 
-import secrets
 import select
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import permutations
 from typing import Any
 
 import pytest
 
 import faultline
-from faultline.faults.network.reachability import matrix
-from provision.connect.hosts import Hosts
-from tests.end_to_end.support import inside
-from tests.netns import TestCluster
+from tests.end_to_end.support import host_names, inside
+from tests.netns import SECONDS, TestCluster, poll
 
-PORT = 40404  # of a socket that only a test has, in its own namespace
-CONNECT_TIMEOUT = 0.4
-ROUNDS = 2
-PACKETS = 3
+#: A port that no program uses. Each host has its own namespace, so tests cannot collide on it.
+PORT = 40404
+#: How long to listen for a packet that must not arrive. A busy machine cannot make this fail.
+SILENCE_SECONDS = 0.1
 
 
-def one_way(cluster: TestCluster) -> set[tuple[str, str]]:
-    """The (sender, receiver) for which packets arrive, seen by datagrams that nobody answers.
+def in_host(cluster: TestCluster, host: str):
+    """Return a context manager within which new sockets belong to a host's network."""
+    return inside(cluster.inventory.namespace(cluster.inventory.host(host)))
 
-    Where some are missing it is tried again: a busy machine may be late with any one of them.
+
+@contextmanager
+def udp_link(
+    cluster: TestCluster, source: str, destination: str, port: int = PORT
+) -> Iterator[tuple[socket.socket, socket.socket]]:
+    """Yield a (sender, receiver) pair of UDP sockets on two hosts. Port 0 means any free port."""
+    with in_host(cluster, source):
+        sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    with in_host(cluster, destination):
+        receiver = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    with sender, receiver:
+        receiver.bind((cluster.inventory.host(destination).address, port))
+        receiver.settimeout(SECONDS)
+        sender.connect(receiver.getsockname())
+        yield sender, receiver
+
+
+def assert_open_links(cluster: TestCluster, expected: set[tuple[str, str]]) -> None:
+    """Check that packets to PORT arrive for exactly these (source, destination) pairs.
+
+    The packets are UDP datagrams, so each direction is tested independently.
     """
-    found: set[tuple[str, str]] = set()
-    for _ in range(ROUNDS):
-        found |= _arrived(cluster)
-        if len(found) == len(cluster.inventory.hosts) * (len(cluster.inventory.hosts) - 1):
-            break
-    return found
+    hosts, receivers, senders, arrived = host_names(cluster), {}, {}, set()
+    with ExitStack() as stack:
+        for host in hosts:
+            with in_host(cluster, host):
+                senders[host] = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+                receiver = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+            receiver.bind((cluster.inventory.host(host).address, PORT))
+            receivers[receiver] = host
 
+        def send_on_all_links():
+            for source, destination in permutations(hosts, 2):
+                address = cluster.inventory.host(destination).address
+                senders[source].sendto(source.encode(), (address, PORT))
+            while ready := select.select(receivers, [], [], SILENCE_SECONDS)[0]:
+                arrived.update((one.recv(64).decode(), receivers[one]) for one in ready)
+            return arrived
 
-def _arrived(cluster: TestCluster) -> set[tuple[str, str]]:
-    inventory = cluster.inventory
-    receivers, senders = {}, {}
-    tag = secrets.token_bytes(4)
-    try:
-        for host in inventory.hosts:
-            with inside(inventory.namespace(host)):
-                receivers[host.name] = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-                receivers[host.name].bind((host.address, PORT))
-                senders[host.name] = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        for _ in range(PACKETS):
-            for name, sender in senders.items():
-                for host in inventory.hosts:
-                    if host.name != name:
-                        sender.sendto(tag + name.encode(), (host.address, PORT))
-        found = set()
-        names = {receiver: name for name, receiver in receivers.items()}
-        while ready := select.select(names, [], [], CONNECT_TIMEOUT)[0]:
-            for receiver in ready:
-                packet = receiver.recv(64)
-                if packet.startswith(tag):
-                    found.add((packet[4:].decode(), names[receiver]))
-        return found
-    finally:
-        for opened in (*receivers.values(), *senders.values()):
-            opened.close()
-
-
-def missing(cluster: TestCluster) -> set[tuple[str, str]]:
-    """The (from, to) without a connection, for the workers' user."""
-    with Hosts(cluster.inventory) as hosts:
-        rows, failed = matrix(hosts, 0.5)
-    assert not failed
-    return {(a, b) for a, row in rows.items() for b, reason in row.items() if reason}
+        poll(lambda: send_on_all_links() >= expected)
+    assert arrived == expected
 
 
 def rules(cluster: TestCluster, host: str) -> str:
-    """All firewall rules and queues of a host, as the kernel lists them."""
+    """Return all of a host's firewall rules and tc queues."""
     command = "for ip in iptables ip6tables; do $ip -w -S; $ip -w -t mangle -S; done; tc qdisc show"
     return cluster.connector(host).run(command).stdout
 
@@ -83,7 +80,7 @@ def all_rules(cluster: TestCluster) -> dict[str, str]:
 
 
 def partition(cluster: TestCluster, code: int = 0, **shape: Any) -> dict[str, Any]:
-    """Begin a partition that is in force for longer than any test takes."""
+    """Start a partition that outlasts any test. The command must exit with ``code``."""
     return _answer(
         partial(faultline.Cluster(cluster.path).partition, **{"for_": 600, **shape}), code
     )

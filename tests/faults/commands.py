@@ -1,0 +1,52 @@
+"""Run commands cheaply, and kill a controller in the middle of one."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable
+from typing import Any
+
+import faultline
+from tests.netns import CHECKOUT, FAB_SECONDS, TestCluster
+
+
+def run(cluster: TestCluster, line: str, *more: str, code: int = 0) -> dict[str, Any]:
+    """Run a command line through the Python API, and return its `--json` data.
+
+    This costs a fraction of `cluster.fab`. A command with a timeout runs in the API's fork server,
+    which also forks the hosts' agents instead of starting Python for each request.
+    """
+    api = faultline.Cluster(cluster.path)
+    return api.run(*line.split(), *more, codes=[code], timeout=FAB_SECONDS)
+
+
+def errors_of(answer: dict[str, Any]) -> str:
+    """Return the error messages of a command that failed on some of its targets."""
+    return " ".join(one["error"] for one in answer["errors"])
+
+
+def active_faults(cluster: TestCluster) -> list[tuple[str, str]]:
+    """Return the (host, kind) of each fault that `fab faults` lists as active."""
+    faults = run(cluster, "faults")["faults"]
+    return sorted((one["host"], one["fault"]) for one in faults if one["ended"] is None)
+
+
+def kill_controller(cluster: TestCluster, line: str, *, when: Callable[[], object]) -> None:
+    """Start `fab` and kill it as soon as a condition holds, unless it finishes first."""
+    with subprocess.Popen(
+        cluster.command(*line.split()),
+        cwd=CHECKOUT,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    ) as process:
+        while process.poll() is None:
+            if when():
+                os.killpg(process.pid, signal.SIGKILL)
+                return
+            time.sleep(0.02)
+    assert process.returncode == 0

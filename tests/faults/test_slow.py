@@ -1,0 +1,75 @@
+"""How `fab slow` interprets a measurement. The hosts' replies are faked."""
+
+from __future__ import annotations
+
+import time
+from unittest.mock import Mock
+
+import pytest
+
+from faultline.faults.kinds.slow import slow
+from faultline.faults.options import FaultCall
+from provision.agent.faults.cpu import MeasureCpu
+from provision.connect.hosts import Hosts
+from provision.reporting.result import Listener
+from tests.netns import write_inventory
+
+MEASUREMENT = {"seconds": 1.0, "others": 0.0, "limit": 20.0, "throttled": 3, "escaped": ""}
+
+
+@pytest.fixture
+def slow_worker(tmp_path, monkeypatch):
+    """Return a function that limits a worker, and returns the output and the errors."""
+    document = {"cluster": {"name": "slow", "connection": "loopback", "hosts": 1}}
+    inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
+
+    def slow_worker(measurement, cpu=None, to=None, seconds=600, probe_seconds=0):
+        def call(_hosts, _host, request):
+            if not isinstance(request, MeasureCpu):
+                return None
+            time.sleep(probe_seconds)
+            return MEASUREMENT | measurement
+
+        monkeypatch.setattr(Hosts, "call", call)
+        lines, listener = [], Listener()
+        listener.say = lines.append
+        request = FaultCall(inventory, listener, process="worker", for_=seconds)
+        answer = slow(request, cpu, to, unmeasured=to is not None).answer
+        return "\n".join(lines), " ".join(one["error"] for one in answer.get("errors", ()))
+
+    monkeypatch.setattr(Hosts, "connector", lambda *_: Mock(run=lambda _: Mock(stdout="2")))
+    return slow_worker
+
+
+@pytest.mark.parametrize(
+    ("measurement", "remark"),
+    [
+        ({"share": 19.0, "idle": 0.0}, "19% of one core under load\n"),
+        ({"share": 5.0, "idle": 0.0}, "the machine is too busy"),
+        ({"share": 5.0, "idle": 100.0}, "its hypervisor may be busy"),
+    ],
+)
+def test_a_share_far_below_the_limit_is_explained(slow_worker, measurement, remark):
+    output, errors = slow_worker(measurement, cpu=20)
+    assert remark in output
+    assert not errors
+
+
+def test_a_share_far_above_the_limit_is_an_error(slow_worker):
+    _, errors = slow_worker({"share": 90.0}, cpu=20)
+    assert "20% CPU limit has no effect" in errors
+
+
+def test_a_limit_that_expires_during_the_measurement_is_not_an_error(slow_worker):
+    output, errors = slow_worker(
+        {"share": 90.0, "limit": None}, cpu=20, seconds=0.1, probe_seconds=0.1
+    )
+    assert "the limit expired during the measurement" in output
+    assert not errors
+
+
+@pytest.mark.parametrize(("share", "current", "limit"), [(18, 18, 9), (1, 1, 1), (190, 100, 50)])
+def test_a_relative_limit_is_a_fraction_of_at_most_one_core(slow_worker, share, current, limit):
+    output, _ = slow_worker({"share": share}, to="50%")
+    assert f"can currently use {current}.0%" in output
+    assert f"limited to {limit}% of one core" in output
