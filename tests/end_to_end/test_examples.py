@@ -1,4 +1,4 @@
-"""The examples' own tests, as a user runs them."""
+"""Run the tests in examples/ with pytest, and check that each example shows what it promises."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 import re
 import shutil
 import subprocess
-import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -14,95 +14,110 @@ import pytest
 from tests.end_to_end.test_upgrade import tree_of
 from tests.machine import require_disks, require_root
 from tests.netns import CHECKOUT, unique_name
+from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server", "postgresql")]
+#: Users have copied the examples of this release, which predates `cluster.clients()`.
 RELEASED = "0c88351"
+#: Lowers the default of 50 iterations per second, because the clients use most of the CPU time.
+CONFTEST = """
+import functools, faultline
 
-
-def run_pytest(folder: Path) -> str:
-    """Return what pytest prints in a folder."""
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest"],
-        cwd=folder,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "6"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return done.stdout + done.stderr
+faultline.Cluster.clients = functools.partialmethod(faultline.Cluster.clients, rate=10)
+"""
 
 
 def run_example(example: str, folder: Path) -> str:
-    """Return what pytest prints in a copy of an example, whose cluster has a name of its own."""
+    """Copy an example to ``folder``, give its cluster a unique name, and return pytest's output."""
+    require_root()
     shutil.copytree(CHECKOUT / "examples" / example, folder, dirs_exist_ok=True)
+    (folder / "conftest.py").write_text(CONFTEST)
     inventory = folder / f"{example}.toml"
     inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
-    printed = run_pytest(folder)
-    assert "ended unexpectedly" not in printed, printed
-    return printed
+    output = subprocess.run(
+        PYTEST_COMMAND,
+        cwd=folder,
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "6"},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    ).stdout
+    print(output)
+    assert "ended unexpectedly" not in output
+    assert list(folder.glob("runs/test_*/timeline.png"))
+    return output
 
 
-@pytest.mark.parametrize(
-    ("example", "said"),
-    [
-        ("etcd", "= 1 passed in"),
-        ("kv", " operations on x are not linearizable\n"),
-        ("postgres", " operations on x are not linearizable\n"),
-        ("sentinel", "\ninvalid: s lost"),
-    ],
-)
-def test_an_example(example: str, said: str, tmp_path: Path) -> None:
-    require_root()
-    printed = run_example(example, tmp_path)
-    assert said in printed, printed
-    assert list(tmp_path.glob("runs/test_*/timeline.png"))
+@pytest.fixture(scope="module")
+def released_examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tree_of(RELEASED, tmp_path_factory.mktemp("released")) / "examples"
 
 
-@pytest.mark.parametrize(
-    ("example", "unsafe", "finding"),
-    [
-        ("counter", "test_merging_totals", "total ended at "),
-        ("lock", "test_no_update_is_lost[unfenced]", "list lost "),
-        ("queue", "test_no_job_is_lost[default]", "jobs lost "),
-    ],
-)
-def test_only_the_unsafe_variant_fails(example, unsafe, finding, tmp_path):
-    require_root()
-    printed = run_example(example, tmp_path)
-    assert f"FAILED test_{example}.py::{unsafe}" in printed, printed
-    assert f"\ninvalid: {finding}" in printed, printed
-    assert "= 1 failed, 1 passed" in printed, printed
+def add_released_test(released: Path, folder: Path) -> None:
+    """Copy the released version of an example's test, to run on the current example's cluster."""
+    example = released.name
+    old, new = (one / f"{example}.toml" for one in (released, CHECKOUT / "examples" / example))
+    assert tomllib.loads(old.read_text()) == tomllib.loads(new.read_text()), (
+        "The inventory has changed since the release, so the released test needs its own cluster."
+    )
+    shutil.copy(released / f"test_{example}.py", folder / "test_released.py")
 
 
-def test_only_a_power_cut_finds_a_missing_fsync(tmp_path: Path) -> None:
-    require_disks()
-    printed = run_example("fsync", tmp_path)
-    assert "FAILED test_fsync.py::test_power_cut_without_fsync" in printed, printed
-    assert "= 1 failed, 2 passed" in printed, printed
-    assert re.search(r"\ninvalid: s lost .*\n.* s  h1  add s 'h1-\d+'\n", printed), printed
-    assert "bytes of 'programs/store/log'" in printed.partition("faults during the test")[2]
-    (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
-    assert "without power" in timeline.read_text()
-
-
-def test_the_released_examples(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Given both on one cluster, as to make one takes long. Expect etcd to be linearizable, and kv
-    to lose a write: its report begins with that write and the read that misses it."""
-    require_root()
-    tree = tree_of(RELEASED, tmp_path_factory.mktemp("released"))
-    for example in ("kv", "etcd"):  # the pytest.ini of etcd stays
-        shutil.copytree(tree / "examples" / example, tmp_path, dirs_exist_ok=True)
-    inventory = tmp_path / "etcd.toml"
-    text = inventory.read_text().replace('name = "etcd"', f'name = "{unique_name()}"', 1)
-    _, table, store = (tmp_path / "kv.toml").read_text().partition("[[programs]]")
-    inventory.write_text(f"{text}\n{table}{store}")
-    printed = run_pytest(tmp_path)
-    assert "FAILED test_kv" in printed, printed
-    assert "= 1 failed, 1 passed" in printed, printed
+@pytest.mark.xdist_group("examples-with-released-versions")
+def test_etcd_is_linearizable_in_the_current_and_released_examples(released_examples, tmp_path):
+    add_released_test(released_examples / "etcd", tmp_path)
+    assert "= 2 passed in" in run_example("etcd", tmp_path)
     assert list(tmp_path.glob("runs/etcd-*/samples.csv"))
-    sections = re.findall(r"\n-+ (.+?) -+(?=\n)", printed)
+
+
+@pytest.mark.xdist_group("examples-with-released-versions")
+def test_kv_loses_writes_in_the_current_and_released_examples(released_examples, tmp_path):
+    add_released_test(released_examples / "kv", tmp_path)
+    output = run_example("kv", tmp_path)
+    assert "= 2 failed" in output
+    assert " operations on x are not linearizable\n" in output
+
+    # The report of the released test starts with the lost write and the read that missed it.
+    report = re.split(r"_ test_no_write_is_lost _", output)[2]
+    sections = re.findall(r"\n-+ (.+?) -+(?=\n)", report)
     assert sections[:2] == [
         "verdict (times are from the start of the test)",
         "faults during the test",
     ]
-    assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", printed)
+    assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", report)
+
+
+def test_a_postgres_standby_serves_stale_reads(tmp_path):
+    assert " operations on x are not linearizable\n" in run_example("postgres", tmp_path)
+
+
+def test_a_sentinel_failover_loses_writes(tmp_path):
+    assert "\ninvalid: s lost" in run_example("sentinel", tmp_path)
+
+
+@pytest.mark.xdist_group("examples-with-variants")
+@pytest.mark.parametrize(
+    ("example", "unsafe_test", "finding"),
+    [
+        pytest.param("counter", "test_merging_totals", "total ended at ", id="counter"),
+        pytest.param("lock", "test_no_update_is_lost[unfenced]", "list lost ", id="lock"),
+        pytest.param("queue", "test_no_job_is_lost[default]", "jobs lost ", id="queue"),
+    ],
+)
+def test_only_the_unsafe_variant_fails(example, unsafe_test, finding, tmp_path):
+    output = run_example(example, tmp_path)
+    assert f"FAILED test_{example}.py::{unsafe_test}" in output
+    assert f"\ninvalid: {finding}" in output
+    assert "= 1 failed, 1 passed" in output
+
+
+def test_only_a_power_cut_reveals_a_missing_fsync(tmp_path):
+    require_disks()
+    output = run_example("fsync", tmp_path)
+    assert "FAILED test_fsync.py::test_power_cut_without_fsync" in output
+    assert "= 1 failed, 2 passed" in output
+    assert re.search(r"\ninvalid: s lost .*\n.* s  h1  add s 'h1-\d+'\n", output)
+    assert "bytes of 'programs/store/log'" in output.partition("faults during the test")[2]
+    (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
+    assert "without power" in timeline.read_text()

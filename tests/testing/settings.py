@@ -1,4 +1,4 @@
-"""A user's module whose values differ on every import. test_clients.py uses it."""
+"""Stands in for a user's module in test_clients.py. Its values differ on every import."""
 
 import threading
 from dataclasses import dataclass

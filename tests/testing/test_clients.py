@@ -1,4 +1,4 @@
-"""`cluster.clients`: a process in each host, for the length of a block."""
+"""`cluster.clients()`, which runs client processes on the hosts during a `with` block."""
 
 from __future__ import annotations
 
@@ -28,37 +28,44 @@ from tests.testing import settings
 
 pytestmark = pytest.mark.cluster
 REDIS = "redis-server --protected-mode no --port 7000"
-#: Its thread is shared by all who use this module in one process, as those of gRPC are.
+#: A global thread pool, like gRPC's. A client must not inherit its thread from the test process.
 POOL = ThreadPoolExecutor(1)
 KEY = str(uuid.uuid4())
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[faultline.Cluster]:
-    """Two hosts; h1 has a Redis."""
+def inventory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The inventory of two running hosts, with a Redis server on h1."""
     folder = tmp_path_factory.mktemp("clients")
     tables: dict[str, Any] = {
         "programs": [{"name": "store", "command": REDIS, "hosts": ["h1"], "ready": "tcp:7000"}],
         "runs": {"folder": str(folder / "runs")},
     }
-    with netns_cluster(folder, 2, **tables) as made:
-        made.edit(lambda document: document["cluster"].update(counting=False))
-        made.fab("provision")
-        yield faultline.Cluster(made.path)
+    with netns_cluster(folder, 2, **tables) as cluster:
+        cluster.edit(lambda document: document["cluster"].update(counting=False))
+        cluster.fab("provision")
+        yield cluster.path
+
+
+@pytest.fixture
+def cluster(inventory: Path) -> faultline.Cluster:
+    """A cluster that does not plot a timeline after each block, which takes over a second."""
+    cluster = faultline.Cluster(inventory)
+    cluster.timeline = lambda run: {"html": inventory.parent / "runs" / run / "timeline.html"}
+    return cluster
 
 
 def operations(history: faultline.History) -> list[Operation]:
     return read(history.lines())
 
 
-def own_address(other: str) -> str:
+def source_address(other: str) -> str:
     with socket.create_connection((other, 7000), timeout=30) as connection:
         return connection.getsockname()[0]
 
 
-def adds(history: Any, host: Any) -> None:
-
-    print("I am", POOL.submit(own_address, host.addresses["h1"]).result(), socket.gethostname())
+def add_to_set(history: Any, host: Any) -> None:
+    print("I am", POOL.submit(source_address, host.addresses["h1"]).result(), socket.gethostname())
     store = redis.Redis(host.addresses["h1"], 7000, socket_timeout=0.3, retry=None)
     for value in history.values():
         with history.add("s", value):
@@ -67,18 +74,19 @@ def adds(history: Any, host: Any) -> None:
         found.value = redis.Redis(host.addresses["h1"], 7000).sscan_iter("s")
 
 
-def test_clients_are_in_their_hosts_and_kept_as_a_run(cluster: faultline.Cluster) -> None:
-    """Given two clients on each host, and a partition. Expect only those of h2 to feel it, unique
-    values, final reads after all adds, and a run with logs and timeline."""
+def test_clients_run_inside_their_hosts_and_are_saved_as_a_run(inventory: Path) -> None:
+    cluster = faultline.Cluster(inventory)
 
     def since(moment: float, result: str) -> set[str]:
+        """Return the clients that started an operation after ``moment`` and got this result."""
         ended = (one for one in operations(history) if one.result == "ok" or one.error)
         return {one.process for one in ended if one.began > moment and one.result == result}
 
-    POOL.submit(int).result()  # its thread is outside the hosts
+    POOL.submit(int).result()  # start the pool's thread outside the hosts
     names = {"h1.1", "h1.2", "h2.1", "h2.2"}
-    with cluster.clients(adds, per_host=2, no_answer=redis.RedisError) as history:
+    with cluster.clients(add_to_set, per_host=2, rate=10, no_answer=redis.RedisError) as history:
         assert since(0, "ok") | since(0, "unknown") == names
+        # Only the clients on h2 lose their connection to Redis.
         with cluster.partition(isolate="h2", for_="5m", unmeasured=True):
             cut = history.now()
             poll(lambda: since(cut, "unknown") >= {"h2.1", "h2.2"} and since(cut, "ok"))
@@ -88,23 +96,23 @@ def test_clients_are_in_their_hosts_and_kept_as_a_run(cluster: faultline.Cluster
     verdict = history.judge()
     assert verdict, verdict
     assert verdict.evidence.faults
+
+    # Values are unique, and every client's final read comes after the last add.
     added = [one for one in operations(history) if one.kind == "add"]
     reads = [one for one in operations(history) if one.kind == "read_all"]
     assert len({one.value for one in added}) == len(added)
     assert {one.process for one in reads} == names
     assert max(one.ended for one in added) < min(one.began for one in reads)
-    assert history.run
+
     assert (history.run / "client-h2.1.log").read_text() == "I am 198.18.0.2 h2\n"
     assert "Ready to accept connections" in (history.run / "h1-store.log").read_text()
     assert json.loads((history.run / "verdict.json").read_text())["verdict"] == "valid"
     assert {path.suffix for path in history.run.glob("timeline.*")} == {".html", ".png"}
 
 
-def test_a_client_that_hangs_is_ended(
+def test_a_hung_client_is_killed_with_its_children_and_its_stack_is_logged(
     cluster: faultline.Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Expect its operation to be unknown, its place to be shown, and no process to stay."""
-
     def hangs(history: Any, host: Any) -> None:
         for number, value in enumerate(history.values()):
             with history.write("x", value):
@@ -124,16 +132,16 @@ def test_a_client_that_hangs_is_ended(
     assert re.search(r'test_clients.py", line \d+ in hangs', caplog.text)
     child = int((tmp_path / "child").read_text())
 
-    def has_ended() -> bool:
+    def has_exited() -> bool:
         try:
             return psutil.Process(child).status() == psutil.STATUS_ZOMBIE
         except psutil.NoSuchProcess:
             return True
 
-    poll(has_ended)
+    poll(has_exited)
 
 
-def test_a_client_whose_one_operation_has_no_answer(cluster: faultline.Cluster) -> None:
+def test_the_verdict_names_a_client_that_never_got_a_response(cluster: faultline.Cluster) -> None:
     def tries_once(history: Any, host: Any) -> None:
         with history.write("x", host.name):
             if host.name == "h2":
@@ -146,13 +154,13 @@ def test_a_client_whose_one_operation_has_no_answer(cluster: faultline.Cluster) 
     with cluster.clients(tries_once) as history:
         pass
     assert history.run
-    kept = json.loads((history.run / "verdict.json").read_text())
+    saved = json.loads((history.run / "verdict.json").read_text())
     assert (
-        kept["reason"] == history.judge().reason == "client h2 never got a response: TimeoutError"
+        saved["reason"] == history.judge().reason == "client h2 never got a response: TimeoutError"
     )
 
 
-def test_a_mistake_of_a_client_fails_the_block(cluster: faultline.Cluster) -> None:
+def test_an_exception_in_a_client_fails_the_block(cluster: faultline.Cluster) -> None:
     async def divides(history: Any, host: Any) -> None:
         for _ in history.values():
             pass
@@ -163,21 +171,24 @@ def test_a_mistake_of_a_client_fails_the_block(cluster: faultline.Cluster) -> No
     assert str(raised.value).startswith("Client h2 failed:\nTraceback")
     assert '1 / (host.name == "h1")' in str(raised.value)
     assert str(raised.value).endswith("ZeroDivisionError: division by zero")
+
+
+def test_the_block_fails_if_a_client_records_nothing(cluster: faultline.Cluster) -> None:
     idle = pytest.raises(faultline.Error, match="No operations were recorded by h1, h2")
     with idle, cluster.clients(lambda history, host: None):
         pass
 
 
-def test_what_is_refused_before_a_client_starts(cluster: faultline.Cluster) -> None:
+def test_invalid_arguments_are_rejected_before_clients_start(cluster: faultline.Cluster) -> None:
     lock = threading.Lock()
-    for function, options, said in (
-        (adds, {"hosts": ["h3"]}, "h3"),
-        (adds, {"rate": 0}, "rate must be .*, got '?0"),
+    for function, options, message in (
+        (add_to_set, {"hosts": ["h3"]}, "h3"),
+        (add_to_set, {"rate": 0}, "rate must be .*, got '?0"),
         (lambda host: None, {}, "function .*history, host"),
         (lambda history, host: (yield), {}, "generator.* history.values"),
         (lambda history, host: lock, {}, "connections inside the client function"),
     ):
-        with pytest.raises(faultline.Error, match=said), cluster.clients(function, **options):
+        with pytest.raises(faultline.Error, match=message), cluster.clients(function, **options):
             pass
 
 
@@ -208,7 +219,7 @@ def reports_values(history, host):
 
 @pytest.mark.parametrize("level", ["very/strong"])
 def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
-    # Given values that are random, or that the test has changed since it imported them
+    """The values are random or have been changed, so a client cannot just import them again."""
     settings.OPTIONS["quorum"] = 2
     settings.run_id()
     monkeypatch.setattr(settings, "LEVEL", level)
@@ -221,11 +232,12 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
         cluster.clients(reports_values) as history,
     ):
         expected = visible_values()
-    # Expect both clients to see them, but to have separate random generators
     assert [one.value for one in operations(history) if one.of == "values"] == [expected] * 2
+    # Random number generators are the exception: each client has its own.
     assert len({one.value for one in operations(history) if one.of == "random"}) == 2
     assert history.run.name.startswith("test_clients_see_the_same_values_as_the_test-very-strong-")
-    # If a client uses a patched value that cannot be copied, expect an error, not the old value
+
+    # If a patched value cannot be copied, the client fails instead of using the old value.
     error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
     with error, cluster.clients(lambda history, host: settings.DB.ping(), hosts="h1"):
         pass
@@ -240,6 +252,8 @@ def test_values_that_cannot_reach_a_client_are_reported(cluster):
 
     with pytest.warns(UserWarning, match="changed leader"), cluster.clients(client, hosts="h1"):
         leader["name"] = "h2"
+
+    # An unpicklable value is also reported if the test assigned it without monkeypatch.
     original, settings.DB = settings.DB, redis.Redis(db=2)
     try:
         error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
@@ -249,7 +263,9 @@ def test_values_that_cannot_reach_a_client_are_reported(cluster):
         settings.DB = original
 
 
-def test_clients_can_be_paused_and_killed(cluster):
+def test_clients_can_be_paused_and_killed(inventory):
+    cluster = faultline.Cluster(inventory)
+
     def started(client):
         return sum(one.process == client for one in operations(history))
 
@@ -267,12 +283,13 @@ def test_clients_can_be_paused_and_killed(cluster):
         with history.read_all("faulty") as found:
             found.value = store.smembers("faulty")
 
-    with cluster.clients(client, hosts="h2", per_host=2, timeout=60) as history:
-        # If a client is killed in the middle of an operation, expect it to restart
+    with cluster.clients(client, hosts="h2", per_host=2, rate=20, timeout=60) as history:
+        # A client that is killed in the middle of an operation restarts.
         poll(lambda: started("h2.1") == 2)
         cluster.kill(process="client")
         wait_for_progress("h2.1")
-        # Expect a lasting fault to stop only its target, and only during its block
+
+        # A fault with a duration stops only its target, and only during its block.
         for fault in (cluster.pause, cluster.kill):
             with fault(host="h2", process="client-2", for_="5m"):
                 before = started("h2.2")
@@ -283,7 +300,8 @@ def test_clients_can_be_paused_and_killed(cluster):
             cluster.pause(host=["h1", "h2"], process="client")
         with pytest.raises(faultline.Error, match="cannot target a client"):
             cluster.stop(process="client")
-        # If faults are still active at the end, expect both final reads to happen anyway
+
+        # Faults that are still active at the end must not prevent the final reads.
         cluster.pause(process="client-1", for_="5m")
         cluster.kill(process="client-2", for_="5m")
     assert (verdict := history.judge()), verdict
@@ -306,7 +324,7 @@ def test_a_client_can_pause_itself(cluster):
                     history.pause(300)
 
     with cluster.clients(client, hosts="h1") as history:
-        # Expect every thread to stop, with the operation still in progress
+        # Every thread stops, while the second write is still in progress.
         poll(lambda: set(thread_states(operations(history)[0].value)) == {"T"})
         assert [one.result for one in operations(history)] == ["ok", "unknown"]
         assert cluster.resume(process="client")["healed"]
@@ -316,15 +334,15 @@ def test_a_client_can_pause_itself(cluster):
 
 
 def test_a_block_raises_if_someone_else_ends_its_fault(cluster):
-    stranger = copy.copy(cluster)
-    for fault, end in (
+    other_user = copy.copy(cluster)
+    for fault, command in (
         (lambda: cluster.partition(isolate="h2", unmeasured=True, for_="5m"), "heal"),
         (lambda: cluster.pause(for_="5m"), "kill"),
     ):
         with pytest.raises(faultline.Error, match="Someone else healed it"), fault():
-            stranger.run(end)
+            other_user.run(command)
         cluster.wait_ready()
-        # A test may end its own fault early
+        # A test may heal its own fault early without an error.
         with fault():
-            cluster.run(end)
+            cluster.run(command)
     cluster.wait_ready()

@@ -19,14 +19,14 @@ async def datagram():
     transport, _ = await loop.create_datagram_endpoint(asyncio.DatagramProtocol, family=AF_INET)
     transport.sendto(b"x", to)
 
-to, udp, told = ("127.0.0.1", 7000), socket(type=SOCK_DGRAM), []
+to, udp, reasons = ("127.0.0.1", 7000), socket(type=SOCK_DGRAM), []
 for call in sys.argv[1:]:
-    with guarded({to[0]: "blocked"}, told.append), suppress(OSError):
+    with guarded({to[0]: "blocked"}, reasons.append), suppress(OSError):
         eval(call)
-    socket().connect_ex(to)  # the guard has ended
-    if told == ["blocked"]:
+    socket().connect_ex(to)  # outside the block, this must not be reported
+    if reasons == ["blocked"]:
         print(call)
-    told.clear()
+    reasons.clear()
 
 with guarded({to[0]: "blocked"}):
     one, other = socketpair()
@@ -57,8 +57,8 @@ ALLOWED = ["socket().connect(('127.0.0.2', 7000))", "socket(AF_UNIX).connect('/n
 
 @needs_namespaces
 def test_every_way_of_sending_is_blocked() -> None:
-    # Given an empty network, so that no packet can leave even if the guard is broken
+    # The network namespace is empty, so no packet can leave even if the guard is broken.
     command = ["unshare", "--net", sys.executable, "-c", PROGRAM, *BLOCKED, *ALLOWED]
-    # If each call is made, expect only those that name the blocked address to be reported
+    # The program prints each call that was blocked, and finally the error message of one call.
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
     assert printed.splitlines() == [*BLOCKED, "blocked"]

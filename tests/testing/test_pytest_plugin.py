@@ -1,4 +1,4 @@
-"""The fixture `faultline_cluster`, as a user's tests get it."""
+"""The `faultline_cluster` fixture, checked through the output of one session of a user's tests."""
 
 from __future__ import annotations
 
@@ -14,143 +14,152 @@ from tests.machine import require_root
 from tests.netns import CHECKOUT, unique_name
 
 pytestmark = pytest.mark.cluster
-INVENTORY = """
+
+#: The program logs one line, and a second one if its directory was not emptied before it started.
+STORE = '''
 [cluster]
 name = "{name}"
 counting = false
+hosts = 2
+
 [[programs]]
-name = "node"
-command = "sh -c 'echo {{host}} begins; test -e old && echo an old file; touch old; exec sleep 600'"
-[[hosts]]
-name = "h1"
-address = "198.18.0.1"
-[[hosts]]
-name = "h2"
-address = "198.18.0.2"
+name = "redis"
+command = """
+sh -c 'echo {{host}} begins; test -e old && echo an old file; touch old;
+  exec redis-server --protected-mode no --logfile redis.log'
+"""
+ready = "tcp:6379"
+'''
+#: The default inventory. Its cluster has the same name, so the store must be destroyed first.
+WORD_COUNT = """
+[cluster]
+name = "{name}"
+hosts = 1
+
+[workers]
+per_host = 1
 """
 TESTS = """
-import os, signal
+import os, pathlib, signal, time
+import faultline, pytest, redis
 
-def test_leaves_a_fault(faultline_cluster):
-    faultline_cluster.pause(host="h2", for_="10m")
+store = pytest.mark.faultline_inventory("../store.toml")
 
+def write_and_read(cluster, history):
+    with cluster.inside("h1"):
+        client = redis.Redis(cluster.addresses["h1"], retry=None)
+        with history.write("h1", "a"):
+            client.set("x", "a")
+        with history.read("h1") as read:
+            read.value = client.get("x")
+
+@store
+def test_a_program_dies_and_a_fault_vanishes_and_a_pause_is_left(faultline_cluster):
+    cluster, began = faultline_cluster, time.time()
+    with cluster.inside("h2"):
+        pid = redis.Redis(cluster.addresses["h2"]).info()["process_id"]
+    os.kill(pid, signal.SIGKILL)
+    while all(one["at"] < began for one in cluster.run("faults", timeout=240)["exits"]):
+        assert time.time() < began + 120
+    cluster.partition(isolate="h2", unmeasured=True, for_=600)
+    cluster.connection("h2").run("iptables -w -F INPUT", in_stream=False)
+    cluster.pause(host="h1", for_="10m")
+
+@store
 def test_fails(faultline_cluster):
     assert faultline_cluster.status()["faults"] == []
     faultline_cluster.kill(host="h1")
     with faultline_cluster.partition(isolate="h1", unmeasured=True):
         raise ZeroDivisionError
 
-def test_is_ended(faultline_cluster):
+@store
+def test_verdicts_are_unknown(faultline_cluster):
+    history = faultline.History()
+    write_and_read(faultline_cluster, history)
+    assert history.judge()
+    faultline_cluster.kill(host="h2")
+    print("late fault:", repr(history.judge()))
+
+    faultline_cluster.wait_ready()
+    history = faultline.History(no_answer=redis.RedisError)
+    with history.write("h1", "b"):
+        redis.Redis(faultline_cluster.addresses["h2"], retry=None).set("x", "b")
+    write_and_read(faultline_cluster, history)
+    print("outside the cluster:", repr(history.judge()))
+
+def test_the_default_inventory_is_used_until_sigterm(faultline_cluster):
+    assert faultline_cluster.jobs()["jobs"] == []
     os.kill(os.getpid(), signal.SIGTERM)
 """
 
 
-def run_pytest(folder: Path) -> subprocess.CompletedProcess[str]:
+@pytest.fixture(scope="module")
+def name() -> str:
+    return unique_name()
+
+
+@pytest.fixture(scope="module")
+def session(tmp_path_factory: pytest.TempPathFactory, name: str) -> subprocess.CompletedProcess:
+    """The finished pytest process. It finds the plugin automatically, as it would for a user."""
+    require_root()
+    folder = tmp_path_factory.mktemp("plugin")
+    (folder / "inventory.toml").write_text(WORD_COUNT.format(name=name))
+    (folder / "store.toml").write_text(STORE.format(name=name))
+    (folder / "tests").mkdir()
+    (folder / "tests/test_store.py").write_text(TESTS)
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--strict-markers"],
+        [sys.executable, "-m", "pytest", "--strict-markers", "-rP"],
         cwd=folder,
         env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
-        capture_output=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         text=True,
         check=False,
     )
 
 
-def test_each_test_gets_a_sound_cluster(tmp_path: Path) -> None:
-    """Given a test that leaves a fault, one that fails, and one during which pytest is ended.
-    Expect each to begin anew, the failure's report to tell of its faults and programs alone, and
-    nothing to stay."""
-    require_root()
-    name = unique_name()
-    (tmp_path / "own.toml").write_text(INVENTORY.format(name=name))
-    (tmp_path / "test_own.py").write_text(TESTS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nfaultline_inventory = own.toml\n")
-    done = run_pytest(tmp_path)
-    assert done.returncode == pytest.ExitCode.INTERRUPTED, done.stdout + done.stderr
-    assert "1 failed, 1 passed" in done.stdout
-    report = done.stdout.partition("faults during the test")[2]
-    assert re.search(r"\n\d\.\d+ s  h1 node: killed by SIGKILL\n", report), done.stdout
-    assert re.search(r"\n\d\.\d+ s  h1: no packets from h2, until \d", report), done.stdout
+@pytest.fixture
+def output(session: subprocess.CompletedProcess) -> str:
+    print(session.stdout)
+    return session.stdout
+
+
+@pytest.fixture
+def report(output: str) -> str:
+    """The sections that the plugin added to the report of the failed test."""
+    return output.partition("faults during the test")[2].partition("warnings summary")[0]
+
+
+def test_each_test_starts_without_faults_or_old_files(output, report):
+    assert "1 failed, 2 passed" in output
+    assert "ZeroDivisionError" in output
+    assert re.search(r"log of redis on h2 -+\nh2 begins\n[-=]", report)
+
+
+def test_the_report_of_a_failed_test_lists_only_its_own_faults(report):
+    assert re.search(r"\n\d+\.\d+ s  h1 redis: killed by SIGKILL\n", report)
+    assert re.search(r"\n\d+\.\d+ s  h1: no packets from h2, until \d", report)
     assert "SIGSTOP" not in report
-    assert re.search(r"log of node on h2 -+\nh2 begins\n[-=]", report), done.stdout
-    assert not Path("/var/lib/faultline", name).exists()
 
 
-STORE = """
-[cluster]
-name = "{name}"
-counting = false
-hosts = 2
-[[programs]]
-name = "redis"
-command = "redis-server --protected-mode no"
-ready = "tcp:6379"
-"""
-THIN = """
-import os, signal, time
-import faultline, pytest, redis
-
-store = pytest.mark.faultline_inventory("../store.toml")
-
-def use(cluster, history, host):
-    client = redis.Redis(cluster.addresses[host], retry=None)
-    with history.write(host, "a"):
-        client.set("x", "a")
-    with history.read(host) as read:
-        read.value = client.get("x")
-
-@store
-def test_faults_come_too_late(faultline_cluster):
-    history = faultline.History()
-    with faultline_cluster.inside("h1"):
-        use(faultline_cluster, history, "h1")
-    assert history.judge()
-    faultline_cluster.kill(host="h1")
-    assert "unknown: the first fault started after the last operation" in repr(history.judge())
-
-@store
-def test_inside_is_forgotten(faultline_cluster):
-    history = faultline.History(no_answer=redis.RedisError)
-    with history.write("h1", "b"):
-        redis.Redis(faultline_cluster.addresses["h2"], retry=None).set("x", "b")
-    with faultline_cluster.inside("h1"):
-        use(faultline_cluster, history, "h1")
-    assert "unknown: h2 (198.18.0.2) is only reachable" in repr(history.judge())
-
-@store
-def test_a_program_dies(faultline_cluster):
-    began = time.time()
-    with faultline_cluster.inside("h2"):
-        pid = redis.Redis(faultline_cluster.addresses["h2"]).info()["process_id"]
-    os.kill(pid, signal.SIGKILL)
-    while all(one["at"] < began for one in faultline_cluster.faults()["exits"]):
-        assert time.time() < began + 60
-
-@store
-def test_a_fault_vanishes(faultline_cluster):
-    faultline_cluster.partition(isolate="h2", unmeasured=True, for_=600)
-    faultline_cluster.connection("h2").run("iptables -w -F INPUT", in_stream=False)
-
-def test_the_shipped_inventory(faultline_cluster):
-    assert faultline_cluster.jobs()["jobs"] == []
-"""
+def test_a_fault_after_the_last_operation_makes_the_verdict_unknown(output):
+    assert re.search("late fault: .*unknown: the first fault started after the last", output)
 
 
-def test_markers_choose_inventories_and_nothing_passes_without_a_word(tmp_path: Path) -> None:
-    """Given tests of a store, and one of the shipped inventory under the same name. Expect verdicts
-    to know faults and refused connections, and a warning of the one exit that no fault caused."""
-    require_root()
-    name = unique_name()
-    shipped = (CHECKOUT / "inventory.toml").read_text()
-    (tmp_path / "inventory.toml").write_text(shipped.replace('"lab"', f'"{name}"'))
-    (tmp_path / "store.toml").write_text(STORE.format(name=name))
-    (tmp_path / "tests").mkdir()
-    (tmp_path / "tests/test_thin.py").write_text(THIN)
-    done = run_pytest(tmp_path)
-    assert "= 5 passed" in done.stdout, done.stdout + done.stderr
-    assert done.stdout.count("A fault ended early") == 1, done.stdout
-    assert done.stdout.count("A program ended unexpectedly") == 1, done.stdout
-    assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", done.stdout), (
-        done.stdout
-    )
+def test_connecting_from_outside_the_cluster_makes_the_verdict_unknown(output):
+    assert re.search(r"outside the cluster: .*unknown: h2 \(198.18.0.2\) is only reachable", output)
+
+
+def test_only_an_exit_that_no_fault_caused_gets_a_warning(output):
+    assert output.count("A program ended unexpectedly") == 1
+    assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", output)
+
+
+def test_a_vanished_fault_gets_a_warning(output):
+    assert output.count("A fault ended early") == 1
+
+
+@pytest.mark.usefixtures("output")
+def test_sigterm_interrupts_the_session_and_destroys_the_cluster(session, name):
+    assert session.returncode == pytest.ExitCode.INTERRUPTED
     assert not Path("/var/lib/faultline", name).exists()

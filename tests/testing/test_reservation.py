@@ -1,11 +1,11 @@
-"""Concurrent pytest processes never share a cluster, and clean up however they end."""
+"""Concurrent pytest processes never share a cluster, and clean up no matter how they exit."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -14,25 +14,30 @@ from typing import Any
 
 import pytest
 
+import faultline
+from faultline.testing import locks
 from faultline.testing.conflicts import obstacle
 from faultline.testing.locks import lock_path
 from faultline.testing.reservation import Reservation
+from faultline.testing.session import Clusters
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
+from provision.reporting.exit_codes import CommandError
+from tests import forked
+from tests.faults.commands import run
 from tests.machine import require_root
 from tests.netns import (
     CHECKOUT,
     TestCluster,
-    netns_cluster,
     poll,
     ssh_cluster,
     unique_name,
     write_inventory,
 )
+from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = pytest.mark.cluster
 SECONDS = 400
-EMPTY = "def test_nothing(faultline_cluster): pass"
 ENDLESS = """
 import pathlib, time
 
@@ -60,6 +65,7 @@ def test_parallel(faultline_cluster):
 
 
 def project(directory: Path, program: dict[str, str], **settings: Any) -> TestCluster:
+    """Write the inventory of a user's project with one host and one program."""
     directory.mkdir(exist_ok=True)
     cluster = {"name": unique_name(), "counting": False, "hosts": 1} | settings
     document = {"cluster": cluster, "programs": [{"name": "worker"} | program]}
@@ -73,7 +79,7 @@ def started(cluster: TestCluster, tests: str, *options: str) -> Iterator[subproc
     with (
         cluster.path.with_name("output").open("w") as log,
         subprocess.Popen(
-            [sys.executable, "-m", "pytest", *options],
+            [*PYTEST_COMMAND, *options],
             cwd=cluster.path.parent,
             env=os.environ
             | {"PYTHONPATH": str(CHECKOUT), "FAULTLINE_INVENTORY": cluster.path.name},
@@ -96,55 +102,75 @@ def leftovers(name: str) -> list[Path]:
     return [path for pattern in patterns for path in pattern.parent.glob(pattern.name)]
 
 
-def test_each_xdist_worker_gets_its_own_cluster(tmp_path: Path) -> None:
-    # Given a provisioned cluster, whose program is a file next to the inventory
+@pytest.fixture(scope="module")
+def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+    """A running cluster whose program is a script next to the inventory, named like a worker."""
     require_root()
-    (tmp_path / "run.sh").write_text("exec sleep 900")
-    cluster = project(tmp_path, {"name": "worker-1", "command": "sh run.sh"})
+    folder = tmp_path_factory.mktemp("provisioned")
+    (folder / "run.sh").write_text("exec sleep 900")
+    cluster = project(folder, {"name": "worker-1", "command": "sh run.sh"})
     try:
-        cluster.fab("provision")
-        # If two workers run a test at the same time
-        with started(cluster, PARALLEL, "-n", "2", "--dist", "each") as process:
-            assert process.wait(SECONDS) == 0, output(cluster)
-        # Expect one to use that cluster and keep it, and the other to use a temporary copy
-        (copy,) = {path.stem for path in tmp_path.glob("*.cluster")} - {cluster.name}
-        assert not leftovers(copy)
-        assert cluster.all_run("h1")
-        # Expect the word count's options to be rejected, despite the program's name
-        for words in (("kill", "--worker", "1"), ("crash-worker", "--at", "after-claim")):
-            assert "counting = false" in cluster.fab(*words, code=2).stderr
-        # If the program never becomes ready, expect every command to use and name the timeout
-        cluster.edit(lambda document: document["cluster"].update(ready_seconds=1))
-        cluster.edit(lambda document: document["programs"][0].update(ready="tcp:7000"))
+        run(cluster, "provision")
+        yield cluster
+    finally:
+        run(cluster, "destroy --yes")
+
+
+def test_each_xdist_worker_gets_its_own_cluster(provisioned: TestCluster) -> None:
+    """One worker uses the existing cluster and keeps it, and the other uses a temporary copy."""
+    with started(provisioned, PARALLEL, "-p", "xdist", "-n", "2", "--dist", "each") as process:
+        assert process.wait(SECONDS) == 0, output(provisioned)
+    (copy,) = {path.stem for path in provisioned.path.parent.glob("*.cluster")} - {provisioned.name}
+    assert not leftovers(copy)
+    assert provisioned.all_run("h1")
+
+
+@pytest.mark.parametrize("line", ["kill --worker 1", "crash-worker --at after-claim"])
+def test_worker_options_reject_a_user_program_named_like_a_worker(provisioned, line) -> None:
+    assert "counting = false" in run(provisioned, line, code=2)["error"]["message"]
+
+
+def test_commands_time_out_after_ready_seconds_and_name_the_setting(provisioned) -> None:
+    original = provisioned.path.read_text()
+    provisioned.edit(lambda document: document["cluster"].update(ready_seconds=1))
+    provisioned.edit(lambda document: document["programs"][0].update(ready="tcp:7000"))
+    try:
         for command in ("provision", "restart", "wait-ready"):
-            done = cluster.fab(command, code=1)
+            done = provisioned.fab(command, code=1)
             assert "after 1 s" in done.stdout + done.stderr
             assert "ready_seconds" in done.stdout + done.stderr
     finally:
-        cluster.fab("destroy", "--yes")
+        provisioned.path.write_text(original)
 
 
-def test_a_run_waits_for_a_port_until_a_killed_run_is_cleaned_up(tmp_path: Path) -> None:
-    # Given two checkouts with plain processes, and a program that listens on a shared address
+def test_a_run_waits_for_a_shared_port_until_a_killed_run_is_cleaned_up(tmp_path, monkeypatch):
+    """Two checkouts use plain processes, and their program listens on the same address."""
     require_root()
+    monkeypatch.setattr(locks, "SILENT_SECONDS", 0)
     with closing(socket.socket()) as reserved:
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
         port = reserved.getsockname()[1]
         program = {
-            "command": f"python3 -m http.server {port} --bind 127.0.0.1",
+            "command": f"redis-server --port {port} --bind 127.0.0.1",
             "ready": f"run:bash -c ': </dev/tcp/127.0.0.1/{port}'",
         }
         first = project(tmp_path / "first", program, connection="loopback")
         second = project(tmp_path / "second", program, connection="loopback", name=first.name)
-        with started(first, ENDLESS) as running:
+        with started(first, ENDLESS) as first_run, ExitStack() as session:
             poll((tmp_path / "first/started").exists, SECONDS)
-            with started(second, EMPTY) as waiting:
-                # Expect the second run to wait
-                poll(lambda: "Waiting for up to" in output(second), SECONDS)
-                # If the first run is killed, expect the second to pass and nothing to remain
-                running.kill()
-                assert waiting.wait(SECONDS) == 0, output(second)
+            messages = []
+
+            def kill_the_first_run(message):
+                messages.append(message)
+                first_run.kill()
+
+            reservation = Reservation(session, second.path, say=kill_the_first_run)
+            assert "Waiting for up to" in messages[0]
+            assert reservation.inventory.cluster.name == first.name
+            assert not Path("/var/lib/faultline", first.name).exists()
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(("127.0.0.1", port))
     assert not leftovers(first.name)
 
 
@@ -163,15 +189,27 @@ def test_fixed_paths_and_addresses_prevent_copies(
     assert obstacle(cluster.inventory) == reason
 
 
-def test_ssh_hosts_are_refused_while_another_controller_tests_them(tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+    """Two SSH hosts that are not provisioned."""
     with (
-        ssh_cluster(tmp_path, hosts=1) as cluster,
-        Hosts(cluster.inventory) as hosts,
-        exclusive_hosts(hosts, list(cluster.inventory.hosts), PYTEST),
-        started(cluster, EMPTY) as process,
+        TemporaryDirectory(dir="/var/tmp") as elsewhere,
+        ssh_cluster(tmp_path_factory.mktemp("ssh"), hosts=2) as cluster,
     ):
-        assert process.wait(SECONDS) == 1
-        assert f"h1: Another pytest process is using cluster {cluster.name}" in output(cluster)
+        # These hosts share the controller's disk, so give h2 a directory that only it would check.
+        cluster.edit(lambda document: document["hosts"][1].update(data=elsewhere))
+        yield cluster
+
+
+def test_ssh_hosts_are_refused_while_another_controller_tests_them(ssh: TestCluster) -> None:
+    message = f"h1: Another pytest process is using cluster {ssh.name}"
+    with (
+        Hosts(ssh.inventory) as hosts,
+        exclusive_hosts(hosts, list(ssh.inventory.hosts), PYTEST),
+        ExitStack() as session,
+        pytest.raises(CommandError, match=message),
+    ):
+        Reservation(session, ssh.path, print)
 
 
 def leave_data(cluster: TestCluster, host: str) -> Path:
@@ -182,58 +220,54 @@ def leave_data(cluster: TestCluster, host: str) -> Path:
     return cluster.folder(host) / ".faultline"
 
 
-def test_ssh_hosts_are_destroyed_only_if_they_were_known_to_be_empty(tmp_path: Path) -> None:
-    with (
-        TemporaryDirectory(dir="/var/tmp") as elsewhere,
-        ssh_cluster(tmp_path, hosts=2) as cluster,
-        ExitStack() as session,
-    ):
-        # These hosts share the controller's disk, so give h2 a directory that only it would check.
-        cluster.edit(lambda document: document["hosts"][1].update(data=elsewhere))
-        original, messages = cluster.path.read_text(), list[str]()
-
-        Reservation(session, cluster.path, messages.append)
-        data = leave_data(cluster, "h2")
-        session.close()
-        assert not data.exists()
-
-        keys = (known_hosts := tmp_path / "known_hosts").read_text()
-        for known in (keys, keys.splitlines()[0]):  # without its key, h2 is unreachable
-            leave_data(cluster, "h2")
-            known_hosts.write_text(known)
-            Reservation(session, cluster.path, messages.append)
-            known_hosts.write_text(keys)
-            session.close()
-            assert data.exists()
-            cluster.fab("destroy", "--yes")
-
-        Reservation(session, cluster.path, messages.append)
-        cluster.edit(lambda document: document["cluster"].update(name=unique_name()))
-        data = leave_data(cluster, "h2")
-        session.close()
-        assert data.exists()
-        assert "was not destroyed" in messages[0]
-        cluster.path.write_text(original)
+def test_ssh_hosts_that_were_empty_are_destroyed_afterwards(ssh: TestCluster) -> None:
+    with ExitStack() as session:
+        Reservation(session, ssh.path, print)
+        data = leave_data(ssh, "h2")
+    assert not data.exists()
 
 
-def test_a_temporary_cluster_does_not_take_over_an_existing_one(tmp_path: Path) -> None:
-    with netns_cluster(tmp_path, hosts=1) as cluster:
-        data = leave_data(cluster, "h1")
-        command = [sys.executable, "-m", "faultline.chaos.cuts", "--only=1", "--name", cluster.name]
-        done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
-        assert (done.returncode, "already exists" in done.stderr) == (2, True)
-        assert data.exists()
+@pytest.mark.parametrize("is_reachable", [True, False], ids=["reachable", "unreachable"])
+def test_ssh_hosts_that_may_have_had_data_are_kept(ssh: TestCluster, is_reachable: bool) -> None:
+    data, known_hosts = leave_data(ssh, "h2"), ssh.path.with_name("known_hosts")
+    keys = known_hosts.read_text()
+    with ExitStack() as session:
+        if not is_reachable:
+            known_hosts.write_text(keys.splitlines()[0])  # remove h2's host key
+        Reservation(session, ssh.path, print)
+        known_hosts.write_text(keys)
+    assert data.exists()
+    shutil.rmtree(ssh.folder("h2").parent)
 
 
-def test_logs_are_kept_when_setup_fails(tmp_path: Path) -> None:
-    # Given a program that cannot start
+def test_ssh_hosts_are_kept_if_the_cluster_is_renamed_during_the_session(ssh: TestCluster) -> None:
+    original, messages = ssh.path.read_text(), []
+    with ExitStack() as session:
+        Reservation(session, ssh.path, messages.append)
+        ssh.edit(lambda document: document["cluster"].update(name=unique_name()))
+        data = leave_data(ssh, "h2")
+    ssh.path.write_text(original)
+    assert data.exists()
+    assert "was not destroyed" in messages[0]
+
+
+def test_a_temporary_cluster_does_not_take_over_an_existing_one(provisioned, tmp_path) -> None:
+    arguments = ["--only=1", "--name", provisioned.name]
+    assert forked.Daemon("faultline.chaos.cuts", arguments, tmp_path / "output").wait(SECONDS) == 2
+    assert "already exists" in (tmp_path / "output").read_text()
+    assert (provisioned.folder("h1") / ".faultline").exists()
+
+
+def test_logs_are_shown_and_saved_when_a_program_cannot_start(tmp_path: Path) -> None:
     require_root()
     cluster = project(tmp_path, {"init": "seq 1001 1100", "command": "no-such-program"})
-    with started(cluster, EMPTY) as process:
-        assert process.wait(SECONDS) == 1
-    # Expect the report to show the end of its log, and where to find the rest
+    with (
+        closing(Clusters(faultline.Cluster, print)) as clusters,
+        pytest.raises(pytest.fail.Exception) as failure,
+    ):
+        clusters.of(cluster.path)
     (log,) = cluster.inventory.runs.folder.glob("setup-*/h1-worker.log")
     assert "1001\n" in log.read_text()
-    assert "The log of worker on h1:" in output(cluster)
-    assert str(log.parent) in output(cluster)
+    assert "The log of worker on h1:" in str(failure.value)
+    assert str(log.parent) in str(failure.value)
     assert not leftovers(cluster.name)
