@@ -10,12 +10,15 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from cgroups import dispositions
 from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Coverage, Trial
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.dispatch.temporary_cluster import own_cluster
 from provision.reporting.printer import code_of
 from tests import forked
 from tests.large import large
@@ -58,6 +61,21 @@ def test_a_long_trial_on_a_temporary_cluster_is_exact(tmp_path: Path) -> None:
     assert answer["adoptions"] > 0 or not answer["long"]
     assert "1 exact, 0 not exact, 0 unknown" in page.read_text()
     assert leftovers(name) == []
+
+
+@pytest.mark.cluster
+def test_a_temporary_cluster_exists_only_during_its_block() -> None:
+    require_root()
+    with (
+        patch("faultline.dispatch.temporary_cluster.handle_hangup"),
+        patch.object(CoreCluster, "provision") as provision,
+        patch.object(CoreCluster, "destroy") as destroy,
+        own_cluster(unique_name()) as cluster,
+    ):
+        assert cluster.inventory.exists()
+        assert (provision.call_count, destroy.call_count) == (1, 0)
+    destroy.assert_called_once_with(yes=True)
+    assert not cluster.inventory.parent.exists()
 
 
 @pytest.mark.cluster

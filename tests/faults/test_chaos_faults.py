@@ -10,7 +10,7 @@ import pytest
 
 import faultline
 from faultline.chaos import scenario
-from faultline.chaos.judgement import judged
+from faultline.chaos.judgement import judged, lines
 from faultline.chaos.nemesis import Nemesis
 from faultline.faults.kinds.crash import REACHED
 from faultline.history.recording import History
@@ -78,3 +78,14 @@ def test_a_vanished_fault_makes_the_verdict_unknown(cluster, workers, nemesis):
     result = judge(cluster, nemesis)
     assert result["verdict"] == "unknown"
     assert "ended early on h1" in result["reason"]
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_step_without_effect_is_listed_with_its_error(cluster, nemesis):
+    run(cluster, "stop --host h2 --worker 1 --for 10m")
+    nemesis.take(scenario.Step(0, "kill-worker --host h2 --worker 1"))
+    result = judge(cluster, nemesis)
+    assert (result["verdict"], result["faults"]) == ("unknown", {})
+    assert "worker-1 is not running" in result["failed"][0]
+    assert "kill-worker --host h2 --worker 1" in "\n".join(lines(result))

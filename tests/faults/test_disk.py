@@ -203,6 +203,13 @@ def test_power_cuts_neither_free_a_full_disk_nor_refill_a_freed_one(cluster):
     write(file(cluster, "h2", "large"), bytes(1 << 20))
 
 
+def test_a_disk_stays_full_until_its_last_fault_is_healed(cluster):
+    (first,) = run(cluster, "fill-disk --for 10m")["faults"]
+    run(cluster, "fill-disk --for 10m")
+    run(cluster, "heal --only", first["id"])
+    assert_disk_is_full(cluster, "h1")
+
+
 def test_an_exit_while_the_disk_is_full_is_listed_separately(cluster):
     exits, old = run(cluster, "faults")["exits"], cluster.programs("h2")["node"]
     run(cluster, "fill-disk --host h2 --for 10m")
