@@ -237,7 +237,7 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     assert len({one.value for one in operations(history) if one.of == "random"}) == 2
     assert history.run.name.startswith("test_clients_see_the_same_values_as_the_test-very-strong-")
 
-    # If a patched value cannot be copied, the client fails instead of using the old value.
+    # A patched value that cannot be copied makes the client fail, rather than use the old value.
     error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
     with error, cluster.clients(lambda history, host: settings.DB.ping(), hosts="h1"):
         pass

@@ -174,6 +174,14 @@ def test_a_run_waits_for_a_shared_port_until_a_killed_run_is_cleaned_up(tmp_path
     assert not leftovers(first.name)
 
 
+def test_pytest_says_why_it_is_waiting_for_a_cluster(tmp_path: Path) -> None:
+    cluster = project(tmp_path, {"command": "node --dir=/tmp/node"}, connection="loopback")
+    lock = locks.try_lock(lock_path(f"{cluster.name}.lock"))  # as another pytest process would
+    with closing(lock), started(cluster, ENDLESS):
+        poll(lambda: "Waiting for up to" in output(cluster))
+    assert "worker uses the fixed path /tmp/node" in output(cluster)
+
+
 @pytest.mark.parametrize(
     ("command", "subnet", "reason"),
     [
