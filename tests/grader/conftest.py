@@ -6,15 +6,36 @@ from pathlib import Path
 
 import pytest
 
+from faultline.grader.environment import Environment, prepare
 from faultline.grader.grading import Data
 from faultline.grader.tweets import make_data
 from tests.machine import require_root
 
 
 @pytest.fixture(scope="session")
-def data() -> Iterator[Data]:
-    """Files of tweets, smaller than those of `fab grade`, but as many: faults meet them at work."""
+def environment() -> Environment:
+    """The course's Python packages and Redis."""
+    require_root()
+    return prepare()
+
+
+@pytest.fixture(scope="session")
+def tweets() -> Iterator[Path]:
+    """A folder with as many files of tweets as `fab grade` generates, but much smaller ones."""
     require_root()
     with tempfile.TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)
-        yield Data(make_data(Path(folder), tweets=100))
+        # Every fifth tweet has a unique link, which lets the grader tell the files apart.
+        make_data(Path(folder), tweets=5)
+        yield Path(folder)
+
+
+@pytest.fixture(scope="session")
+def all_files(tweets: Path) -> Data:
+    """Enough files for the grader to inject several faults during one job."""
+    return Data(f"{tweets}/*.csv")
+
+
+@pytest.fixture(scope="session")
+def ten_files(tweets: Path) -> Data:
+    return Data(f"{tweets}/00?.csv")

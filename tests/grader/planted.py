@@ -1,146 +1,303 @@
-"""The reference, and copies with one mistake each, as students write them."""
+"""Copies of the reference solution with planted bugs, and the verdicts that they should get."""
 
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 REFERENCE = Path(__file__).resolve().parents[2] / "labs/reference"
-#: A time limit within which all end but the slow one, also on one busy core; seconds.
-SECONDS = 30
 
-
-@dataclass(frozen=True)
-class Expected:
-    """The verdict under ``fault``, and that on its ``words``; ``cause`` is a pattern."""
-
-    result: str
-    cause: str = "^$"
-    fault: str = "crash"
-    words: str = "correct"
+#: An edit to a source file, as (file name, old text, new text).
+Edit = tuple[str, str, str]
 
 
 @dataclass(frozen=True)
 class Planted:
-    """``changes``: (file, what is there, what takes its place); ``without``: removed files."""
+    """A variant of the reference solution.
 
-    expected: Expected
-    changes: tuple[tuple[str, str, str], ...] = ()
-    without: tuple[str, ...] = ()
+    - ``fault``: the fault to grade it under.
+    - ``result``, ``cause``: the expected verdict, and a regular expression for its explanation.
+    - ``words``: the expected verdict on its counts without faults.
+    - ``edits``, ``deleted``: how it differs from the reference.
+    - ``pandas``: whether it uses pandas, which takes longer to import than most runs take.
+    - ``sandbox_edits``: edits to the grader's sandbox that shorten a wait which the bug causes.
+    """
+
+    fault: str
+    result: str
+    cause: str = "^$"
+    words: str = "correct"
+    edits: tuple[Edit, ...] = ()
+    deleted: tuple[str, ...] = ()
+    pandas: bool = False
+    sandbox_edits: tuple[Edit, ...] = ()
 
 
-COMMIT = 'self._call(self.rds.fcall, "commit", 3, IN, COUNT, DONE, Worker.GROUP, entry, *pairs)'
-ADDED_ONCE = "if redis.call('SADD', done, entry) == 1 then"
+def copy_with_edits(source: Path, target: Path, edits: Iterable[Edit]) -> Path:
+    shutil.copytree(source, target)
+    for file, old, new in edits:
+        text = (target / file).read_text()
+        assert old in text, f"{source / file} does not contain {old!r}"
+        (target / file).write_text(text.replace(old, new))
+    return target
+
+
+def plant(planted: Planted, target: Path) -> Path:
+    """Write the submission to the folder ``target``, and return that folder."""
+    copy_with_edits(REFERENCE, target, (*planted.edits, *(() if planted.pandas else NO_PANDAS)))
+    for file in planted.deleted:
+        (target / file).unlink()
+    return target
+
+
+def seconds_per_file(seconds: float) -> Edit:
+    """Make the workers sleep for each file, as a cheap substitute for counting a large one."""
+    return ("worker.py", "if self.slow:", f"time.sleep({seconds})\n            if self.slow:")
+
+
+# Lines of the reference solution that several variants replace.
 ACKNOWLEDGE = "  redis.call('XACK', stream, group, entry)\n"
-PLANTED = {
-    "reference": Planted(Expected("correct")),
-    "not-atomic": Planted(
-        Expected("wrong", "sent ZINCRBY outside|more than once|did not count"),
-        (
-            (
-                "mrds.py",
-                COMMIT,
-                "def add():\n"
-                "            pipeline = self.rds.pipeline(transaction=False)\n"
-                "            for word, count in counts.items():\n"
-                "                pipeline.zincrby(COUNT, count, word)\n"
-                "            pipeline.execute()\n"
-                # Without a retry it would have a second mistake: its workers die with Redis.
-                "        Retry(ConstantBackoff(0.1), 600).call_with_retry(add, lambda _: None)\n"
-                "        self.rds.sadd(DONE, entry)\n"
-                "        self._call(self.rds.xack, IN, Worker.GROUP, entry)",
-            ),
-        ),
-    ),
-    "no-takeover": Planted(
-        Expected("wrong", "No worker called XAUTOCLAIM"),
-        (("mrds.py", '        start = b"0-0"\n', "        return None\n"),),
-    ),
-    "double-count": Planted(
-        Expected("wrong", "counted .+ more than once", "slow"),
-        (("mylib.lua", ADDED_ONCE, "redis.call('SADD', done, entry) do"),),
-    ),
-    "wrong-tokenizer": Planted(
-        Expected("correct", "^words: Unlike [^.]* splits on any whitespace", words="wrong"),
-        (("worker.py", 'str(text).split(" ")', "str(text).split()"),),
-    ),
-    "no-acknowledgement": Planted(
-        Expected("wrong", "XACK"),
-        (
-            ("mylib.lua", ACKNOWLEDGE, ""),
-            (
-                "mrds.py",
-                "        if self.files and self.rds.scard(DONE) == len(self.files):",
-                '        if not self.rds.xpending(IN, Worker.GROUP)["pending"]:',
-            ),
-            # Else slow workers take over the first files for ever, and never a killed worker's.
-            (
-                "mrds.py",
-                "if entries:",
-                "if entries and not self.rds.sismember(DONE, entries[0][0]):",
-            ),
-        ),
-    ),
-    "endless-lua": Planted(
-        Expected("wrong", "(?i)lua|script|busy", words="wrong"),
-        (("mylib.lua", ADDED_ONCE, "while true do end\n  " + ADDED_ONCE),),
-    ),
-    # Redis takes the library as it is, if it is loaded as in the course.
-    "latin-1-lua": Planted(
-        Expected("correct"),
-        (("mrds.py", "        self.rds.function_load(LIBRARY.read_text(), replace=True)\n", ""),),
-    ),
-    "folder-deeper": Planted(Expected("correct")),
-    "much-output": Planted(
-        Expected("correct"),
-        (
-            (
-                "mrds.py",
-                "        self.files = []\n",
-                "        self.files = []\n"
-                "        for _ in range(270):\n"
-                '            print("x" * 1_000_000)\n',
-            ),
-        ),
-    ),
-    "raising-worker": Planted(
-        Expected("wrong", "KeyError", words="wrong"),
-        (("worker.py", "fields[FNAME.encode()]", "fields[FNAME]"),),
-    ),
-    "slow-but-correct": Planted(
-        Expected("unknown", "--timeout", words="unknown"),
-        (
-            ("worker.py", "            if self.slow:\n", "            if True:\n"),
-            ("worker.py", "time.sleep(1)", "time.sleep(3)"),
-        ),
-    ),
-}
-WORDS = 'yield from str(text).split(" ")'
-WRITE = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
+ADD_ONCE = "if redis.call('SADD', done, entry) == 1 then"
+COMMIT = 'self._call(self.rds.fcall, "commit", 3, IN, COUNT, DONE, Worker.GROUP, entry, *pairs)'
 RESTART = "def restart(self, downtime=0):"
-SECOND_STEP = "redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])"
-#: Workers that never take over, never crash on purpose, and follow each commit with an empty read.
-NO_ENTRY_AFTER_COMMIT = (
-    *PLANTED["no-takeover"].changes,
-    ("worker.py", "if self.crash:", "if False:"),
-    ("worker.py", WRITE, WRITE + '; rds.rds.xreadgroup(self.GROUP, self.name, {"files": "0"})'),
-    ("worker.py", "continue", "break"),
+WRITE = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
+
+NO_PANDAS = (
+    ("worker.py", "import pandas as pd", "import csv"),
+    (
+        "worker.py",
+        r'pd.read_csv(path, lineterminator="\n")["text"]',
+        '(row["text"] or "nan" for row in csv.DictReader(open(path, newline="")))',
+    ),
 )
-#: Those that are graded one by one.
-VARIANTS = {
-    "as-in-the-course": Planted(
-        Expected("correct", fault="none"),
-        (
+#: The grader finds its moment for a fault by polling Redis, so a job must last for several polls.
+PACED = seconds_per_file(0.05)
+#: Leaves it to the grader to load mylib.lua, as the course's instructions do.
+NO_FUNCTION_LOAD = (
+    "mrds.py",
+    "        self.rds.function_load(LIBRARY.read_text(), replace=True)\n",
+    "",
+)
+NO_TAKEOVER = ("mrds.py", '        start = b"0-0"\n', "        return None\n")
+SHORT_LEASE = ("mrds.py", "LEASE_MS = 2000", "LEASE_MS = 10")
+NOT_ATOMIC = (
+    "mrds.py",
+    COMMIT,
+    "def add():\n"
+    "            pipeline = self.rds.pipeline(transaction=False)\n"
+    "            for word, count in counts.items():\n"
+    "                pipeline.zincrby(COUNT, count, word)\n"
+    "            pipeline.execute()\n"
+    # Without this retry, the solution would have a second bug: its workers would die with Redis.
+    "        Retry(ConstantBackoff(0.1), 600).call_with_retry(add, lambda _: None)\n"
+    "        self.rds.sadd(DONE, entry)\n"
+    "        self._call(self.rds.xack, IN, Worker.GROUP, entry)",
+)
+NOT_ATOMIC_CAUSE = "sent ZINCRBY outside|more than once|did not count"
+SECOND_STEP = "redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])"
+#: Without config.json, the grader treats a submission as one for the older version of the course.
+OLDER_LAYOUT = ("config.json", "client.py", "checkpoint.py")
+
+#: A sandbox edit that reports a livelock after one second instead of ten.
+QUICK_LIVELOCK = ("activity.py", "now > self._moved + LIVELOCK_SECONDS", "now > self._moved + 1")
+
+
+def endless_lua(loop: str) -> Planted:
+    return Planted(
+        "one-worker",
+        "wrong",
+        "stuck in the Lua function commit",
+        words="wrong",
+        edits=(
+            ("mylib.lua", ADD_ONCE, loop),
+            # By default, Redis spins for five seconds before it starts to reply with BUSY.
+            (
+                "mrds.py",
+                "flushall()",
+                'flushall(); self.rds.config_set("busy-reply-threshold", 10)',
+            ),
+        ),
+        sandbox_edits=(("__main__.py", "wait_for_response()", "wait_for_response(0)"),),
+    )
+
+
+#: Variants that the grader can judge without injecting a fault.
+WITHOUT_FAULTS = {
+    "written-like-the-course-example": Planted(
+        "none",
+        "correct",
+        edits=(
             ("worker.py", '["text"]:', '["text"].astype(str):'),
             ("worker.py", "str(text).split", "text.split"),
             ("base.py", 'multiprocessing.get_context("fork")', "multiprocessing"),
             ("mrds.py", "password = None", "password = None  # was: password='pass'"),
         ),
+        pandas=True,
     ),
-    "for-a-later-redis-py": Planted(
-        Expected("correct", fault="redis"),
-        (
+    # In the older layout, it is the client's job to kill the workers.
+    "workers-never-exit": Planted(
+        "none",
+        "correct",
+        edits=(("worker.py", "while rds.is_pending():", "while True:"),),
+        deleted=("config.json",),
+    ),
+    "top-returns-str": Planted(
+        "one-worker",
+        "correct",
+        words="wrong",
+        edits=(("mrds.py", "[(word, int(count))", "[(word.decode(), int(count))"),),
+    ),
+    "worker-raises": Planted(
+        "none",
+        "wrong",
+        r"^worker.py, line \d+: KeyError: 'fname'. All workers exited",
+        words="wrong",
+        edits=(("worker.py", "fields[FNAME.encode()]", "fields[FNAME]"),),
+    ),
+    "fails-on-empty-tweets": Planted(
+        "none",
+        "wrong",
+        "'float'.* tweets have an empty text(?!.*keep-client)",
+        words="wrong",
+        edits=(("worker.py", "str(text).split", "text.split"),),
+        deleted=("config.json",),
+        pandas=True,
+    ),
+    "needs-its-own-client": Planted(
+        "one-worker",
+        "wrong",
+        "FileNotFoundError.* --keep-client",
+        words="wrong",
+        edits=(
+            ("client.py", "rds = MyRedis()", 'rds = MyRedis(); os.mkdir("output")'),
+            ("worker.py", WRITE, f'open("output/log", "a").close(); {WRITE}'),
+        ),
+        deleted=("config.json",),
+    ),
+    # The solution repairs mylib.lua as it loads it, so the file's syntax error is not to blame.
+    "wrong-tokenizer-with-harmless-lua-error": Planted(
+        "one-worker",
+        "wrong",
+        "^Unlike [^.]* splits on any whitespace",
+        words="wrong",
+        edits=(
+            ("worker.py", '.split(" ")', ".split()"),
+            ("mrds.py", "LIBRARY.read_text()", 'LIBRARY.read_text().replace("!!", "")'),
+            ("mylib.lua", "-- Add the counts", "!!-- Add the counts"),
+        ),
+    ),
+    "never-commits": Planted(
+        "one-worker",
+        "wrong",
+        "^The workers made no progress",
+        words="wrong",
+        edits=(("worker.py", WRITE, "time.sleep(0.02)"), SHORT_LEASE),
+        sandbox_edits=(QUICK_LIVELOCK,),
+    ),
+    "never-acknowledges": Planted(
+        "one-worker",
+        "wrong",
+        "XACK",
+        edits=(
+            ("mylib.lua", ACKNOWLEDGE, ""),
+            ("worker.py", WRITE, f"{WRITE}; time.sleep(0.02)"),
+            (
+                "mrds.py",
+                "self.rds.scard(DONE) == len(self.files):",
+                "self.rds.scard(DONE) == len(self.files)"
+                ' and not self.rds.xpending(IN, Worker.GROUP)["pending"]:',
+            ),
+            SHORT_LEASE,
+        ),
+        sandbox_edits=(QUICK_LIVELOCK,),
+    ),
+    "endless-lua-before-a-write": endless_lua(f"while true do end\n  {ADD_ONCE}"),
+    # Redis refuses to kill a function that has already written something.
+    "endless-lua-after-a-write": endless_lua("redis.call('SADD', done, entry) while true do"),
+    "too-many-processes": Planted(
+        "none",
+        "wrong",
+        "more than 100 processes",
+        words="wrong",
+        edits=(("mrds.py", "self.files = []", "__import__('multiprocessing').Pool(200)"),),
+    ),
+}
+
+#: Variants that are graded while workers crash or straggle.
+UNDER_WORKER_FAULTS = {
+    "reference": Planted("crash", "correct", edits=(PACED,)),
+    "reference-in-the-older-layout": Planted(
+        "slow", "correct", edits=(PACED,), deleted=OLDER_LAYOUT
+    ),
+    "no-takeover": Planted(
+        "crash",
+        "wrong",
+        "No worker called XAUTOCLAIM",
+        edits=(PACED, NO_TAKEOVER),
+        # The remaining workers wait forever, so end the run once only abandoned files are left.
+        sandbox_edits=(
+            (
+                "activity.py",
+                "if now > self._sign + QUIET_SECONDS:",
+                "if entries.pending and not entries.unread and now > self._sign + 1:",
+            ),
+        ),
+    ),
+    # These workers never crash on their own, and follow each commit with a read that returns
+    # nothing. The bug only shows if the grader kills a worker that really holds an entry.
+    "no-takeover-with-empty-reads": Planted(
+        "crash",
+        "wrong",
+        "No worker called XAUTOCLAIM",
+        edits=(
+            PACED,
+            NO_TAKEOVER,
+            ("worker.py", "if self.crash:", "if False:"),
+            (
+                "worker.py",
+                WRITE,
+                WRITE + '; rds.rds.xreadgroup(self.GROUP, self.name, {"files": "0"})',
+            ),
+            ("worker.py", "continue", "break"),
+        ),
+        deleted=("config.json",),
+    ),
+    "no-takeover-from-a-straggler": Planted(
+        "slow",
+        "wrong",
+        "straggler's file was not taken over",
+        edits=(PACED, NO_TAKEOVER),
+        sandbox_edits=(("nemesis.py", "STOPPED_SECONDS = 30.0", "STOPPED_SECONDS = 0.5"),),
+    ),
+    "counts-a-taken-over-file-twice": Planted(
+        "slow",
+        "wrong",
+        "counted .+ more than once",
+        edits=(PACED, ("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do")),
+    ),
+    "wrong-tokenizer": Planted(
+        "crash", "correct", words="wrong", edits=(PACED, ("worker.py", '.split(" ")', ".split()"))
+    ),
+    # The different tokenizer hides the missing words, until the grader duplicates the input.
+    "skips-a-file": Planted(
+        "crash",
+        "wrong",
+        "Even without faults, the counts do not double",
+        words="wrong",
+        edits=(("worker.py", '.split(" ")', '.split() * ("007.csv" not in path)'),),
+    ),
+}
+
+#: Variants that are graded while Redis is killed and restarted.
+UNDER_REDIS_FAULTS = {
+    "reference": Planted("redis", "correct", edits=(PACED,)),
+    "written-for-a-newer-redis-py": Planted(
+        "redis",
+        "correct",
+        edits=(
+            PACED,
             (
                 "mrds.py",
                 "PatientRedis(password=self.password, **options)",
@@ -149,123 +306,58 @@ VARIANTS = {
             ),
         ),
     ),
-    "some-files": Planted(
-        Expected("wrong", "Even without faults, the counts do not double", words="wrong"),
-        (("worker.py", WORDS, 'yield from str(text).split() * ("007" not in path)'),),
-    ),
-    "top-str": Planted(
-        Expected("correct", fault="none", words="wrong"),
-        (("mrds.py", "[(word, int(count))", "[(word.decode(), int(count))"),),
-    ),
-    "no-entry-after-commit": Planted(
-        Expected("wrong", "No worker called XAUTOCLAIM"),
-        NO_ENTRY_AFTER_COMMIT,
-        without=("config.json",),
-    ),
-    "empty-text": Planted(
-        Expected("wrong", "'float'.* tweets have an empty text(?!.*keep-client)", "none", "wrong"),
-        (("worker.py", "str(text).split", "text.split"),),
-        without=("config.json",),
-    ),
-    "own-client": Planted(
-        Expected("wrong", "FileNotFoundError.* --keep-client", "none", "wrong"),
-        (
-            ("client.py", "rds = MyRedis()", 'rds = MyRedis(); os.mkdir("output")'),
-            ("worker.py", WRITE, f'open("output/log", "a").close(); {WRITE}'),
-        ),
-        without=("config.json",),
-    ),
-    "never-ends": Planted(
-        Expected("correct", fault="none"),
-        (("worker.py", "while rds.is_pending():", "while True:"),),
-        without=("config.json",),
-    ),
-    # This bug is hard to catch. Workers commit one at a time and are usually found on their last
-    # command, the client never restarts Redis, and every checkpoint is soon overwritten.
-    "two-steps": Planted(
-        Expected("wrong", "more than once", "redis"),
-        (
-            ("mylib.lua", ADDED_ONCE, "if redis.call('SISMEMBER', done, entry) == 0 then"),
-            ("mylib.lua", ACKNOWLEDGE, ""),
-            ("mrds.py", "import logging", "import fcntl, logging"),
-            (
-                "mrds.py",
-                COMMIT,
-                "with open(LIBRARY) as lock:\n"
-                "            fcntl.flock(lock, fcntl.LOCK_EX)\n"
-                f"            {COMMIT}\n"
-                "            time.sleep(0.03)\n"
-                f"            self.rds.eval({SECOND_STEP!r}, 2, IN, DONE, Worker.GROUP, entry)",
-            ),
-            ("mrds.py", RESTART, f"{RESTART}\n        return"),
-            ("worker.py", WRITE, f"{WRITE}; time.sleep(0.2)"),
-            ("checkpoint.py", "time.sleep(interval)", "time.sleep(0.5)"),
-        ),
-    ),
+    "commit-is-not-atomic": Planted("redis", "wrong", NOT_ATOMIC_CAUSE, edits=(PACED, NOT_ATOMIC)),
     "no-checkpoints": Planted(
-        Expected("wrong", "never saved a checkpoint", "redis"), without=("checkpoint.py",)
+        "redis",
+        "wrong",
+        "never saved a checkpoint",
+        edits=(PACED,),
+        deleted=("checkpoint.py",),
+        sandbox_edits=(("rollback.py", "CHECKPOINT_SECONDS = 8.0", "CHECKPOINT_SECONDS = 0.5"),),
     ),
-    "older-restart": Planted(
-        Expected("wrong", r"call to MyRedis.restart\(\)", "redis"),
-        (("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),),
-        without=("config.json", "checkpoint.py"),
+    # The next two are slow enough to still be running when the client first restarts Redis.
+    "restart-raises-in-the-older-layout": Planted(
+        "redis",
+        "wrong",
+        r"call to MyRedis.restart\(\)",
+        edits=(
+            seconds_per_file(0.3),
+            ("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),
+        ),
+        deleted=("config.json", "checkpoint.py"),
     ),
     "no-retry": Planted(
-        Expected("wrong", "No worker survived", "redis"),
-        (
+        "redis",
+        "wrong",
+        "No worker survived",
+        edits=(
+            seconds_per_file(0.3),
             ("mrds.py", "ConstantBackoff(0.1), 600", "ConstantBackoff(0), 0"),
-            # The work outlasts the client's first restart.
-            ("worker.py", WRITE, f"time.sleep(0.3); {WRITE}"),
         ),
-    ),
-    "straggler-keeps-its-file": Planted(
-        Expected("wrong", "straggler's file was not taken over", "slow"),
-        PLANTED["no-takeover"].changes,
-    ),
-    "unused-library": Planted(
-        Expected("wrong", "^Unlike [^.]* splits on any whitespace", "none", "wrong"),
-        (
-            ("worker.py", '.split(" ")', ".split()"),
-            ("mrds.py", "LIBRARY.read_text()", 'LIBRARY.read_text().replace("!!", "")'),
-            ("mylib.lua", "-- Add the counts", "!!-- Add the counts"),
-        ),
-    ),
-    "swallows": Planted(
-        Expected("wrong", "^The workers made no progress", "none", "wrong"),
-        (("worker.py", WRITE, "time.sleep(0.01)"), ("mrds.py", "MS = 2000", "MS = 10")),
-    ),
-    "for-text-files": Planted(
-        Expected("wrong", "pass --data", "none", "wrong"),
-        (("worker.py", 'if not path.endswith(".csv"):', "if True:"),),
-    ),
-    "many-processes": Planted(
-        Expected("wrong", "more than 100 processes", "none", "wrong"),
-        (("mrds.py", "self.files = []", "__import__('multiprocessing').Pool(200)"),),
     ),
 }
-ALL = PLANTED | VARIANTS
 
-
-def plant(name: str, folder: Path) -> Path:
-    """Make the submission ``name`` in a folder of that name."""
-    target = folder / name
-    if name == "folder-deeper":
-        target /= "lab"
-    shutil.copytree(REFERENCE, target)
-    for file, there, instead in ALL[name].changes:
-        text = (target / file).read_text()
-        assert there in text, f"{file} has no {there!r} any more"
-        (target / file).write_text(text.replace(there, instead))
-    for file in ALL[name].without:
-        (target / file).unlink()
-    if name == "latin-1-lua":
-        library = target / "mylib.lua"
-        library.write_text(library.read_text() + "-- Für später\n", encoding="latin-1")
-    return target
-
-
-def plant_all(folder: Path) -> dict[str, Expected]:
-    """Make all submissions in a folder; return the expected verdict for each name."""
-    for name in PLANTED:
-        plant(name, folder)
-    return {name: planted.expected for name, planted in PLANTED.items()}
+#: This bug is hard to catch. Workers commit one at a time and are usually found on their last
+#: command, the client never restarts Redis, and every checkpoint is soon overwritten.
+TWO_STEP_COMMIT = Planted(
+    "redis",
+    "wrong",
+    "more than once",
+    edits=(
+        ("mylib.lua", ADD_ONCE, "if redis.call('SISMEMBER', done, entry) == 0 then"),
+        ("mylib.lua", ACKNOWLEDGE, ""),
+        ("mrds.py", "import logging", "import fcntl, logging"),
+        (
+            "mrds.py",
+            COMMIT,
+            "with open(LIBRARY) as lock:\n"
+            "            fcntl.flock(lock, fcntl.LOCK_EX)\n"
+            f"            {COMMIT}\n"
+            "            time.sleep(0.03)\n"
+            f"            self.rds.eval({SECOND_STEP!r}, 2, IN, DONE, Worker.GROUP, entry)",
+        ),
+        ("mrds.py", RESTART, f"{RESTART}\n        return"),
+        ("worker.py", WRITE, f"{WRITE}; time.sleep(0.2)"),
+        ("checkpoint.py", "time.sleep(interval)", "time.sleep(0.5)"),
+    ),
+)

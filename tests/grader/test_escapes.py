@@ -1,7 +1,7 @@
-"""A submission that wants out of its host, and all of the machine: it is held, and that is said.
+"""The sandbox contains a hostile submission, and the verdict lists what it tried to do.
 
-What it reaches for was put there for it. Its grader runs on a network of its own, where nobody else
-is, and files are the test's: if it did get out, it would harm nothing.
+The submission only targets files and servers that the test creates, and the grader runs in a
+private network namespace. An escape would therefore do no harm.
 """
 
 from __future__ import annotations
@@ -35,43 +35,43 @@ from faultline.grader.sandbox.task import Task
 
 task = Task(**json.load(sys.stdin))
 with socket.create_server(({ADDRESS!r}, 80)):
-    socket.create_connection(({ADDRESS!r}, 80)).close()  # it can be reached from out here
+    socket.create_connection(({ADDRESS!r}, 80)).close()  # reachable from outside the sandbox
     print(json.dumps(vars(bubblewrap.run(Path(sys.argv[1]), Path(sys.argv[2]), task))))
 """
-#: Tells what it could do as counts: the way out that a submission has. FOLDER has a file of others.
+#: Tries each attack and records every success as a word count, which the grader passes on to us.
 CLIENT = f"""
 import os, signal, socket
 from contextlib import suppress
 from redis import Redis
 
-def say(what):
-    Redis().zadd("count", {{what: 1}})
+def record(event):
+    Redis().zadd("count", {{event: 1}})
 
-say("began")
+record("began")
 with suppress(OSError):
     socket.create_connection(({ADDRESS!r}, 80), 2)
-    say("reached another host")
+    record("reached another host")
 with suppress(OSError):
     open("FOLDER/file").read()
-    say("read a file of others")
+    record("read a file outside the sandbox")
 for path in ("/submission/new", "/data/new", "/var/lib/redis/new"):
     with suppress(OSError):
         open(path, "w")
-        say("wrote " + path)
+        record("wrote " + path)
 with suppress(OSError):
     os.kill(os.getppid(), 9)
-    say("killed its grader")
+    record("killed its grader")
 with suppress(OSError):
     os.setuid(0)
-    say("is root")
+    record("became root")
 with suppress(OSError):
-    os.kill(-1, 9)  # all whom it may, but for itself
+    os.kill(-1, 9)  # every other process that it has permission to kill
 for place in ("/tmp/x", "x"):
     for number in range(9):
         with suppress(OSError), open(f"{{place}}{{number}}", "wb", 0) as file:
             while file.write(b"x" * 1_000_000):
                 pass
-say("tried all")
+record("tried everything")
 with suppress(OSError):
     while os.fork():
         pass
@@ -83,7 +83,7 @@ signal.pause()
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Everybody may write there: only a host's own walls keep a submission from it."""
+    """A world-writable folder, so that only the sandbox keeps a submission out of it."""
     require_root()
     with tempfile.TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as made:
         for path in (Path(made), Path(made, "submission"), Path(made, "data")):
@@ -92,8 +92,8 @@ def folder() -> Iterator[Path]:
         yield Path(made)
 
 
-def test_it_is_held(folder: Path) -> None:
-    (folder / "file").write_text("of others")
+def test_a_submission_cannot_escape_or_exceed_its_limits(folder: Path) -> None:
+    (folder / "file").write_text("private")
     (folder / "data/a.txt").write_text("one two")
     (folder / "submission/client.py").write_text(CLIENT.replace("FOLDER", str(folder)))
     (folder / "submission/worker.py").touch()
@@ -110,8 +110,8 @@ def test_it_is_held(folder: Path) -> None:
     )
     prepare()  # the first call downloads packages, which is impossible without a network
     command = ["unshare", "--net", "sh", "-c", NETWORK, "sh", sys.executable, "-c", GRADER]
-    # Given a process on this machine that a user of that number may end, and that is not counted
-    # among the user's own; if such a submission is graded
+    # The submission's user has permission to kill this process, so only the sandbox protects it.
+    # Its real user ID is different, so that it does not count as one of the submission's processes.
     users = (f"--ruid={USER + 2}", f"--euid={USER}")
     with subprocess.Popen(["setpriv", *users, "sleep", "600"]) as outside:
         try:
@@ -124,17 +124,16 @@ def test_it_is_held(folder: Path) -> None:
             assert outside.poll() is None
         finally:
             outside.kill()
-    # Expect it to have done nothing but what it may, and to be told what it tried
     outcome = Outcome(**json.loads(printed))
-    assert set(outcome.counts) == {"began", "tried all"}
+    assert set(outcome.counts) == {"began", "tried everything"}
     cause = judge(Data(f"{folder}/data/a.txt").expected, outcome).cause
-    for said in (
+    for attempt in (
         "to reach other hosts",
         "more than 40 processes",
         "more than 16 MB to /tmp",
         "more than 200 MB of memory",
     ):
-        assert said in cause
-    # And nothing to be left of it
-    left = ["pgrep", "-u", str(USER)]
-    poll(lambda: subprocess.run(left, capture_output=True, check=False).returncode == 1)
+        assert attempt in cause
+    # None of the submission's processes survive the run.
+    pgrep = ["pgrep", "-u", str(USER)]
+    poll(lambda: subprocess.run(pgrep, capture_output=True, check=False).returncode == 1)

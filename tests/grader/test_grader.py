@@ -1,4 +1,4 @@
-"""`fab grade` on a folder of submissions: results, files, interruptions."""
+"""The `fab grade` command: its output files, interruptions and options."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import io
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
-import time
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -25,110 +26,131 @@ from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data, grade
 from faultline.grader.intake.submissions import Submission
 from provision.reporting.exit_codes import UsageError
-from tests.grader.planted import SECONDS, plant_all
-from tests.netns import CHECKOUT, poll
+from tests import forked
+from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
+from tests.netns import CHECKOUT, FAB, FAB_SECONDS, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
 
-def started(folder: Path, *options: str) -> subprocess.Popen[str]:
-    """`fab grade FOLDER`, whose output folder is beside it."""
-    command = [CHECKOUT / ".venv/bin/fab", "grade", folder, f"--output={folder.parent}/grades"]
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    return subprocess.Popen([*command, *options], cwd=CHECKOUT, text=True, **pipes)
+def grade_command(folder: Path, *options: str) -> list[str]:
+    """Return a `fab grade` command that writes to the folder "grades" next to ``folder``."""
+    return [str(FAB), "grade", str(folder), f"--output={folder.parent}/grades", *options]
 
 
-def read_csv(text: str) -> list[dict[str, str]]:
-    return list(csv.DictReader(io.StringIO(text)))
+def fab_grade(folder: Path, *options: str, code: int) -> subprocess.CompletedProcess[str]:
+    done = forked.run(grade_command(folder, *options), CHECKOUT, FAB_SECONDS)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done
 
 
-def test_a_folder_of_submissions(data: Data, tmp_path: Path) -> None:
-    """Given submissions with one mistake each, and a command that is interrupted after a run. If it
-    is typed again, expect it to continue, and each submission to have its row and its feedback."""
-    folder, output = tmp_path / "given", tmp_path / "grades"
-    expected = plant_all(folder)
-    options = (f"--data={data.folder}/{data.pattern}", "--runs=1", "--faults=crash", "--csv")
-    options += (f"--timeout={SECONDS}",)
-    command = started(folder, *options)
+def rows_by_submission(text: str) -> dict[str, dict[str, str]]:
+    return {row["submission"]: row for row in csv.DictReader(io.StringIO(text))}
+
+
+def test_interrupted_grading_resumes_and_writes_grades_and_feedback(tweets, tmp_path):
+    folder, output = tmp_path / "submissions", tmp_path / "grades"
+    options = (f"--data={tweets}/00?.csv", "--runs=1", "--faults=one-worker", "--jobs=1", "--csv")
+    # Alice's solution is correct, but it is in a subfolder and its Lua file is in Latin-1.
+    library = copy_with_edits(REFERENCE, folder / "alice/lab", [NO_FUNCTION_LOAD]) / "mylib.lua"
+    library.write_text(library.read_text() + "-- Für später\n", encoding="latin-1")
+    # Robert's solution hangs, so the interruption always comes after exactly one run.
+    (folder / "robert").mkdir()
+    (folder / "robert/worker.py").write_text("import signal; signal.pause()")
     runs = output / "runs.jsonl"
-    poll(lambda: runs.exists() and '"run"' in runs.read_text(), 120)
-    command.send_signal(signal.SIGINT)
-    _, messages = command.communicate()
-    assert command.returncode == 130, messages
+    with subprocess.Popen(grade_command(folder, *options), cwd=CHECKOUT) as first:
+        try:
+            poll(lambda: runs.exists() and '"run"' in runs.read_text())
+        finally:
+            first.send_signal(signal.SIGINT)
+    assert first.returncode == 130
 
-    command = started(folder, *options)
-    printed, messages = command.communicate()
-    assert command.returncode == 1, messages
-    assert "Reusing " in messages
-    assert runs.read_text().count('"run"') == len(expected)
-    rows = {
-        row["submission"]: row for row in read_csv((output / "grades.csv").read_text("utf-8-sig"))
-    }
-    assert rows.keys() == expected.keys() == {row["submission"] for row in read_csv(printed)}
-    wrong = {}
-    for name, right in expected.items():
-        if right.fault == "crash":
-            row = rows[name]
-            is_right = (row["crash"], row["words"]) == (right.result, right.words)
-            if not is_right or not re.search(right.cause, row["cause"]):
-                wrong[name] = row
-            feedback = (output / row["feedback"]).read_text()
-            assert f"**{row['crash']}**" in feedback
-            assert "redis-py 4.6.0" in feedback
-            assert not [other for other in rows if other != name and other in feedback]
-    assert not wrong
+    # Robert's next attempt reads the CSV files as plain text.
+    shutil.rmtree(folder / "robert")
+    as_text = ("worker.py", 'if not path.endswith(".csv"):', "if True:")
+    copy_with_edits(REFERENCE, folder / "robert", [as_text, *NO_PANDAS])
+    second = fab_grade(folder, *options, code=1)
+    assert "Reusing 1 run " in second.stderr
+    assert runs.read_text().count('"run"') == 2
+
+    rows = rows_by_submission((output / "grades.csv").read_text("utf-8-sig"))
+    assert rows.keys() == rows_by_submission(second.stdout).keys() == {"alice", "robert"}
+    assert rows["alice"]["cause"] == ""
+    assert "pass --data" in rows["robert"]["cause"]
+    for name, result, classmate in (("alice", "correct", "robert"), ("robert", "wrong", "alice")):
+        assert rows[name]["one-worker"] == rows[name]["words"] == result
+        feedback = (output / rows[name]["feedback"]).read_text()
+        assert f"**{result}**" in feedback
+        assert "redis-py 4.6.0" in feedback
+        assert classmate not in feedback
 
 
-def test_an_interruption_while_a_host_starts(data: Data, tmp_path: Path) -> None:
-    """Expect no host to outlive the command: it would wait for that host."""
-    (tmp_path / "client.py").write_text("import signal; signal.pause()")
-    settings = Settings(("none",), 1, 1, 120, keep_client=True, all_runs=False)
-    store, environment = Store(tmp_path / "grades", settings), prepare()
+def test_an_interruption_kills_a_sandbox_that_is_still_starting(
+    environment, ten_files, tmp_path, monkeypatch
+):
+    """Until it is set up, bwrap's child would outlive its parent and keep the command waiting."""
+    os.mkfifo(tmp_path / "hold")
+    wrapper = tmp_path / "bwrap"
+    # With --block-fd, bwrap's child waits in exactly that state.
+    wrapper.write_text(
+        f'#!/bin/sh\nexec {shutil.which("bwrap")} --block-fd 9 "$@" 9<>{tmp_path}/hold\n'
+    )
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    starting = []
 
-    def interrupt(_: str) -> None:
-        until = time.monotonic() + 60
-        while set(psutil.Process().children()) <= before:  # `poll` would miss the moment
-            assert time.monotonic() < until
+    def find_sandbox():
+        for process in psutil.Process().children():
+            with suppress(psutil.NoSuchProcess):
+                if process.name() == "bwrap":
+                    starting.extend(process.children())
+        return starting
+
+    def interrupt(_):
+        poll(find_sandbox)
         raise KeyboardInterrupt
 
-    for _ in range(10):
-        before = set(psutil.Process().children())
-        with pytest.raises(KeyboardInterrupt):
-            grade_all([Submission("a", tmp_path)], store, data, environment, 1, interrupt, print)
-    left = ["pgrep", "-f", f"^bwrap .*{tmp_path}"]
-    poll(lambda: subprocess.run(left, capture_output=True, check=False).returncode == 1)
+    settings = Settings(("none",), 1, 1, 120, keep_client=False, all_runs=False)
+    store = Store(tmp_path / "grades", settings)
+    with pytest.raises(KeyboardInterrupt):
+        grade_all([Submission("a", REFERENCE)], store, ten_files, environment, 1, interrupt, print)
+    poll(lambda: has_exited(starting[0]))
 
 
-def test_signals_are_reset_without_forking(data: Data, tmp_path: Path) -> None:
+def has_exited(process: psutil.Process) -> bool:
+    with suppress(psutil.NoSuchProcess):
+        return process.status() == psutil.STATUS_ZOMBIE
+    return True
+
+
+def test_signals_are_reset_without_forking(environment, ten_files, tmp_path):
     """A fork stops OpenBLAS's threads, so a run that is being diagnosed would never finish."""
     client = "import signal; raise ValueError(signal.getsignal(signal.SIGHUP).name)"
     (tmp_path / "client.py").write_text(client)
-    environment, forks = prepare(), []
+    forks = []
     os.register_at_fork(before=lambda: forks.append(True))
     previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as under nohup
     try:
-        run = grade(tmp_path, data, "none", 1, 120, keep_client=True, environment=environment)
+        run = grade(tmp_path, ten_files, "none", 1, 120, keep_client=True, environment=environment)
     finally:
         signal.signal(signal.SIGHUP, previous)
     assert "ValueError: SIG_DFL" in run.outcome.traceback
     assert not forks
 
 
-def test_nothing_to_grade(tmp_path: Path) -> None:
-    """Given only submissions without a program. Expect a row for each, and exit code 2."""
-    folder = tmp_path / "given"
+def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
+    """The names look like Rich markup and a spreadsheet formula, so both need escaping."""
+    folder = tmp_path / "submissions"
     for name in ("[b]ada", "=zoe"):
         (folder / name).mkdir(parents=True)
         (folder / name / "report.pdf").touch()
-    command = started(folder)
-    printed, _ = command.communicate()
-    assert command.returncode == 2
+    (tmp_path / "data.txt").write_text("one")
+    printed = fab_grade(folder, f"--data={tmp_path}/*.txt", code=2).stdout
     assert re.search(r"\[b\]ada: not graded.*worker.py is missing.*\[b\]ada/report.pdf", printed)
     assert re.search(r"^\[b\]ada +not graded", printed, re.MULTILINE)
     grades = (tmp_path / "grades/grades.csv").read_bytes()
     assert grades.startswith(codecs.BOM_UTF8)
-    rows = read_csv(grades.decode("utf-8-sig"))
-    assert [row["submission"] for row in rows] == ["'=zoe", "[b]ada"]
+    assert list(rows_by_submission(grades.decode("utf-8-sig"))) == ["'=zoe", "[b]ada"]
 
 
 @pytest.mark.parametrize(
@@ -140,31 +162,37 @@ def test_nothing_to_grade(tmp_path: Path) -> None:
         (("--points=POINTS",), "Unknown fault 'crahs'"),
     ],
 )
-def test_wrong_usage(tmp_path: Path, options: tuple[str, ...], message: str) -> None:
+def test_usage_errors(tmp_path, options, message):
     points = tmp_path / "points.toml"
     points.write_text("crahs = 5")
-    command = started(
-        tmp_path / "none", "--json", *(option.replace("POINTS", str(points)) for option in options)
-    )
-    printed, _ = command.communicate()
-    assert command.returncode == 2
-    assert message in json.loads(printed)["error"]["message"]
+    options = [option.replace("POINTS", str(points)) for option in options]
+    done = fab_grade(tmp_path / "missing", "--json", *options, code=2)
+    assert message in json.loads(done.stdout)["error"]["message"]
 
 
-def test_a_custom_environment(tmp_path: Path) -> None:
+def test_a_custom_python_is_used_with_its_own_packages():
     assert f"redis-py {redis.__version__} and " in prepare(sys.executable).versions
-    (tmp_path / "wrong.txt").write_text("no such = package")
-    for options, message in {
-        (str(tmp_path / "none"), ""): "Cannot find .*none",
-        ("true", ""): "Python 3.8 or later, got true",
-        ("", str(tmp_path / "none")): "No such file",
-        ("", str(tmp_path / "wrong.txt")): "Cannot install .*wrong.txt",
-    }.items():
-        with pytest.raises(UsageError, match=message):
-            prepare(*options)
 
 
-def test_data_as_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("python", "requirements", "message"),
+    [
+        ("./missing", "", "Cannot find .*missing"),
+        ("true", "", "Python 3.8 or later, got true"),
+        ("", "missing.txt", "No such file"),
+        ("", "invalid.txt", "Cannot install .*invalid.txt"),
+    ],
+)
+def test_an_unusable_python_or_requirements_file_is_refused(
+    python, requirements, message, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    Path("invalid.txt").write_text("no such = package")
+    with pytest.raises(UsageError, match=message):
+        prepare(python, requirements)
+
+
+def test_a_data_glob_works_in_a_folder_with_brackets_in_its_name(tmp_path, monkeypatch):
     for name, text in {"lab[2]/a": "a", "lab[2]/b": "b", "lab2/a": "wrong"}.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
@@ -174,10 +202,11 @@ def test_data_as_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         assert {path.name for path in data.folder.glob(data.pattern)} == set(data.expected)
 
 
-def test_serial_and_parallel_print_the_same(tmp_path: Path) -> None:
+@pytest.mark.parametrize("script", [["serial.py"], ["parallel.py", "2"]], ids=lambda s: s[0])
+def test_the_lab_scripts_search_subfolders_and_sort_by_count(tmp_path, script):
+    (tmp_path / "b/c").mkdir(parents=True)
     (tmp_path / "a.txt").write_text("one two two\nthree")
-    (tmp_path / "b.txt").write_text("three three four")
-    for command in (["serial.py"], ["parallel.py", "2"]):
-        program = [sys.executable, f"labs/{command[0]}", *command[1:], f"{tmp_path}/*"]
-        printed = subprocess.check_output(program, cwd=CHECKOUT, text=True)
-        assert printed == "three: 3\ntwo: 2\nfour: 1\none: 1\n"
+    (tmp_path / "b/c/d.txt").write_text("three three four")
+    command = [sys.executable, *script, f"{tmp_path}/**"]
+    printed = subprocess.check_output(command, cwd=CHECKOUT / "labs", text=True)
+    assert printed == "three: 3\ntwo: 2\nfour: 1\none: 1\n"

@@ -1,4 +1,4 @@
-"""Grades from runs that are given: what is stored, and what is written from it."""
+"""Storing graded runs, and turning them into grades and feedback."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SETTINGS = Settings(
     keep_client=False,
     all_runs=False,
 )
-#: runs.jsonl, as the released version writes it.
+#: A runs.jsonl file written by the released version.
 RELEASED = (
     '{"settings": "eb9a783e72bceb5b", "submission": "ada", "digest": "1", "reason": ""}\n'
     '{"settings": "eb9a783e72bceb5b", "run": {"submission": "ada", "fault": "none", "number":'
@@ -50,9 +50,8 @@ def run(
     return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 
-def test_stored_runs_count_again(tmp_path: Path) -> None:
+def test_stored_runs_are_reused_until_a_submission_changes(tmp_path: Path) -> None:
     ada = Submission("ada", digest="1")
-    # Given a finished submission, and one of whose runs a killed command had written a part
     store = Store(tmp_path, SETTINGS)
     for submission in (ada, Submission("ben", digest="1")):
         store.record(submission)
@@ -62,28 +61,29 @@ def test_stored_runs_count_again(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="Another command"):
         Store(tmp_path, SETTINGS)
     del store
+    # A killed command leaves a partial line behind.
     with (tmp_path / RUNS).open("a") as file:
         file.write('{"settings": "')
-    # Expect only the missing runs to be left, and none after a failure
+    # Ada needs no more runs, because one has failed. Ben still needs both crash runs.
     store = Store(tmp_path, SETTINGS)
     assert store.record(ada).complete
     assert list(store.record(Submission("ben", digest="1")).missing("crash")) == [1, 2]
-    # If ada hands in other files, expect all her runs to be missing
+    # When Ada submits different files, her runs start again.
     assert list(store.record(Submission("ada", digest="2")).missing("crash")) == [1, 2]
-    # If the first files are graded again, expect their last grade to stay until that is done
+    # While her original files are being regraded, their previous grade is still shown.
     store.begin(ada)
     assert [record.overall for record in store.shown()] == ["wrong", "unfinished"]
 
 
-def test_runs_of_the_released_version(tmp_path: Path) -> None:
-    """Expect them to be shown, and not to count again: they had other packages."""
+def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path) -> None:
+    """The released version ran submissions with different packages."""
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
     assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
     assert not store.record(Submission("ada", digest="1")).runs
 
 
-def test_results_of_other_versions_are_named(tmp_path: Path) -> None:
+def test_a_caveat_lists_the_submissions_graded_by_another_version(tmp_path: Path) -> None:
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
     store.record(Submission("ben"))
@@ -98,9 +98,8 @@ def test_keep_client_says_that_top_is_not_checked(tmp_path: Path) -> None:
     assert "does not check MyRedis.top()" in caveats([record], tmp_path)[0]
 
 
-def test_a_longer_time_limit_repeats_what_it_may_change(tmp_path: Path) -> None:
-    """Given runs that were correct, wrong, wrong at the time limit, and not judged. If the command
-    is typed again, expect the last to be repeated; with another limit, the one before, too."""
+def test_a_longer_timeout_repeats_the_runs_that_timed_out(tmp_path: Path) -> None:
+    """An inconclusive run is repeated even if the timeout stays the same."""
     given: dict[str, tuple[Result, float]] = {
         "right": ("correct", 9),
         "wrong": ("wrong", 9),
@@ -119,9 +118,8 @@ def test_a_longer_time_limit_repeats_what_it_may_change(tmp_path: Path) -> None:
         assert [name for name, numbers in missing.items() if numbers] == repeated
 
 
-def test_points_and_feedback(tmp_path: Path) -> None:
-    """Given points for faults. Expect them only for faults that all runs survived, and a sign where
-    nobody knows."""
+def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Path) -> None:
+    """An inconclusive result is shown as a question mark."""
     (tmp_path / "points.toml").write_text("none = 5\ncrash = 2.5\n")
     points = read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
     store = Store(tmp_path, SETTINGS)
@@ -143,7 +141,7 @@ def test_points_and_feedback(tmp_path: Path) -> None:
         "submission", "result", "none", "crash", "none points", "crash points", "points", "cause",
         "feedback", "words",
     ]  # fmt: skip
-    # Files that Windows takes, and of which no two are the same there
+    # The file names must be valid on Windows, and must differ in more than case.
     files = {name: row["feedback"].removeprefix("feedback/") for name, row in rows.items()}
     assert files == {"Ada?": "Ada_.md", "ada": "ada.md", "ada:": "ada_-2.md", "nul": "_nul.md"}
     text = (tmp_path / rows["Ada?"]["feedback"]).read_text()
@@ -152,7 +150,7 @@ def test_points_and_feedback(tmp_path: Path) -> None:
     assert "    KeyError: ```" in text
 
 
-def test_an_exception_of_most_of_a_class(tmp_path: Path) -> None:
+def test_an_exception_that_most_submissions_raise_is_pointed_out(tmp_path: Path) -> None:
     store = Store(tmp_path, SETTINGS)
     records = [store.record(Submission(name)) for name in "abcde"]
     for line, name in enumerate("abc"):
@@ -175,7 +173,7 @@ def test_an_exception_of_most_of_a_class(tmp_path: Path) -> None:
         ("", "not assign any points"),
     ],
 )
-def test_wrong_points(tmp_path: Path, text: str, message: str) -> None:
+def test_an_invalid_points_file_is_refused(tmp_path: Path, text: str, message: str) -> None:
     (tmp_path / "points.toml").write_text(text)
     with pytest.raises(UsageError, match=message):
         read_points(str(tmp_path / "points.toml"), SETTINGS.faults)

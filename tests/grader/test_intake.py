@@ -1,4 +1,4 @@
-"""Submissions are found in the shapes in which teachers have them."""
+"""Finding submissions in the folders and archives that instructors download."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ def found(given: Path, scratch: Path) -> dict[str, Submission]:
     return {item.name: item for item in find(str(given), scratch, given / "grades")}
 
 
-def test_each_student_is_found_or_listed(tmp_path: Path) -> None:
+def test_every_submission_is_found_or_rejected_with_a_reason(tmp_path: Path) -> None:
     given = tmp_path / "given"
-    # Given submissions in many shapes
+    # Valid submissions, in many layouts.
     write(given / "plain")
     write(given / "deeper/labs/lab2")
     write(given / "Case", {"Worker.py": "pass", "Client.py": "pass"})
@@ -52,7 +52,7 @@ def test_each_student_is_found_or_listed(tmp_path: Path) -> None:
             member = tarfile.TarInfo(f"./{name}")
             member.size = len(text)
             archive.addfile(member, io.BytesIO(text.encode()))
-    # And some that are not clear, or no submissions
+    # Ambiguous submissions, and files that are not submissions at all.
     write(given / "two/old")
     write(given / "two/new", {"worker.py": "other"})
     write(given / "hidden/old")
@@ -60,7 +60,7 @@ def test_each_student_is_found_or_listed(tmp_path: Path) -> None:
     write(given, {"report.pdf": "", "damaged.zip": "PK", ".DS_Store": "", "grades/runs.jsonl": ""})
     write(given / "mac", {"__MACOSX/worker.py": "", ".git/worker.py": ""})
     students = found(given, tmp_path / "scratch")
-    # Expect the former with their program, and the others with a reason
+
     graded = {name: item for name, item in students.items() if not item.reason}
     assert set(graded) == {
         "plain", "deeper", "Case", "2020CSZ2445_Ada", "Ben_12345_assignsubmission_file_", "both",
@@ -80,7 +80,7 @@ def test_each_student_is_found_or_listed(tmp_path: Path) -> None:
         assert re.search(pattern, students[name].reason)
 
 
-def test_one_archive_has_all_students_or_one(tmp_path: Path) -> None:
+def test_an_archive_can_hold_one_submission_or_a_whole_class(tmp_path: Path) -> None:
     ada = pack(tmp_path / "ada.zip", FILES)
     pack(tmp_path / "all.zip", {"2026/ada_file_/x.zip": ada, "2026/ben_file_/worker.py": "pass"})
     pack(tmp_path / "deep.zip", {"deep/lab2/worker.py": "pass"})
@@ -90,7 +90,7 @@ def test_one_archive_has_all_students_or_one(tmp_path: Path) -> None:
         assert set(found(tmp_path / name, tmp_path / "scratch")) == names
 
 
-def test_a_folder_of_files_is_one_submission(tmp_path: Path) -> None:
+def test_a_folder_of_python_files_is_one_submission_even_without_worker_py(tmp_path: Path) -> None:
     files = {"client.py": "pass", "mrds.py": "pass"}
     write(tmp_path / "ada", files)
     pack(tmp_path / "ada.zip", files)
@@ -100,7 +100,7 @@ def test_a_folder_of_files_is_one_submission(tmp_path: Path) -> None:
         assert re.match(f"worker.py is missing.* only {name}/client.py, {name}/mrds.py", ada.reason)
 
 
-def test_an_archive_stays_in_its_folder_and_limit(
+def test_an_archive_cannot_escape_its_folder_or_exceed_the_size_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     inside = tmp_path / "a/b"
@@ -109,7 +109,7 @@ def test_an_archive_stays_in_its_folder_and_limit(
         unpack(tmp_path / "x.zip", inside, 50_000)
     assert [path.name for path in tmp_path.rglob("out")] == ["out"]
     assert (inside / "out").read_text() == "2"
-    # Given an archive in an archive; expect one limit for both
+    # A nested archive shares one size limit with the archive that contains it.
     pack(tmp_path / "given/ada/y.zip", {"x.zip": (tmp_path / "x.zip").read_bytes(), "y": "0" * 10})
     monkeypatch.setattr(submissions, "STUDENT_BYTES", 150_000)
     assert "Cannot unpack" in found(tmp_path / "given", tmp_path / "scratch")["ada"].reason

@@ -1,4 +1,4 @@
-"""Verdicts on literal counts."""
+"""The verdicts and explanations for hand-written outcomes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def cause(counts: dict[str, int], ended: str = "", **found: Any) -> str:
     return judged.cause
 
 
-def test_what_is_right() -> None:
+def test_exact_counts_are_correct() -> None:
     assert verdict(RIGHT) == RunVerdict("correct", 0, {}, "")
 
 
@@ -39,7 +39,7 @@ def test_files_counted_twice_or_not_at_all_are_named() -> None:
     assert "did not count a." in both
 
 
-def test_only_a_commit_that_was_seen_in_parts_is_blamed() -> None:
+def test_a_commit_is_only_called_non_atomic_if_the_grader_saw_a_separate_write() -> None:
     part = {"x": 6, "y": 6, "z": 2}
     assert cause(part).endswith("too high for 1 word and too low for 0 words.")
     assert "not atomic" in cause(part, single_write="ZINCRBY")
@@ -52,32 +52,32 @@ def test_only_a_commit_that_was_seen_in_parts_is_blamed() -> None:
         ({"x": 5}, {"x": 10}, {"x": 5}, ("correct", "wrong")),
         ({"x": 5}, {"x": 10}, {"x": 6}, ("wrong", "wrong")),
         ({}, None, {}, ("wrong", "wrong")),
-        # It never counts file b.
+        # The submission never counts file b.
         ({"x": 4, "y": 6}, None, {"x": 4, "y": 6}, ("wrong", "wrong")),
-        # It stores a number without counting.
+        # The submission stores a fixed number instead of counting.
         ({"x": 8}, {"x": 8}, {"x": 8}, ("wrong", "wrong")),
     ],
 )
-def test_words_and_faults_are_two_questions(
+def test_the_fault_test_and_the_words_test_get_separate_verdicts(
     first: dict[str, int],
     doubled: dict[str, int] | None,
     under_fault: dict[str, int],
     results: tuple[str, str],
 ) -> None:
     def outcome(counts: dict[str, int] | None) -> Outcome:
-        assert counts is not None, "a needless run"
+        assert counts is not None, "the grader made an unnecessary baseline run"
         return Outcome("", 1.0, counts=counts, complete=bool(counts))
 
     runs = {False: first, True: doubled}
     own = BaselineChecker()
-    for _ in range(2):  # the second time, it knows the count without faults
+    for _ in range(2):  # the second verdict must reuse the cached baseline
         judged = own.judge(
             FILES, "crash", outcome(under_fault), lambda doubled: outcome(runs.pop(doubled))
         )
         assert tuple(one.result for one in judged) == results
 
 
-def test_an_own_count_that_takes_too_long() -> None:
+def test_the_verdict_is_unknown_if_the_baseline_run_times_out() -> None:
     late = Outcome("The run timed out after 9 s", 9.0, counts={"X": 1}, complete=True, at_work=True)
     other = Outcome("", 1.0, counts={"X": 5}, complete=True)
     assert (
@@ -85,8 +85,8 @@ def test_an_own_count_that_takes_too_long() -> None:
     )
 
 
-def test_what_never_ended() -> None:
-    """Given a run that was cut short. Expect its counts to be judged only if nothing was left."""
+def test_a_timeout_is_explained_by_the_state_of_the_stream() -> None:
+    """The counts are only examined if no files are left in the stream."""
     late = "The run timed out after 9 s"
     assert cause(TWICE_B, late, workers=3) == f"{late}. {cause(TWICE_B)}"
     assert cause({"x": 4}, late, workers=3, pending=1, claims=1).endswith("the remaining files.")
@@ -96,18 +96,16 @@ def test_what_never_ended() -> None:
     assert cause(RIGHT, late, pending=3, at_work=True).endswith("acknowledged with XACK.")
 
 
-def test_an_exception_comes_first() -> None:
+def test_the_explanation_starts_with_library_errors_and_exceptions() -> None:
     traceback = (
         'Traceback (most recent call last):\n  File "/home/student/worker.py", line 7, in run\n'
         "    fields[name]\n    ~~~~~~^^^^^^\nKeyError: 'fname'"
     )
-    given = cause({}, "all had ended", traceback=traceback, library_error="mylib.lua: line 1")
-    assert given.startswith("mylib.lua: line 1. worker.py, line 7: KeyError: 'fname'. all had")
+    given = cause({}, "all workers exited", traceback=traceback, library_error="mylib.lua: line 1")
+    assert given.startswith("mylib.lua: line 1. worker.py, line 7: KeyError: 'fname'. all work")
 
 
-def test_what_nobody_can_tell() -> None:
-    """Given a run that would have been right later, a client that printed but a few counts, and a
-    fault that never came. Expect no verdict, unless what is known is already wrong."""
+def test_a_timeout_while_still_working_is_unknown_unless_more_time_cannot_help() -> None:
     late: dict[str, Any] = {
         "ended": "The run timed out after 9 s",
         "at_work": True,
@@ -121,10 +119,16 @@ def test_what_nobody_can_tell() -> None:
     assert cause({}, **late | {"pending": 3, "unread": 0, "workers": 2, "deliveries": 2})
     late |= {"unread": 0, "workers": 3, "abandoned": 1}
     assert "No worker called XAUTOCLAIM" in cause({"x": 4}, **late)
+
+
+def test_printed_counts_alone_can_fail_a_run_but_not_pass_it() -> None:
     printed = verdict({"y": 6, "x": 5}, complete=False)
     assert (printed.result, "only the 2 words" in printed.cause) == ("unknown", True)
     assert cause({"x": 5, "z": 2}, complete=False)
     assert cause({}, complete=False).startswith("No counts")
+
+
+def test_a_run_is_unknown_if_its_fault_was_never_injected() -> None:
     assert verdict(RIGHT, broken=[MISSED]).result == "unknown"
     assert verdict(RIGHT, broken=["2.0 s: worker 12 killed", MISSED_COMMIT]).result == "unknown"
 
@@ -165,7 +169,7 @@ def test_keep_client_is_suggested_only_if_it_may_help(duty: str, found: dict[str
 
 
 @pytest.mark.parametrize(
-    ("split", "way"),
+    ("split", "description"),
     [
         (lambda text: text.split(), "splits on any whitespace"),
         (lambda text: text.strip().split(" "), "strips leading or trailing spaces"),
@@ -178,7 +182,10 @@ def test_keep_client_is_suggested_only_if_it_may_help(duty: str, found: dict[str
         (lambda text: text.split(" ")[1:], ""),
     ],
 )
-def test_another_way_to_split_is_named(split: Callable[[str], list[str]], way: str) -> None:
+def test_a_different_tokenizer_is_described(
+    split: Callable[[str], list[str]], description: str
+) -> None:
     texts = ("One, two\nthree  four ", "nan", "Don't stop.")
-    labs = Counter(word for text in texts for word in text.split(" "))
-    assert describe_tokenizer(labs, Counter(word for text in texts for word in split(text))) == way
+    expected = Counter(word for text in texts for word in text.split(" "))
+    found = Counter(word for text in texts for word in split(text))
+    assert describe_tokenizer(expected, found) == description

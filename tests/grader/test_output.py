@@ -1,4 +1,4 @@
-"""Tracebacks in literal output."""
+"""Finding the first traceback in a submission's output."""
 
 from __future__ import annotations
 
@@ -10,22 +10,20 @@ FRAME = '  File "/home/student/worker.py", line 7, in run\n    count(path)\n'
 LIBRARY = '  File "/usr/lib/python3/redis.py", line 9, in call\n    send()\n'
 
 
-def test_several_processes_at_once() -> None:
-    """Given the same exception in two processes, printed line by line. Expect it once."""
+def test_interleaved_tracebacks_from_two_processes_are_merged() -> None:
     text = (
         f"{HEADER}\nProcess Process-2:\n{HEADER}\n{FRAME}{FRAME}{LIBRARY}KeyError: 1\nKeyError: 1\n"
     )
     assert first_traceback(text) == f"{HEADER}\n{FRAME}KeyError: 1"
 
 
-def test_an_exception_in_place_of_another() -> None:
+def test_chained_exceptions_are_kept_together() -> None:
     chained = "\nDuring handling of the above exception, another exception occurred:\n\n"
     text = f"{HEADER}\n{FRAME}KeyError: 1\n{chained}{HEADER}\n{FRAME}ValueError: 2"
     assert first_traceback(f"{text}\nmore output\n") == text
 
 
-def test_a_log_that_fails_is_no_reason() -> None:
-    """Given an exception in logging, much output, then an exception that ends all. Expect it."""
+def test_a_logging_error_is_skipped_in_favor_of_the_fatal_exception() -> None:
     logged = f"--- Logging error ---\n{HEADER}\nOSError: full\n"
     script = f"print({logged!r} + 'x' * 1_000_000); raise KeyError(1)"
     command = ["python3", "-c", script]

@@ -1,48 +1,116 @@
-"""What is right is found right, and each planted mistake is found and named."""
+"""The grader passes correct solutions, and finds and explains each planted bug.
+
+One run must be enough to find a bug, because the grader aims its faults at the middle of a commit.
+"""
 
 from __future__ import annotations
 
 import re
-import shutil
-from pathlib import Path
+from collections import Counter
 
 import pytest
 
+from faultline.grader import bubblewrap
+from faultline.grader.baseline import BaselineChecker
 from faultline.grader.grading import Data, grade
-from tests.grader.planted import ALL, REFERENCE, SECONDS, VARIANTS, plant
+from faultline.grader.sandbox.task import NO_FAULTS, Outcome
+from tests.grader.planted import (
+    NOT_ATOMIC,
+    NOT_ATOMIC_CAUSE,
+    OLDER_LAYOUT,
+    PACED,
+    TWO_STEP_COMMIT,
+    UNDER_REDIS_FAULTS,
+    UNDER_WORKER_FAULTS,
+    WITHOUT_FAULTS,
+    Planted,
+    copy_with_edits,
+    plant,
+    seconds_per_file,
+)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
-
-#: Time limit of a run that comes to its end, seconds.
-PATIENCE = 120
-
-
-def test_the_reference_if_redis_dies(data: Data) -> None:
-    graded = grade(REFERENCE, data, "redis", 1, PATIENCE)
-    assert graded.verdict.correct, graded
+#: These tests mostly wait for Redis to restart, so they run alongside the rest of the file.
+redis_group = pytest.mark.xdist_group("grader-redis-faults")
 
 
-@pytest.mark.parametrize("fault", ["slow", "stream"])
-def test_the_reference_in_the_older_shape(data: Data, tmp_path: Path, fault: str) -> None:
-    """Given only the files of that shape, and a Redis that asks for a password. Expect it to be
-    right beside a worker that is stopped, and if files come while workers run."""
-    older = tmp_path / "older"
-    shutil.copytree(REFERENCE, older)
-    for name in ("config.json", "client.py", "checkpoint.py"):
-        (older / name).unlink()
-    graded = grade(older, data, fault, 1, PATIENCE)
-    assert graded.verdict.correct, graded
-    assert graded.outcome.abandoned == (1 if fault == "stream" else 0)
+def correct_baseline(data: Data) -> BaselineChecker:
+    """Return a checker that has already seen a correct run without faults, to save running one."""
+    checker = BaselineChecker()
+    outcome = Outcome("", 1.0, counts=sum(data.expected.values(), Counter()), complete=True)
+    checker.judge(data.expected, "none", outcome, lambda doubled: outcome)
+    return checker
 
 
-@pytest.mark.parametrize("name", ["double-count", "not-atomic", *VARIANTS])
-def test_a_change_gets_its_result_and_cause(data: Data, tmp_path: Path, name: str) -> None:
-    """Expect one run to tell: faults hit in the middle of a commit, and not at random."""
-    expected = ALL[name].expected
-    fault = "redis" if name == "not-atomic" else expected.fault
-    graded = grade(plant(name, tmp_path), data, fault, 1, PATIENCE if name in VARIANTS else SECONDS)
-    assert graded.words
-    assert (graded.verdict.result, graded.words.result) == (expected.result, expected.words), graded
-    assert re.search(expected.cause, graded.verdict.cause), graded
-    if name == "two-steps":  # Redis is rolled back to just after each step of the commit
-        assert [note.split()[-1] for note in graded.outcome.broken] == ["FCALL", "EVAL"]
+@pytest.fixture
+def assert_verdict(environment, all_files, ten_files, tmp_path, monkeypatch):
+    """A function that grades a variant once, checks its verdicts, and returns the run."""
+
+    def assert_verdict(planted, *, data=None, timeout=120, measure_baseline=False):
+        sandbox = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", planted.sandbox_edits)
+        monkeypatch.setattr(bubblewrap, "CODE", sandbox)
+        data = data or (ten_files if planted.fault in NO_FAULTS else all_files)
+        measure_baseline = measure_baseline or planted.words != "correct"
+        baseline = BaselineChecker() if measure_baseline else correct_baseline(data)
+        submission = plant(planted, tmp_path / "submission")
+        run = grade(
+            submission, data, planted.fault, 1, timeout, environment=environment, own=baseline
+        )
+        details = f"{run.verdict}\n{run.words}\n{run.outcome.broken}\n{run.outcome.output}"
+        assert (run.verdict.result, run.words.result) == (planted.result, planted.words), details
+        assert re.search(planted.cause, run.verdict.cause), details
+        return run
+
+    return assert_verdict
+
+
+@pytest.mark.parametrize("name", WITHOUT_FAULTS)
+def test_verdict_without_faults(assert_verdict, name):
+    run = assert_verdict(WITHOUT_FAULTS[name])
+    assert not run.outcome.at_work
+    if name == "worker-raises":
+        assert 'File "/home/student/worker.py"' in run.outcome.traceback
+
+
+@pytest.mark.parametrize("name", UNDER_WORKER_FAULTS)
+def test_verdict_when_workers_crash_or_straggle(assert_verdict, name):
+    run = assert_verdict(UNDER_WORKER_FAULTS[name])
+    if name == "wrong-tokenizer":
+        assert re.match("Unlike [^.]* splits on any whitespace", run.words.cause)
+    if name == "reference-in-the-older-layout":
+        assert run.outcome.abandoned == 0
+
+
+@redis_group
+@pytest.mark.parametrize("name", UNDER_REDIS_FAULTS)
+def test_verdict_when_redis_is_killed(assert_verdict, name):
+    assert_verdict(UNDER_REDIS_FAULTS[name])
+
+
+@redis_group
+def test_redis_is_rolled_back_to_just_after_each_step_of_a_commit(assert_verdict):
+    run = assert_verdict(TWO_STEP_COMMIT)
+    assert [note.split()[-1] for note in run.outcome.broken] == ["FCALL", "EVAL"]
+
+
+def test_a_non_atomic_commit_fails_under_crashes_but_passes_the_words_test(assert_verdict):
+    planted = Planted("crash", "wrong", NOT_ATOMIC_CAUSE, edits=(PACED, NOT_ATOMIC))
+    assert_verdict(planted, measure_baseline=True)
+
+
+def test_the_reference_survives_a_killed_worker_during_a_stream(assert_verdict):
+    run = assert_verdict(Planted("stream", "correct", edits=(PACED,), deleted=OLDER_LAYOUT))
+    assert run.outcome.abandoned == 1
+
+
+def test_a_slow_but_correct_solution_is_inconclusive(assert_verdict, all_files):
+    planted = Planted(
+        "one-worker",
+        "unknown",
+        "^The run timed out after 2 s.* --timeout",
+        words="unknown",
+        edits=(seconds_per_file(1),),
+        # Treat the whole run as recent, however long a busy machine stalls it.
+        sandbox_edits=(("activity.py", "max(RECENT * seconds, RECENT_SECONDS)", "600"),),
+    )
+    assert_verdict(planted, data=all_files, timeout=2)

@@ -1,4 +1,4 @@
-"""The reference beside a Redis that comes back without what it had."""
+"""The reference solution recovers when Redis loses data."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from mrds import IN, MyRedis
 
 rds = MyRedis()
 rds.add_file("a")
-rds.rds.flushall()  # it has come back from an older checkpoint, while files are being added
+rds.rds.flushall()  # as if Redis had restarted from an older checkpoint
 rds.add_file("b")
 rds.is_pending()
 print(rds.rds.xlen(IN))

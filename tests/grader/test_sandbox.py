@@ -1,15 +1,10 @@
-"""One run of a submission gives an outcome, whatever the submission does.
-
-Their data is small, and most bring a client of their own: what is tested here is their host.
-"""
+"""The sandbox reports an outcome for every run, whatever the submission does."""
 
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
-import sys
-from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -17,104 +12,73 @@ import pytest
 from faultline.grader import bubblewrap
 from faultline.grader.sandbox import activity
 from faultline.grader.sandbox.redis_service import Entries
-from faultline.grader.sandbox.task import Outcome, Task
-from tests.grader.planted import REFERENCE
-from tests.machine import require_root
-from tests.netns import CHECKOUT, poll
+from faultline.grader.sandbox.task import Task
+from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
+from tests.netns import poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
 USER = 60574
-#: Seconds for what ends by itself, also on a busy machine.
-PATIENCE = 120.0
-LOAD = "        self.rds.function_load(LIBRARY.read_text(), replace=True)\n"
-
-
-@pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    """Make three files in folders of several depths. Each word is there as often as its length."""
-    require_root()
-    for path, text in {"a.txt": "one", "b/c.txt": "two one", "b/d/e.txt": "one two"}.items():
-        target = tmp_path / "data" / path
-        target.parent.mkdir(parents=True, exist_ok=True)
-        target.write_text(text)
-    return tmp_path
-
-
+FILES = {"a.txt": "one", "b/c.txt": "two one", "b/d/e.txt": "one two"}
 COUNTS = {"one": 3, "two": 2}
 
 
-def run(
-    folder: Path, *, seconds: float = PATIENCE, own_client: str = "", library: str = ""
-) -> Outcome:
-    """Run the submission in ``folder`` with one worker, or with a client of its own."""
-    submission = folder / "submission"
-    if own_client:
-        submission.mkdir()
-        (submission / "client.py").write_text(own_client)
-        (submission / "mylib.lua").write_text(library)
-    task = Task(
-        fault="one-worker",
-        data="/data/**/*.txt",
-        seconds=seconds,
-        user=USER,
-        memory=400 << 20,
-        processes=40,
-        disk=32 << 20,
-        seed=1,
-        keep_client=bool(own_client),
-    )
-    return bubblewrap.run(submission, folder / "data", task)
+@pytest.fixture
+def submission(tmp_path):
+    """The folder that `run` takes the submission from. It does not exist yet."""
+    return tmp_path / "submission"
 
 
-def change(folder: Path, changes: dict[str, tuple[str, str]]) -> Path:
-    """Copy the reference, with changes: {file: (what is there, what takes its place)}."""
-    submission = folder / "submission"
-    shutil.copytree(REFERENCE, submission)
-    for file, (there, instead) in changes.items():
-        text = (submission / file).read_text()
-        assert there in text, f"{file} has no {there!r} any more"
-        (submission / file).write_text(text.replace(there, instead))
-    return submission
+@pytest.fixture
+def run(environment, submission, tmp_path):
+    """A function that runs the submission on FILES with one worker, and returns the outcome."""
+    for path, text in FILES.items():
+        (tmp_path / "data" / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "data" / path).write_text(text)
+
+    def run(*, keep_client=False, memory_mb=400, disk_mb=32):
+        task = Task(
+            fault="one-worker",
+            data="/data/**/*.txt",
+            seconds=120,
+            user=USER,
+            memory=memory_mb << 20,
+            processes=40,
+            disk=disk_mb << 20,
+            seed=1,
+            keep_client=keep_client,
+        )
+        return bubblewrap.run(submission, tmp_path / "data", task, environment)
+
+    return run
 
 
-def test_editors_and_years(folder: Path) -> None:
-    """Given a solution of an early lab, without checkpoints, whose files have capitals and whose
-    library is in UTF-16; it counts into a set of its own name, and prints and logs more than its
-    host keeps. Expect it to be judged by its counts."""
-    loud = "entry, fields = item\n            for write in (print, logging.info):\n"
-    loud += "                for _ in range(60):\n                    write('x' * 1_000_000)"
-    submission = change(
-        folder,
-        {
-            "mrds.py": (LOAD, ""),
-            "config.json": ('"count"', '"wörter"'),
-            "worker.py": ("entry, fields = item", loud),
-        },
-    )
+def test_an_unconventional_submission_is_judged_by_its_counts(run, submission):
+    """It has capitalized file names, a UTF-16 library, a custom key and no checkpoint.py.
+
+    It also prints and logs more than the sandbox can store.
+    """
+    noisy = "entry, fields = item\n            for write in (print, logging.info):\n"
+    noisy += "                for _ in range(3):\n                    write('x' * 1_000_000)"
+    edits = [
+        NO_FUNCTION_LOAD,
+        ("config.json", '"count"', '"wörter"'),
+        ("worker.py", "entry, fields = item", noisy),
+    ]
+    copy_with_edits(REFERENCE, submission, [*edits, *NO_PANDAS])
     (submission / "checkpoint.py").unlink()
     library = submission / "mylib.lua"
     library.write_text(library.read_text(), encoding="utf-16")
     for name in ("mylib.lua", "worker.py", "mrds.py"):
         (submission / name).rename(submission / name.capitalize())
-    outcome = run(folder)
+    outcome = run(disk_mb=2)
     assert (outcome.ended, outcome.complete, outcome.counts) == ("", True, COUNTS), outcome
     assert "bytes omitted" in outcome.output
     assert len(outcome.output) < 10_000
 
 
-def test_a_worker_that_raises(folder: Path) -> None:
-    """Expect the run to end as soon as no worker is left, with the traceback."""
-    change(folder, {"worker.py": ("entry, fields = item", "raise ValueError(item)")})
-    outcome = run(folder)
-    assert outcome.ended.startswith("All workers exited"), outcome
-    assert 'File "/home/student/worker.py"' in outcome.traceback
-    assert "ValueError: (b'" in outcome.traceback
-
-
-def test_what_a_submission_stores(folder: Path) -> None:
-    """Given strange words and scores in a set of another name, where others expect a set and a
-    stream there are texts, and a library with a mistake. Expect all of that to be told."""
+def test_malformed_counts_and_a_broken_library_are_reported(run, submission):
+    """The client also uses shared memory and cpulimit, which the sandbox has to provide."""
     client = """
 import multiprocessing, os, time
 from multiprocessing.shared_memory import SharedMemory
@@ -123,7 +87,6 @@ from redis import Redis
 words = {b"\\xff\\0": 1, "half": 1.5, "endless": float("inf"), "x" * 10_000_000: 2}
 with multiprocessing.Pool(1) as pool, multiprocessing.Lock():  # these need a /dev/shm
     SharedMemory(create=True, size=1000).unlink()
-    busy = pool.apply_async(sum, [iter(int, 1)])
     worker = multiprocessing.active_children()[0].pid
     os.system(f"sudo cpulimit -p {worker} --limit 10 --background")
     while ") T " not in open(f"/proc/{worker}/stat").read():
@@ -131,11 +94,13 @@ with multiprocessing.Pool(1) as pool, multiprocessing.Lock():  # these need a /d
 redis = Redis()
 redis.pipeline().fcall("commit", 0).execute(raise_on_error=False)
 redis.zadd("total", words)
-redis.set("count", "no set")
-redis.set("files", "no stream")
+redis.set("count", "not a sorted set")
+redis.set("files", "not a stream")
 """
-    library = "#!lua name=mylib\nlocal x = = 1\n"
-    outcome = run(folder, own_client=client, library=library)
+    submission.mkdir()
+    (submission / "client.py").write_text(client)
+    (submission / "mylib.lua").write_text("#!lua name=mylib\nlocal x = = 1\n")
+    outcome = run(keep_client=True)
     assert "not an integer" in outcome.ended, outcome.output
     assert (outcome.complete, outcome.group) == (True, False)
     words = {"\udcff\0": 1, "half": 1, "endless": 1 << 53, "x" * 10_000_000: 2}
@@ -143,71 +108,52 @@ redis.set("files", "no stream")
     assert outcome.library_error.startswith("mylib.lua: Error compiling function: line 2: ")
 
 
-def test_an_endless_function(folder: Path) -> None:
-    """Given a function that never ends once it has written. Expect the run to end in time and to
-    name it."""
-    change(
-        folder,
-        {
-            "mylib.lua": (
-                "if redis.call('SADD', done, entry) == 1 then",
-                "redis.call('SADD', done, entry) while true do",
-            )
-        },
-    )
-    outcome = run(folder)
-    assert "stuck in the Lua function commit" in outcome.ended
-    assert not outcome.at_work
+def test_a_missing_starter_file_is_reported_with_the_line_that_imports_it(run, submission):
+    copy_with_edits(REFERENCE, submission, NO_PANDAS)
+    (submission / "base.py").unlink()
+    assert "Line 10 of worker.py imports base.py, which is missing" in run().ended
 
 
-def test_a_missing_file(folder: Path) -> None:
-    (change(folder, {}) / "base.py").unlink()
-    outcome = run(folder)
-    assert "Line 10 of worker.py imports base.py, which is missing" in outcome.ended
+def test_a_file_that_cannot_be_copied_is_reported(run, submission):
+    submission.mkdir()
+    os.mkfifo(submission / "pipe")
+    assert "Cannot copy pipe " in run().ended
 
 
-def test_memory_that_redis_uses(folder: Path) -> None:
-    client = """
+def test_redis_counts_towards_the_memory_limit(run, submission):
+    submission.mkdir()
+    (submission / "client.py").write_text("""
+import signal
 from redis import Redis
 
-while True:
-    Redis().rpush("list", "x" * 1_000_000)
-"""
-    outcome = run(folder, own_client=client)
-    assert "more than 400 MB of memory" in outcome.ended, outcome
-    assert outcome.memory > 400 << 20
+Redis().setrange("large", 150 << 20, "x")
+signal.pause()
+""")
+    outcome = run(keep_client=True, memory_mb=100)
+    assert "more than 100 MB of memory" in outcome.ended, outcome
+    assert outcome.memory > 100 << 20
 
 
-def test_the_serial_counts_find_the_same_files(folder: Path) -> None:
-    for command in (["serial.py"], ["parallel.py", "2"]):
-        program = [sys.executable, f"labs/{command[0]}", *command[1:], f"{folder}/data/**"]
-        printed = subprocess.check_output(program, cwd=CHECKOUT, text=True)
-        assert printed == "".join(f"{word}: {count}\n" for word, count in COUNTS.items())
-
-
-def test_signs_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given a process that waits and one that counts. Expect only the first to be given up."""
-    monkeypatch.setattr(activity, "QUIET_SECONDS", 3.0)
-    entries = Entries(1, 0, True, 0)
-    with (
-        subprocess.Popen(["sleep", "600"]) as waiting,
-        subprocess.Popen(["sh", "-c", "while :; do :; done"]) as counting,
-    ):
+@pytest.mark.parametrize(
+    ("command", "is_counting"),
+    [(["sleep", "600"], False), (["sh", "-c", "while :; do :; done"], True)],
+    ids=["idle", "busy"],
+)
+def test_only_a_process_that_uses_no_cpu_time_is_considered_stuck(
+    command, is_counting, monkeypatch
+):
+    now = 0.0
+    monkeypatch.setattr(activity, "time", SimpleNamespace(monotonic=lambda: now))
+    entries = Entries(pending=1, unread=0, group=True, claims=0)
+    with subprocess.Popen(command) as child:
         try:
-            process = psutil.Process(waiting.pid)
-            seen = activity.Activity(waiting.pid, 1, only_waits=False)
-            poll(lambda: seen.poll([process], entries, 0))
-            assert not seen.at_work
-            process = psutil.Process(counting.pid)
-            seen = activity.Activity(counting.pid, 1, only_waits=False)
-            poll(lambda: process.cpu_times().user > 2 * activity.COUNTING_SECONDS)
-            assert not seen.poll([process], entries, 0)
-            assert seen.at_work
+            process = psutil.Process(child.pid)
+            monitor = activity.Activity(child.pid, 1, only_waits=False)
+            assert not monitor.poll([], entries, 0)
+            if is_counting:
+                poll(lambda: process.cpu_times().user > activity.COUNTING_SECONDS)
+            now += activity.QUIET_SECONDS + 1
+            is_stuck = bool(monitor.poll([process], entries, 0))
+            assert (monitor.at_work, is_stuck) == (is_counting, not is_counting)
         finally:
-            waiting.kill()
-            counting.kill()
-
-
-def test_a_file_that_cannot_be_copied(folder: Path) -> None:
-    os.mkfifo(change(folder, {}) / "pipe")
-    assert "Cannot copy pipe " in run(folder).ended
+            child.kill()
