@@ -1,4 +1,4 @@
-"""A real browser that has no network but loopback, for the pages that commands write."""
+"""A real browser for the pages that commands produce. It can only reach 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from selenium import webdriver
 from tests.machine import skip
 from tests.netns import CHECKOUT, TestCluster, poll
 
-#: Of what Chromium might ask the network for by itself.
+#: Stop Chromium from using the network in the background.
 OFFLINE = (
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     "--disable-background-networking",
@@ -25,10 +25,18 @@ OFFLINE = (
     "--disable-sync",
     "--no-first-run",
 )
+#: Skip the parts of Chromium that no test uses. They take most of its start-up time.
+MINIMAL = (
+    "--disable-gpu",
+    "--disable-software-rasterizer",
+    "--disable-extensions",
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,InitialWebUI,"
+    "SpareRendererForSitePerProcess",
+)
+_BROWSER = pytest.StashKey[webdriver.Chrome]()
 
 
-@pytest.fixture
-def browser(tmp_path: Path) -> Iterator[webdriver.Chrome]:
+def _start() -> webdriver.Chrome:
     program, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if not program or not driver:
         skip("needs the Debian packages chromium and chromium-driver")
@@ -36,25 +44,34 @@ def browser(tmp_path: Path) -> Iterator[webdriver.Chrome]:
     options.binary_location = program
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     root = ["--no-sandbox"] if os.geteuid() == 0 else []
-    for argument in ("--headless=new", f"--user-data-dir={tmp_path}/profile", *OFFLINE, *root):
+    for argument in ("--headless=new", *OFFLINE, *MINIMAL, *root):
         options.add_argument(argument)
-    found = webdriver.Chrome(options, webdriver.ChromeService(driver))
-    found.get("about:blank")
-    found.get_log("browser")  # without a network, its start page complains
-    yield found
-    found.quit()
+    return webdriver.Chrome(options, webdriver.ChromeService(driver))
+
+
+@pytest.fixture
+def browser(pytestconfig: pytest.Config) -> Iterator[webdriver.Chrome]:
+    """A browser with a blank page and an empty log, shared by all tests in this process."""
+    # A session-scoped fixture would start one browser for each module that imports it.
+    if _BROWSER not in pytestconfig.stash:
+        pytestconfig.stash[_BROWSER] = _start()
+        pytestconfig.add_cleanup(pytestconfig.stash[_BROWSER].quit)
+    chrome = pytestconfig.stash[_BROWSER]
+    chrome.get_log("browser")  # reading the log clears it
+    yield chrome
+    chrome.get("about:blank")
 
 
 @contextmanager
 def dashboard(cluster: TestCluster, folder: Path) -> Iterator[str]:
-    """Yield what the command line of the browser that it opens has.
+    """Run `fab dashboard --open`, and yield the URL that it passes to the user's browser.
 
-    Expect it to end quietly when it is asked to, though a page is open.
+    Afterwards, check that Ctrl-C stops the dashboard cleanly, even while its page is open.
     """
     token, opened = folder / "token", folder / "opened"
     token.write_text("a+token/of some & length")
     command = cluster.command("dashboard", "--port", "0", "--open", "--token-file", str(token))
-    # webbrowser replaces %s by the page, and waits for this program
+    # A stand-in for the user's browser. The webbrowser module replaces %s with the URL.
     viewer = shlex.join(["sh", "-c", f'echo "$0" > {opened}.new; mv {opened}.new {opened}'])
     with subprocess.Popen(
         command,

@@ -1,4 +1,4 @@
-"""Tests that take minutes, and run where that is asked for."""
+"""Marks for tests that take minutes, and only run with FAULTLINE_LARGE=1."""
 
 from __future__ import annotations
 
@@ -15,5 +15,5 @@ large = pytest.mark.skipif(
 
 
 def each(every: int, values: Sequence[Any]) -> list[Any]:
-    """For `parametrize`: one of so many runs always, the others are large."""
+    """Return ``values`` for `parametrize`, with all but one in ``every`` marked as large."""
     return [v if n % every == 0 else pytest.param(v, marks=large) for n, v in enumerate(values)]

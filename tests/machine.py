@@ -1,4 +1,4 @@
-"""Probes of what this machine lets tests do. Tests that need more are skipped, with the reason."""
+"""Skip the tests that this machine cannot run, and say why."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from provision.connect import placement
 
 
 def skip(reason: str) -> NoReturn:
-    """Skip a test; fail it with FAULTLINE_SKIP=no, on a machine that should have everything."""
+    """Skip the test, or fail it if FAULTLINE_SKIP=no says that this machine should run them all."""
     if os.environ.get("FAULTLINE_SKIP") == "no":
         pytest.fail(reason)
     pytest.skip(reason, allow_module_level=True)
 
 
 @cache
-def against_namespaces() -> str:
-    """Return why this process cannot make hosts in namespaces, with users of their own; or ""."""
+def namespace_problem() -> str:
+    """Return why this process cannot create users and network namespaces, or "" if it can."""
     if os.geteuid() != 0 or own_namespaces.is_only_user():
         return "needs root"
     reason = placement.namespace_problem() or (
@@ -35,20 +35,20 @@ def against_namespaces() -> str:
 
 
 def require_root() -> None:
-    """Skip unless root can make clusters of namespaces here."""
-    if reason := against_namespaces():
+    """Skip the test unless it runs as root and can create network namespaces."""
+    if reason := namespace_problem():
         skip(reason)
 
 
 def require_disks() -> None:
-    """Skip unless hosts can have disks of their own here."""
+    """Skip the test unless hosts can have their own disks on loop devices."""
     require_root()
     if not os.path.exists("/dev/loop-control"):
         skip("needs loop devices")
 
 
 def hdrh() -> ModuleType:
-    """Return the reference for percentiles. Without it the test, or its whole file, is skipped."""
+    """Import HdrHistogram, our reference for percentiles. Skip the test or module without it."""
     if not find_spec("hdrh"):
         skip("needs hdrhistogram, which cannot be installed without a C compiler")
     return import_module("hdrh.histogram")
@@ -58,6 +58,6 @@ def needs_program(name: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(not shutil.which(name), reason=f"{name} is not installed")
 
 
-#: Marks for tests that run as an ordinary user too, but for this one.
+#: Marks for the few tests in a file that an ordinary user cannot run.
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-needs_namespaces = pytest.mark.skipif(bool(against_namespaces()), reason=against_namespaces())
+needs_namespaces = pytest.mark.skipif(bool(namespace_problem()), reason=namespace_problem())

@@ -1,4 +1,4 @@
-"""Who may ask the dashboard, and who may not."""
+"""Which requests the dashboard accepts, and which commands it runs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PAGE = {"host": "127.0.0.1:8787"}
 
 
 @pytest.mark.parametrize(
-    ("given", "headers", "why"),
+    ("given", "headers", "reason"),
     [
         (TOKEN, PAGE, ""),
         (TOKEN, PAGE | {"origin": "http://127.0.0.1:8787"}, ""),
@@ -22,19 +22,21 @@ PAGE = {"host": "127.0.0.1:8787"}
         (TOKEN, PAGE | {"origin": "http://evil.example"}, "Cross-origin"),
         (TOKEN, PAGE | {"origin": "http://127.0.0.1:9999"}, "Cross-origin"),
         (TOKEN, PAGE | {"origin": "null"}, "Cross-origin"),
-        # A website whose name leads to 127.0.0.1
+        # DNS rebinding: a website whose name resolves to 127.0.0.1.
         (TOKEN, {"host": "evil.example:8787"}, "127.0.0.1"),
         (TOKEN, {}, "127.0.0.1"),
     ],
 )
-def test_who_may_ask(given: str, headers: dict[str, str], why: str) -> None:
-    said = refusal(TOKEN, given, headers)
-    assert why in said
-    assert bool(said) == bool(why)
+def test_a_request_needs_the_token_and_a_local_origin(
+    given: str, headers: dict[str, str], reason: str
+) -> None:
+    message = refusal(TOKEN, given, headers)
+    assert reason in message
+    assert bool(message) == bool(reason)
 
 
 @pytest.mark.parametrize(
-    ("typed", "runs"),
+    ("typed", "expected"),
     [
         ("heal", ["heal"]),
         ("partition --isolate h1 --for 60", ["partition", "--isolate=h1", "--for=60"]),
@@ -50,9 +52,11 @@ def test_who_may_ask(given: str, headers: dict[str, str], why: str) -> None:
         ("", None),
     ],
 )
-def test_the_page_runs_one_command_with_its_own_options(typed: str, runs: list[str] | None) -> None:
-    if runs is None:
+def test_the_page_can_only_run_a_single_allowed_command(
+    typed: str, expected: list[str] | None
+) -> None:
+    if expected is None:
         with pytest.raises(UsageError):
             allowed(typed.split())
     else:
-        assert sorted(allowed(typed.split())) == sorted(runs)
+        assert sorted(allowed(typed.split())) == sorted(expected)

@@ -1,4 +1,4 @@
-"""The metrics: read as Prometheus reads them, named as it wants them, and asked for by Grafana."""
+"""The dashboard's Prometheus metrics, and the Grafana panels that use them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ STATUS = {
 }
 
 
-def test_what_is_told() -> None:
+def test_the_status_is_exported_as_metrics() -> None:
     lines = metrics.text(lambda: STATUS).decode().splitlines()
     for line in (
         'faultline_host_up{host="h2"} 0.0',
@@ -44,9 +44,11 @@ def test_what_is_told() -> None:
     assert not any('state="total"' in line or 'percentile="99"' in line for line in lines)
 
 
-def test_they_are_as_prometheus_wants_them() -> None:
-    """Expect what `promtool check metrics` asks for: text that can be read, each metric once and
-    explained, base units, and `_total` at the end of all counters and of nothing else."""
+def test_the_metrics_follow_the_prometheus_conventions() -> None:
+    """These are the rules of `promtool check metrics`.
+
+    Each metric is unique, has help text and uses base units. Only counters end in `_total`.
+    """
     families = list(text_string_to_metric_families(metrics.text(lambda: STATUS).decode()))
     assert len({family.name for family in families}) == len(families) > 5
     for family in families:
@@ -62,8 +64,10 @@ def test_they_are_as_prometheus_wants_them() -> None:
         assert len(set(labels)) == len(labels)
 
 
-def test_panels_ask_for_what_there_is() -> None:
-    told = set(re.findall(r"^# TYPE (\w+)", metrics.text(lambda: STATUS).decode(), re.MULTILINE))
+def test_the_grafana_panels_only_query_metrics_that_exist() -> None:
+    exported = set(
+        re.findall(r"^# TYPE (\w+)", metrics.text(lambda: STATUS).decode(), re.MULTILINE)
+    )
     panels = json.loads((CHECKOUT / "faultline/dashboard/grafana.json").read_text())["panels"]
-    asked = {re.search(r"(faultline|redis)_\w+", panel["targets"][0]["expr"]) for panel in panels}
-    assert {found[0] for found in asked if found} <= told
+    queried = {re.search(r"(faultline|redis)_\w+", panel["targets"][0]["expr"]) for panel in panels}
+    assert {found[0] for found in queried if found} <= exported

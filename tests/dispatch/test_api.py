@@ -1,4 +1,4 @@
-"""`faultline.Cluster` in a program: its server, and sockets in a host's network."""
+"""`faultline.Cluster`: entering a host's network, and the fork server that runs its commands."""
 
 from __future__ import annotations
 
@@ -24,34 +24,33 @@ pytestmark = needs_namespaces
 
 
 @pytest.fixture
-def written(tmp_path: Path) -> TestCluster:
-    """A cluster that is not provisioned."""
+def unprovisioned(tmp_path: Path) -> TestCluster:
     hosts = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in (1, 2)]
     cluster = {"name": unique_name(), "connection": "netns"}
     return write_inventory(tmp_path / "own.toml", {"cluster": cluster, "hosts": hosts})
 
 
-@pytest.fixture
-def cluster(written: TestCluster) -> Iterator[faultline.Cluster]:
-    """A cluster with the network of h1 alone."""
-    name = written.inventory.namespace(written.inventory.host("h1"))
+@pytest.fixture(params=["root", "ordinary user"])
+def cluster(
+    unprovisioned: TestCluster, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[faultline.Cluster]:
+    """A cluster in which only h1's network namespace exists.
+
+    `inside` works differently for an ordinary user, whose threads cannot leave a host's namespace.
+    """
+    monkeypatch.setattr(own_namespaces, "is_only_user", lambda: request.param != "root")
+    name = unprovisioned.inventory.namespace(unprovisioned.inventory.host("h1"))
     subprocess.run(["ip", "netns", "add", name], check=True)
     subprocess.run(["ip", "-n", name, "link", "set", "lo", "up"], check=True)
-    yield faultline.Cluster(written.path)
+    yield faultline.Cluster(unprovisioned.path)
     subprocess.run(["ip", "netns", "delete", name], check=True)
 
 
-@pytest.mark.parametrize("only_user", [False, True])
-def test_sockets_made_inside_a_host_stay_there(
-    cluster: faultline.Cluster, only_user: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As root, and as an ordinary user, whose thread could not return from the host."""
-    monkeypatch.setattr(own_namespaces, "is_only_user", lambda: only_user)
+def test_a_socket_created_inside_a_host_can_be_used_from_any_thread(cluster):
     home = os.readlink("/proc/thread-self/ns/net")
     with cluster.inside("h1"), cluster.inside("h1"):
         server = socket.create_server(("127.0.0.1", 0))
     assert os.readlink("/proc/thread-self/ns/net") == home
-    # Given a server of h1; if another thread serves there, expect a client of h1 to reach it
     answering = threading.Thread(target=lambda: server.accept()[0].sendall(b"h1"))
     answering.start()
     with cluster.inside("h1"):
@@ -61,13 +60,15 @@ def test_sockets_made_inside_a_host_stay_there(
     client.close()
     server.close()
 
-    # If another thread starts in the block, expect it to be there too, also after the block
+
+def test_a_thread_started_inside_a_host_uses_its_network(cluster):
     with cluster.inside("h1"), ThreadPoolExecutor(1) as inherits:
         inherits.submit(int).result()
         made = inherits.submit(socket.socket)
     assert host_network.socket_network(made.result()) != os.stat("/proc/self/ns/net").st_ino
 
-    # If a host's name is used in the block, expect it to resolve, also in asyncio's threads
+
+def test_host_names_resolve_inside_a_host(cluster):
     async def resolve() -> object:
         return (await asyncio.get_running_loop().getaddrinfo("h2", 7000))[0][4]
 
@@ -79,26 +80,33 @@ def test_sockets_made_inside_a_host_stay_there(
     with pytest.raises(socket.gaierror):
         socket.getaddrinfo("h2", 7000, flags=socket.AI_NUMERICHOST)
 
-    # If a block raises, expect the thread to be back; if a host is not there, expect a remedy
+
+def test_inside_is_refused_in_a_coroutine(cluster):
     async def coroutine() -> None:
         with cluster.inside("h1"):
             pass
 
     with pytest.raises(faultline.Error, match="loop inside the block"):
         asyncio.run(coroutine())
+
+
+def test_an_exception_restores_the_original_network(cluster):
+    home = os.readlink("/proc/thread-self/ns/net")
     with pytest.raises(ZeroDivisionError), cluster.inside("h1"):
         raise ZeroDivisionError
     assert os.readlink("/proc/thread-self/ns/net") == home
+
+
+def test_inside_explains_why_a_host_is_unavailable(cluster):
     for host, reason in {"h2": "fab provision", "h9": "'h9'.* h1, h2"}.items():
         with pytest.raises(faultline.Error, match=reason), cluster.inside(host):
             pass
 
 
-def test_the_server_ends_with_its_program(written: TestCluster) -> None:
-    """Given a program and a fork of it that both ran commands; if they are killed, expect no
-    process to stay."""
+def test_the_fork_server_exits_when_its_program_is_killed(unprovisioned: TestCluster) -> None:
+    """The program also forks, and its child starts a second server."""
     program = (
-        f"import faultline, os, signal\ncluster = faultline.Cluster({str(written.path)!r})\n"
+        f"import faultline, os, signal\ncluster = faultline.Cluster({str(unprovisioned.path)!r})\n"
         "assert cluster.runs()['runs'] == []\n"
         "if child := os.fork():\n    os.waitpid(child, 0)\n"
         "assert cluster.runs()['runs'] == []\nos.kill(os.getpid(), signal.SIGKILL)\n"
@@ -108,23 +116,23 @@ def test_the_server_ends_with_its_program(written: TestCluster) -> None:
     words = [sys.executable, "-c", program]
     done = subprocess.run(words, env=environment, cwd=CHECKOUT, check=False)
     assert done.returncode == -9
-    poll(lambda: not marked(mark))
+    poll(lambda: not processes_with(mark))
 
 
-def test_a_command_that_takes_too_long_is_ended(written: TestCluster) -> None:
+def test_a_command_that_times_out_is_killed(unprovisioned: TestCluster) -> None:
     mark = f"FAULTLINE_MARK={unique_name()}"
-    cluster = faultline.Cluster(written.path)
+    cluster = faultline.Cluster(unprovisioned.path)
     with pytest.raises(faultline.Error, match="timed out after 2 s"):
         cluster.run("exec", f"exec env {mark} sleep 1000", timeout=2)
-    poll(lambda: not marked(mark))
+    poll(lambda: not processes_with(mark))
 
 
-def marked(text: str) -> list[str]:
-    """The processes with this text in their environment."""
+def processes_with(text: str) -> list[str]:
+    """Return the PIDs of the processes that have this text in their environment."""
     found = []
     for file in Path("/proc").glob("[0-9]*/environ"):
         try:
             found += [file.parent.name] if text.encode() in file.read_bytes() else []
-        except OSError:  # it has ended
+        except OSError:  # the process has exited
             continue
     return found

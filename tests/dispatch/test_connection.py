@@ -1,15 +1,17 @@
-"""A user's own Fabric tasks, and `Cluster.connection`, on each kind of host."""
+"""Custom Fabric tasks and `Cluster.connection`, on each kind of host."""
 
 from __future__ import annotations
 
 import io
 import os
 import secrets
+import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import psutil
 import pytest
@@ -18,7 +20,8 @@ from invoke import CommandTimedOut, Responder, UnexpectedExit
 
 import faultline
 from faultline.dispatch.connection import Connection
-from faultline.dispatch.temporary_cluster import write_inventory
+from provision.host import namespaces
+from tests import forked
 from tests.machine import needs_namespaces
 from tests.netns import (
     CHECKOUT,
@@ -29,6 +32,7 @@ from tests.netns import (
     poll,
     ssh_cluster,
     unique_name,
+    write_inventory,
 )
 
 pytestmark = pytest.mark.cluster
@@ -44,6 +48,7 @@ def where(c, word="in"):
 def second(c, command):
     c.run(command)
 '''
+IDLE_PROGRAM = {"name": "idle", "command": "sleep 600"}
 WITHOUT_ROOT = """
 import faultline, io, os
 cluster = faultline.Cluster()
@@ -61,19 +66,28 @@ finally:
 def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[TestCluster]:
-    """Hosts h1 and h2, and h3, which is not provisioned. A fabfile with TASKS is beside them."""
+    """A cluster with hosts h1 and h2, next to a fabfile that defines TASKS.
+
+    A connection only needs a host's network, directory and Python, so the fixture creates just
+    those. The last test in this file uses a fully provisioned host.
+    """
     folder = tmp_path_factory.mktemp(request.param)
     (folder / "fabfile.py").write_text((CHECKOUT / "fabfile.py").read_text() + TASKS)
     make = ssh_cluster if request.param == "ssh" else netns_cluster
-    with make(folder, workers={"per_host": 1}) as cluster:
+    with make(folder, hosts=2) as cluster:
         cluster.edit(lambda it: it["cluster"].update(connection=request.param))
-        cluster.fab("provision", "--limit", "h1,h2")
+        if request.param == "netns":
+            namespaces.create(cluster.inventory, cluster.inventory.hosts)
+        for host in map(cluster.folder, ("h1", "h2")):
+            (host / "etc").mkdir(parents=True)
+            (host / "env").symlink_to(sys.prefix)
         yield cluster
+        shutil.rmtree(cluster.folder("h1").parent)
 
 
 @pytest.fixture
 def c(cluster: TestCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
-    monkeypatch.setattr("sys.stdin", io.StringIO())  # Fabric reads it, which pytest's refuses
+    monkeypatch.setattr("sys.stdin", io.StringIO())  # Fabric reads stdin, which pytest forbids
     with faultline.Cluster(cluster.path).connection("h1") as connection:
         yield connection
 
@@ -90,45 +104,60 @@ def start(cluster: TestCluster, *words: str | Path) -> subprocess.Popen[str]:
     )
 
 
-def typed(cluster: TestCluster, *words: str | Path, code: int = 0) -> str:
-    process = start(cluster, *words)
-    printed = process.communicate(timeout=SECONDS)[0]
-    assert process.returncode == code, printed
-    return printed
+def fab(cluster: TestCluster, *words: str, code: int = 0) -> str:
+    """Run `fab` with the fabfile next to the cluster's inventory, and return all its output."""
+    with mock.patch.dict(os.environ, FAULTLINE_INVENTORY=str(cluster.path)):
+        done = forked.run([str(FAB), *words], cluster.path.parent, SECONDS)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
 
 
-def endless() -> list[str]:
+def unique_sleep() -> list[str]:
+    """Return a long-running command that `is_running` can tell apart from all others."""
     return ["sleep", f"600.{secrets.randbelow(10**9)}"]
 
 
-def runs(words: list[str]) -> bool:
+def is_running(words: list[str]) -> bool:
     return any(process.info["cmdline"] == words for process in psutil.process_iter(["cmdline"]))
 
 
-def test_fab_runs_a_task_on_hosts(cluster: TestCluster) -> None:
-    assert typed(cluster, FAB, "-H", "h1,h2", "where", "--word=-") == "h1 - h1\nh2 - h2\n"
-    assert typed(cluster, FAB, "second", "basename $PWD; exit 7", code=7) == "h2\n"
-    program = FAB.with_name("faultline")
-    assert typed(cluster, program, "-H", "h2,h1", "--", "basename", "$PWD") == "h2\nh1\n"
-    # If one name is wrong, expect the task to run nowhere
-    refusal = typed(cluster, FAB, "-H", "h1,db", "where", code=2)
+def test_fab_runs_a_custom_task_on_the_chosen_hosts(cluster: TestCluster) -> None:
+    assert fab(cluster, "-H", "h1,h2", "where", "--word=-") == "h1 - h1\nh2 - h2\n"
+    assert fab(cluster, "second", "basename $PWD; exit 7", code=7) == "h2\n"
+
+
+def test_the_faultline_program_runs_a_shell_command_on_hosts(cluster: TestCluster) -> None:
+    with start(cluster, FAB.with_name("faultline"), "-H", "h2,h1", "--", "basename", "$PWD") as run:
+        assert (run.communicate()[0], run.returncode) == ("h2\nh1\n", 0)
+
+
+def test_a_task_runs_nowhere_if_one_host_name_is_wrong(cluster: TestCluster) -> None:
+    refusal = fab(cluster, "-H", "h1,db", "where", code=2)
     assert f'no host "db" in {cluster.path}' in refusal
-    assert refusal.endswith("h1, h2, h3.\n")
+    assert refusal.endswith("h1, h2.\n")
     assert refusal.count("\n") == 1
-    assert "fab provision" in typed(cluster, FAB, "where", "-H", "h3", code=2)
 
 
-def test_own_tasks_are_listed_and_cannot_replace_ours(tmp_path: Path) -> None:
+def test_a_task_on_an_unprovisioned_host_suggests_provisioning(cluster: TestCluster) -> None:
+    environment = cluster.folder("h2") / "env"
+    environment.unlink()
+    try:
+        assert "fab provision" in fab(cluster, "where", "-H", "h2", code=2)
+    finally:
+        environment.symlink_to(sys.prefix)
+
+
+def test_custom_tasks_are_listed_and_cannot_replace_built_in_commands(tmp_path: Path) -> None:
     fabfile, nowhere = tmp_path / "fabfile.py", TestCluster(tmp_path / "none.toml")
     fabfile.write_text((CHECKOUT / "fabfile.py").read_text() + TASKS)
-    assert typed(nowhere, FAB, "-l").endswith("  second\n  where           Say where.\n")
-    assert "--word" in typed(nowhere, FAB, "--help", "where")
-    assert "--command" in typed(nowhere, FAB, "second", "--help")
+    assert fab(nowhere, "-l").endswith("  second\n  where           Say where.\n")
+    assert "--word" in fab(nowhere, "--help", "where")
+    assert "--command" in fab(nowhere, "second", "--help")
     fabfile.write_text(fabfile.read_text().replace("second", "status"))
-    assert "Rename your task" in typed(nowhere, FAB, "status", code=2)
+    assert "Rename your task" in fab(nowhere, "status", code=2)
 
 
-def test_options_of_run(cluster: TestCluster, c: Connection) -> None:
+def test_run_supports_fabrics_options(cluster: TestCluster, c: Connection) -> None:
     with c.cd("etc"), c.prefix("A=1"), pytest.raises(UnexpectedExit) as failed:
         c.run("pwd; echo $A$B >&2; exit 3", env={"B": "2"})
     result = failed.value.result
@@ -149,7 +178,9 @@ def test_options_of_run(cluster: TestCluster, c: Connection) -> None:
     assert len(networks) == (1 if cluster.inventory.cluster.connection == "loopback" else 2)
 
 
-def test_put_and_get(cluster: TestCluster, c: Connection, tmp_path: Path) -> None:
+def test_put_and_get_preserve_contents_and_mode(
+    cluster: TestCluster, c: Connection, tmp_path: Path
+) -> None:
     file = tmp_path / "it's bytes"
     file.write_bytes(bytes(range(256)) * 1000)
     file.chmod(0o750)
@@ -161,26 +192,28 @@ def test_put_and_get(cluster: TestCluster, c: Connection, tmp_path: Path) -> Non
         c.get("none", io.BytesIO())
 
 
-def test_a_command_ends_with_its_caller(cluster: TestCluster, c: Connection) -> None:
-    sleep = endless()
-    line = f"{' '.join(sleep)} & true"  # the shell ends, and its child keeps the output open
+def test_a_command_is_killed_when_its_caller_stops_waiting(
+    cluster: TestCluster, c: Connection
+) -> None:
+    sleep = unique_sleep()
+    line = f"{' '.join(sleep)} & true"  # the shell exits, but its child keeps stdout open
     for number, code in ((signal.SIGINT, 130), (signal.SIGKILL, -9)):
-        with start(cluster, FAB, "second", line) as fab:
-            poll(lambda: runs(sleep))
-            fab.send_signal(number)
-            assert fab.wait(SECONDS) == code
-        poll(lambda: not runs(sleep))
+        with start(cluster, FAB, "second", line) as caller:
+            poll(lambda: is_running(sleep))
+            caller.send_signal(number)
+            assert caller.wait(SECONDS) == code
+        poll(lambda: not is_running(sleep))
     with pytest.raises(CommandTimedOut):
         c.run(line, timeout=0.5)
-    poll(lambda: not runs(sleep))
-    with c:  # closing the terminal is not enough to end this command
+    poll(lambda: not is_running(sleep))
+    with c:  # this command would survive if only its terminal were closed
         c.run(f"trap '' HUP; {' '.join(sleep)}", pty=True, asynchronous=True)
-        poll(lambda: runs(sleep))
-    poll(lambda: not runs(sleep))
+        poll(lambda: is_running(sleep))
+    poll(lambda: not is_running(sleep))
 
 
-def test_a_caller_that_cannot_see_exit_codes_is_refused(c: Connection) -> None:
-    # If SIGCHLD is ignored, expect an error instead of exit code 0
+def test_run_is_refused_if_sigchld_is_ignored(c: Connection) -> None:
+    """Every command would seem to exit with code 0."""
     previous = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:
         with pytest.raises(faultline.Error, match="SIGCHLD"):
@@ -190,9 +223,12 @@ def test_a_caller_that_cannot_see_exit_codes_is_refused(c: Connection) -> None:
 
 
 @needs_namespaces
-def test_without_root_the_program_stays_outside(tmp_path: Path) -> None:
-    # Given a program that is user 1000 to the kernel, and can still read the checkout
+def test_without_root_only_the_command_enters_the_hosts_namespaces(tmp_path: Path) -> None:
+    # The program runs as user 1000 in a user namespace, so it can still read the checkout.
     user = ("unshare", "--map-user=1000", "--map-group=1000", "env", f"XDG_DATA_HOME={tmp_path}")
-    write_inventory(tmp_path / "own.toml", unique_name(), {}, hosts=1)
-    cluster = TestCluster(tmp_path / "own.toml")
-    assert typed(cluster, *user, sys.executable, "-c", WITHOUT_ROOT) == "True 1000\n"
+    # The word count is turned off, because a connection does not need it.
+    settings = {"cluster": {"name": unique_name(), "counting": False}, "programs": [IDLE_PROGRAM]}
+    hosts = [{"name": "h1", "address": "198.18.0.1"}]
+    cluster = write_inventory(tmp_path / "own.toml", settings | {"hosts": hosts})
+    with start(cluster, *user, sys.executable, "-c", WITHOUT_ROOT) as program:
+        assert (program.communicate()[0], program.returncode) == ("True 1000\n", 0)

@@ -1,4 +1,4 @@
-"""Commands as declared: each hands its options to a function that takes them, and types them."""
+"""Every command accepts the options that it declares, and the Python API is typed."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ import fabfile
 from tests.netns import CHECKOUT
 
 TASKS = dict(fabfile.namespace.tasks)
-del TASKS["experiments"]  # nothing can be wrong with it
+del TASKS["experiments"]  # it has no options, so it cannot fail
 
 
 @pytest.mark.parametrize("name", sorted(TASKS))
-def test_a_command_takes_the_options_of_its_task(
+def test_a_command_accepts_the_defaults_of_all_its_options(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    # Given an inventory that does not exist, or no number of runs; if a task runs with its defaults
+    """A missing inventory or an invalid --runs stops the command before it does any work."""
     task = TASKS[name]
     missing = {"inventory": str(tmp_path / "none.toml"), "runs": "none", "json": True}
     options = inspect.signature(task.body).parameters
@@ -32,7 +32,6 @@ def test_a_command_takes_the_options_of_its_task(
             given[option.name] = option.default
     with pytest.raises(Exit) as ended:
         task.body(None, **given)
-    # Expect just that to be wrong
     assert ended.value.code == 2
     out, err = capsys.readouterr()
     reasons = ("none.toml does not exist", "Specify --host", "--app is missing", "--runs")
@@ -40,8 +39,8 @@ def test_a_command_takes_the_options_of_its_task(
     assert json.loads(out)["error"]["kind"] in ("inventory", "usage")
 
 
-def test_types_of_the_python_api(tmp_path: Path) -> None:
-    # Given a program with right calls, one with a misspelt option, and six with a misspelt key
+def test_mypy_finds_misspelled_options_and_result_keys(tmp_path: Path) -> None:
+    # Lines 1 to 3 are correct. Line 4 misspells an option, and the other six misspell a key.
     six = ("provision", "start_job", "slow_worker", "partition", "heal", "read_repair")
     program = tmp_path / "program.py"
     program.write_text(
@@ -51,8 +50,7 @@ def test_types_of_the_python_api(tmp_path: Path) -> None:
         "faultline.Cluster().slow_worker(hots='h1')\n"
         + "".join(f"faultline.Cluster().{name}()['hots']\n" for name in six)
     )
-    # Expect the type checker to find the latter, and nothing else
-    options = ("--config-file", str(CHECKOUT / "pyproject.toml"), "--follow-imports=silent")
-    found, errors, _ = mypy.run([*options, str(program)])
+    # With exactly the project's settings, mypy reuses the cache that scripts/test has just filled.
+    found, errors, _ = mypy.run(["--config-file", str(CHECKOUT / "pyproject.toml"), str(program)])
     assert errors == ""
     assert re.findall(r"program.py:(\d+): error", found) == [*map(str, range(4, 11))], found

@@ -62,7 +62,7 @@ def test_an_existing_job_refuses_other_settings(
         require_same(job_request(inventory, inputs, name="j", **options), SPEC)
 
 
-def test_a_job_of_plain_text_has_no_column(inventory: Inventory) -> None:
+def test_an_existing_plain_text_job_refuses_the_column_option(inventory: Inventory) -> None:
     with pytest.raises(JobError, match="no --column"):
         require_same(job_request(inventory, [], name="j", column="text"), SPEC)
 
@@ -113,7 +113,7 @@ def test_harmless_options_without_effect_get_a_warning(
     assert [warning.split()[1] for warning in listener.warnings] == ignored.split()
 
 
-def test_repeated_kills_cannot_be_ended_for_the_primary_alone() -> None:
+def test_kill_redis_refuses_off_together_with_primary() -> None:
     with pytest.raises(UsageError, match="--off and --primary"):
         COMMANDS["kill-redis"].run(None, {"off": True, "primary": True}, Listener())
 
@@ -127,7 +127,7 @@ def test_repeated_kills_cannot_be_ended_for_the_primary_alone() -> None:
         "--workload none --input /a",
     ],
 )
-def test_chaos_refuses_options_that_it_cannot_follow(
+def test_chaos_refuses_options_that_conflict(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, options: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)

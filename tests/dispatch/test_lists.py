@@ -1,4 +1,4 @@
-"""A value in Python means what it says, or is refused before anything runs."""
+"""Python values for options are either converted faithfully or refused up front."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ from tests.netns import unique_name
         ("start-job", "input", iter([Path("a,b"), "c"]), ["a,b", "c"]),
     ],
 )
-def test_every_item_counts(command: str, option: str, value: Any, plain: Any) -> None:
+def test_python_values_are_converted_to_plain_options(
+    command: str, option: str, value: Any, plain: Any
+) -> None:
     assert COMMANDS[command].checked({option: value}) == {option: plain}
 
 
@@ -42,7 +44,7 @@ def test_every_item_counts(command: str, option: str, value: Any, plain: Any) ->
         ("top", {"limt": 1}, "option: limt.* job, limit"),
     ],
 )
-def test_a_value_that_would_mean_something_else_is_refused(
+def test_an_ambiguous_or_invalid_value_is_refused(
     command: str, options: dict[str, Any], reason: str, tmp_path: Path
 ) -> None:
     inventory = tmp_path / "inventory.toml"

@@ -1,4 +1,4 @@
-"""Options as typed in: the values they stand for, and messages that say what is allowed."""
+"""Parsing option values, and the messages for invalid ones."""
 
 from __future__ import annotations
 
@@ -46,23 +46,23 @@ def inventory(folder: Path, job: str, redis: str = "") -> Inventory:
         ("1GiB", 1 << 30),
     ],
 )
-def test_split_size(typed: str, value: int | str) -> None:
+def test_split_size_accepts_units(typed: str, value: int | str) -> None:
     assert option_values.SPLIT_SIZE.option("--split-size", typed) == value
 
 
 @pytest.mark.parametrize("typed", ["0", "0MB", "-1", "1.5MB", "8TB", "MB", "", "auto ", "8MB x"])
-def test_split_size_refused(typed: str) -> None:
+def test_an_invalid_split_size_is_refused(typed: str) -> None:
     with pytest.raises(UsageError, match=r"--split-size .*auto.* size between 1B.*got '"):
         option_values.SPLIT_SIZE.option("--split-size", typed)
 
 
 @pytest.mark.parametrize(("typed", "value"), [("0", 0), ("25", 25)])
-def test_rows(typed: str, value: int) -> None:
+def test_limit_accepts_non_negative_integers(typed: str, value: int) -> None:
     assert option_values.ROWS.option("--limit", typed) == value
 
 
 @pytest.mark.parametrize("typed", ["-1", "1.5", "ten", "", "1e3", "+1", "²"])
-def test_rows_refused(typed: str) -> None:
+def test_an_invalid_limit_is_refused(typed: str) -> None:
     with pytest.raises(UsageError, match=r"--limit .*integer of at least 0, got '"):
         option_values.ROWS.option("--limit", typed)
 
@@ -71,17 +71,17 @@ def test_rows_refused(typed: str) -> None:
     ("typed", "value"),
     [("2", 2.0), ("0.5", 0.5), ("1e1", 10.0), ("2s", 2.0), ("500ms", 0.5), ("1.5m", 90.0)],
 )
-def test_every(typed: str, value: float) -> None:
+def test_an_interval_accepts_units(typed: str, value: float) -> None:
     assert option_values.EVERY.option("--every", typed) == value
 
 
 @pytest.mark.parametrize("typed", ["0", "-1", "inf", "nan", "soon", "", "1w", "1 h 2 m"])
-def test_every_refused(typed: str) -> None:
+def test_an_invalid_interval_is_refused(typed: str) -> None:
     with pytest.raises(UsageError, match=r"--every .*between 10ms and 24h.*got '"):
         option_values.EVERY.option("--every", typed)
 
 
-def test_words() -> None:
+def test_tokenizer_and_publish_accept_only_known_keywords() -> None:
     assert option_values.TOKENIZER.option("--tokenizer", "tweets-csv") == "tweets-csv"
     assert option_values.PUBLISH.option("--publish", "all") == 0
     assert (
@@ -94,21 +94,22 @@ def test_words() -> None:
 
 
 @pytest.mark.parametrize(("written", "value"), [('"auto"', "auto"), ("123", 123)])
-def test_split_size_left_out_is_the_inventorys(
+def test_split_size_defaults_to_the_inventory_setting(
     written: str, value: int | str, tmp_path: Path
 ) -> None:
     request = job_request(inventory(tmp_path, f"split_size = {written}"), ["/x/*"])
     assert request.split_size == value
 
 
-def test_a_default_that_is_not_allowed_is_refused_as_well(tmp_path: Path) -> None:
-    """Given an inventory that names a tokenizer there is not. Expect it to be found out here."""
+def test_an_invalid_default_in_the_inventory_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"--tokenizer .*'unheard-of'"):
         job_request(inventory(tmp_path, 'tokenizer = "unheard-of"'), ["/x/*"])
 
 
 @pytest.mark.parametrize("typed", ["0", "2", "all", "1.0"])
-def test_a_quorum_is_a_number_of_replicas(typed: str, tmp_path: Path) -> None:
+def test_the_write_quorum_must_be_between_one_and_the_number_of_replicas(
+    typed: str, tmp_path: Path
+) -> None:
     with pytest.raises(UsageError, match=r"--write-quorum must be 1, got '"):
         job_request(inventory(tmp_path, ""), ["/x/*"], write_quorum=typed)
 
@@ -122,7 +123,7 @@ def test_a_quorum_is_a_number_of_replicas(typed: str, tmp_path: Path) -> None:
         ("single", {"commit": "delta", "update": True, "name": "j"}, "--commit cannot .*--update"),
     ],
 )
-def test_a_variant_of_commit_is_refused(
+def test_an_unknown_or_incompatible_commit_method_is_refused(
     mode: str, options: dict[str, Any], message: str, tmp_path: Path
 ) -> None:
     with pytest.raises(UsageError, match=message):
@@ -133,6 +134,8 @@ def test_a_variant_of_commit_is_refused(
     ("mode", "typed"),
     [("crdt", None), ("crdt", "delta"), ("single", "fcall"), ("single", "per-word")],
 )
-def test_a_variant_of_commit(mode: str, typed: str | None, tmp_path: Path) -> None:
+def test_a_compatible_commit_method_is_accepted(
+    mode: str, typed: str | None, tmp_path: Path
+) -> None:
     given = inventory(tmp_path, "", f'replication = "{mode}"')
     assert job_request(given, ["/x/*"], commit=typed).commit == typed

@@ -1,4 +1,4 @@
-"""What cannot be parsed: exit code 2, what may have been meant, and one object with --json."""
+"""Parsing the `fab` command line: help, usage errors and suggested fixes."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from tests.machine import needs_root
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
+#: Invalid command lines, each with a pattern for its error message.
 WRONG = {
     "strat-job": r"command: strat-job.* start-job\?.*fab -l",
     "top --limt 3": r"option: --limt.* --limit\?.*fab --help top",
@@ -27,7 +28,7 @@ WRONG = {
     "--help unheard-of": "command: unheard-of[^?]*fab -l",
     "--nosuch": "option: --nosuch[^?]*fab -l",
     "exec --hots h1 ls": r"option: --hots.* --host\?.*fab --help exec",
-    # Fabric's own options must not be taken, and ignored.
+    # Fabric's own options must be refused rather than silently ignored.
     "kill --hosts h2": r"option: --hosts.* --host\?.*fab --help kill",
     "destroy --hosts h2": r"option: --hosts.* --limit\?.*fab --help destroy",
     "pause --dry": r"option: --dry.* --dry-run\?.*fab --help pause",
@@ -39,7 +40,9 @@ WRONG = {
 
 @pytest.mark.parametrize("line", WRONG)
 @pytest.mark.parametrize("as_json", [False, True])
-def test_wrong_usage(line: str, as_json: bool, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_usage_error_exits_with_code_2_and_suggests_a_fix(
+    line: str, as_json: bool, capfd: pytest.CaptureFixture[str]
+) -> None:
     words = line.split()
     words[1:1] = ["--json"] if as_json and not line.startswith("--") else []
     program = Program(executor_class=Executor, config_class=Config)
@@ -55,7 +58,7 @@ def test_wrong_usage(line: str, as_json: bool, capfd: pytest.CaptureFixture[str]
         assert out == ""
 
 
-def test_one_object_is_of_one_command(capfd: pytest.CaptureFixture[str]) -> None:
+def test_json_is_refused_with_several_commands(capfd: pytest.CaptureFixture[str]) -> None:
     program = Program(executor_class=Executor, config_class=Config)
     with pytest.raises(SystemExit) as ended:
         program.run(["fab", "--search-root", str(CHECKOUT), "top", "--json", "status"])
@@ -66,7 +69,7 @@ def test_one_object_is_of_one_command(capfd: pytest.CaptureFixture[str]) -> None
 @needs_root
 @pytest.mark.parametrize("line", ["--name --", "--name=--", "--name=--json", "--name=-x"])
 def test_a_value_may_begin_with_a_hyphen(line: str, capfd: pytest.CaptureFixture[str]) -> None:
-    """Expect the command to refuse this name of a job, not the parser an option."""
+    """The error is about the job's name, which shows that the parser passed the value through."""
     program = Program(executor_class=Executor, config_class=Config)
     given = ["start-job", "--input", "/none", "--no-wait", *line.split()]
     with pytest.raises(SystemExit):
@@ -76,7 +79,7 @@ def test_a_value_may_begin_with_a_hyphen(line: str, capfd: pytest.CaptureFixture
 
 @pytest.mark.parametrize("line", ["status --help", "grade --help", "exec -h"])
 def test_help_may_follow_the_command(line: str, capfd: pytest.CaptureFixture[str]) -> None:
-    """Also where the command's first word needs no name."""
+    """This includes commands that take a positional argument."""
     program = Program(executor_class=Executor, config_class=Config)
     with pytest.raises(SystemExit) as ended:
         program.run(["fab", "--search-root", str(CHECKOUT), *line.split()])
@@ -92,7 +95,7 @@ def test_help_may_follow_the_command(line: str, capfd: pytest.CaptureFixture[str
         (["printf x | tr x y", "--json"], "y"),
     ],
 )
-def test_a_program_is_run_with_its_arguments(
+def test_exec_passes_arguments_to_the_program(
     words: list[str], printed: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)
@@ -100,7 +103,7 @@ def test_a_program_is_run_with_its_arguments(
     assert json.loads(capfd.readouterr().out) == {"exit_code": 0, "output": printed, "errors": ""}
 
 
-def test_a_program_may_have_a_blank_in_its_path(
+def test_exec_accepts_a_program_with_a_space_in_its_path(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     (shell := tmp_path / "my shell").symlink_to("/bin/sh")
@@ -111,8 +114,8 @@ def test_a_program_may_have_a_blank_in_its_path(
     assert json.loads(capfd.readouterr().out)["output"] == "a\n"
 
 
-def test_fab_itself_and_a_script() -> None:
-    """The program that Fabric installs becomes ours once it has loaded the fabfile."""
+def test_the_real_fab_program_and_the_scripts_report_usage_errors_as_json() -> None:
+    """Fabric's `fab` only switches to our error handling once it has loaded the fabfile."""
     for command in (["-m", "fabric", "top", "--limt"], ["scripts/read_repair", "--limt"]):
         done = subprocess.run(
             [sys.executable, *command, "--json"],
@@ -142,7 +145,9 @@ def test_fab_itself_and_a_script() -> None:
         ("count the", "mean --words the?"),
     ],
 )
-def test_a_newcomer_is_helped(line: str, shown: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_help_and_common_mistakes_show_what_to_type(
+    line: str, shown: str, capfd: pytest.CaptureFixture[str]
+) -> None:
     program = Program(executor_class=Executor, config_class=Config)
     with pytest.raises(SystemExit):
         program.run(["fab", "--search-root", str(CHECKOUT), *line.split()])
@@ -152,7 +157,9 @@ def test_a_newcomer_is_helped(line: str, shown: str, capfd: pytest.CaptureFixtur
     assert " " in line or len(printed.splitlines()) <= 22
 
 
-def test_fabric_options_for_own_tasks_get_a_warning(capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_fabric_option_that_a_command_ignores_gets_a_warning(
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     program = Program(executor_class=Executor, config_class=Config)
     program.run(["fab", "--search-root", str(CHECKOUT), "-i", "key", "experiments"])
     (warning,) = capfd.readouterr().err.splitlines()

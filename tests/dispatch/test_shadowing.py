@@ -20,7 +20,8 @@ LIBRARIES = ("random", "json", "statistics", "secrets", "toml", "rich", "pip")
 API = "import faultline; print(faultline.Cluster().run('experiments', timeout=300))"
 
 
-def add_strays(directory: Path, *names: str) -> None:
+def add_decoys(directory: Path, *names: str) -> None:
+    """Create modules with these names that fail if they are imported."""
     for name in names:
         (directory / f"{name}.py").write_text(f"raise SystemExit('{name}.py was run')")
 
@@ -39,25 +40,24 @@ def python(directory: Path, *words: str | Path) -> str:
 
 
 def test_commands_ignore_files_in_the_working_directory(tmp_path: Path) -> None:
-    add_strays(tmp_path, *PACKAGES, *LIBRARIES)
+    add_decoys(tmp_path, *PACKAGES, *LIBRARIES)
     assert "skew" in python(tmp_path, "-m", "faultline", "experiments")
     assert "--links" in python(tmp_path, CHECKOUT / "scripts/cut_sets", "--help")
 
 
 def test_only_the_fabfile_imports_the_files_beside_it(tmp_path: Path) -> None:
-    # Given a task that imports the user's wave.py, which has the name of a standard module
-    add_strays(tmp_path, *PACKAGES, *LIBRARIES)
+    # The user's task imports the user's wave.py, which has the name of a standard module.
+    add_decoys(tmp_path, *PACKAGES, *LIBRARIES)
     (tmp_path / "wave.py").write_text("print('hello from wave.py')")
     task = "from fabric import task\n@task\ndef greet(c): import wave\n"
     (tmp_path / "fabfile.py").write_text((CHECKOUT / "fabfile.py").read_text() + task)
-    # Expect both our command and the task to work
     printed = python(tmp_path, FAB, "experiments", "greet")
     assert "skew" in printed
     assert "hello from wave.py" in printed
 
 
 def test_the_api_works_beside_files_named_after_our_packages(tmp_path: Path) -> None:
-    add_strays(tmp_path, *PACKAGES)
+    add_decoys(tmp_path, *PACKAGES)
     assert "skew" in python(tmp_path, "-c", API)
 
 
@@ -67,19 +67,18 @@ def test_the_pytest_plugin_does_not_hide_a_users_wc_module(tmp_path: Path) -> No
 
 
 def test_helper_processes_ignore_files_in_the_checkout(tmp_path: Path) -> None:
-    # Given a checkout that has a user's files in its root
+    # Make a copy of the checkout that has a user's files in its root.
     for name in ("faultline", *PACKAGES):
         shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pyc*"))
     for name in ("setup.py", "inventory.toml", "labs"):
         (tmp_path / name).symlink_to(CHECKOUT / name)
-    add_strays(tmp_path, *PACKAGES, *LIBRARIES)
-    # If a program uses that checkout, expect the process that runs its commands to work
+    add_decoys(tmp_path, *PACKAGES, *LIBRARIES)
     program = f"import sys; sys.path.append({str(tmp_path)!r}); {API}"
     assert "skew" in python(tmp_path, "-Pc", program)
 
 
 def test_downloads_use_the_real_pip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    add_strays(tmp_path, *LIBRARIES)
+    add_decoys(tmp_path, *LIBRARIES)
     monkeypatch.chdir(tmp_path)
     wheels.download("", "3.11", "x86_64", tmp_path / "wheels", "--no-index")
     assert (tmp_path / "wheels").is_dir()

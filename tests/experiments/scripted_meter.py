@@ -1,4 +1,4 @@
-"""A stand-in for the meter of others, because tests cannot make their machine quiet."""
+"""A fake meter of background load, because tests cannot control how busy the machine is."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from faultline.experiments.background_load import Meter
 
 
 class ScriptedMeter(Meter):
-    """Shows these shares, one for each measurement, and then 0."""
+    """Reports the given CPU shares, one for each measurement, and 0 after that."""
 
     def __init__(self, *shares: float) -> None:
         super().__init__()

@@ -1,11 +1,11 @@
-"""Questions of the labs: answers from known figures; an experiment that is run, and its page."""
+"""Answering a lab's question from measurements, and running an experiment end to end."""
 
 from __future__ import annotations
 
 import json
 import re
-import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -19,9 +19,9 @@ from faultline.experiments.running import run
 from provision.reporting.exit_codes import UsageError
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.experiments.scripted_meter import ScriptedMeter
-from tests.netns import CHECKOUT, poll
+from tests.netns import CHECKOUT
 
-pytestmark = pytest.mark.needs("chromium", "chromium-driver")
+pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 
 
 def result(yes: Yes = "higher", **figures: list[float]) -> Result:
@@ -32,7 +32,7 @@ def result(yes: Yes = "higher", **figures: list[float]) -> Result:
     return found
 
 
-def test_an_answer_is_yes_or_no() -> None:
+def test_the_answer_compares_each_arm_with_the_baseline() -> None:
     found = result(none=[2.0, 4.0, 3.0], same=[2.0, 4.1, 3.0], slow=[3.0, 6.0, 4.5])
     text = answer(found)
     assert re.match(r'Yes: "slow" .*1.50 times as long as "none" \(1.50 to 1.50\)', text)
@@ -45,13 +45,12 @@ def test_an_answer_is_yes_or_no() -> None:
     assert re.match('Yes: .*0 for "none".* not for "two"', conclusion(result(none=[0], two=[2])))
 
 
-def test_one_run_has_no_interval() -> None:
+def test_a_single_run_has_no_confidence_interval() -> None:
     text = answer(result(none=[2.0], slow=[3.0]))
     assert re.match('Yes: "slow" .*1.50 times as long[^(]*no confidence interval', text)
 
 
-def test_results_that_do_not_count_answer_nothing() -> None:
-    """Given a fault that came too late, and counts that are wrong."""
+def test_an_inconclusive_run_withholds_the_answer_unless_another_run_counted_wrongly() -> None:
     found = result(none=[1.0], two=[2.0])
     found.wrong.append("two: unknown: the work ended before this fault")
     assert conclusion(found) == "No answer."
@@ -61,34 +60,15 @@ def test_results_that_do_not_count_answer_nothing() -> None:
     assert conclusion(found).startswith("No: ")
 
 
-def test_an_interval_states_its_real_certainty() -> None:
-    """Expect the level of the sign test, and outer values left out where enough remains."""
+def test_an_interval_has_the_confidence_level_of_the_sign_test() -> None:
+    """With enough runs, the interval also leaves out the most extreme values."""
     levels = [round(interval(range(number)).level, 2) for number in range(1, 7)]
     assert levels == [0, 0.5, 0.75, 0.88, 0.94, 0.97]
     assert interval([9, 1, 2, 3, 4, 5, 6, 7, 8])[:2] == (2, 8)
 
 
-def test_a_fault_that_comes_too_late_gets_more_work(tmp_path: Path) -> None:
-    """Given an experiment of a user's own, whose work is enough when it is four times as much.
-    Expect all its arms to be measured with that."""
-    file = tmp_path / "mine.py"
-    file.write_text(OWN)
-    own = load(str(file))
-    with LabCluster(tmp_path, "unused", quick=True) as lab:
-        lab.meter = ScriptedMeter()
-        found = run(own, lab, tmp_path, 2, 1, lambda _: None)
-    assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
-    assert re.match('Yes: "late" .*2.00 times', conclusion(found))
-    assert found.effects["late"] == [["it met 4"]] * 2
-    file.write_text(OWN.replace("return {", "return [}"))
-    with pytest.raises(UsageError, match=r"mine.py, line 11: SyntaxError"):
-        load(str(file))
-    file.write_text("import nothing_like_this")
-    with pytest.raises(UsageError, match=r"mine.py, line 1: ModuleNotFoundError"):
-        load(str(file))
-
-
-OWN = """
+#: A custom experiment whose fault comes too late until the workload is four times as large.
+CUSTOM_EXPERIMENT = """
 from faultline.experiments.model import Arms, LabCluster, experiment
 
 @experiment(yes="higher")
@@ -96,10 +76,31 @@ def mine(lab: LabCluster) -> Arms:
     '''Does it?'''
     def late() -> float:
         if lab.scale < 4: lab.missed("heal")
-        lab.effects.append(f"it met {lab.scale}")
+        lab.effects.append(f"injected at scale {lab.scale}")
         return 2 * lab.scale
     return {"none": lambda: float(lab.scale), "late": late}
 """
+
+
+def test_all_arms_are_measured_again_with_more_work_if_a_fault_comes_too_late(tmp_path):
+    file = tmp_path / "mine.py"
+    file.write_text(CUSTOM_EXPERIMENT)
+    with LabCluster(tmp_path, "unused", quick=True) as lab:
+        lab.meter = ScriptedMeter()
+        found = run(load(str(file)), lab, tmp_path, 2, 1, lambda _: None)
+    assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
+    assert re.match('Yes: "late" .*2.00 times', conclusion(found))
+    assert found.effects["late"] == [["injected at scale 4"]] * 2
+
+
+def test_an_error_in_a_custom_experiment_is_reported_with_its_line(tmp_path):
+    file = tmp_path / "mine.py"
+    file.write_text(CUSTOM_EXPERIMENT.replace("return {", "return [}"))
+    with pytest.raises(UsageError, match=r"mine.py, line 11: SyntaxError"):
+        load(str(file))
+    file.write_text("import nothing_like_this")
+    with pytest.raises(UsageError, match=r"mine.py, line 1: ModuleNotFoundError"):
+        load(str(file))
 
 
 def test_every_lab_has_questions() -> None:
@@ -108,25 +109,42 @@ def test_every_lab_has_questions() -> None:
     assert all(one.question.endswith("?") for one in all_experiments().values())
 
 
-def test_an_experiment_is_interrupted_and_goes_on(
+#: Runs faultline with tiny inputs and a meter that sees no background load. It presses Ctrl-C after
+#: saving the first measurement of an experiment.
+SMALL_FAULTLINE = """
+import signal
+from faultline import program
+from faultline.experiments import bed, running
+from tests.experiments.scripted_meter import ScriptedMeter
+
+def save(folder, result, save=running.save):
+    save(folder, result)
+    if result.done == 1:
+        signal.raise_signal(signal.SIGINT)
+
+running.save = save
+bed.Meter = ScriptedMeter
+bed.Bed.pick = lambda *_: 0.01
+program.run()
+"""
+
+
+def test_an_interrupted_experiment_resumes_and_writes_a_report(
     tmp_path: Path,
     browser: webdriver.Chrome,  # noqa: F811
 ) -> None:
-    stored = tmp_path / "workers.json"
-    command = [CHECKOUT / ".venv/bin/fab", "experiment", "workers", "--quick", "--json"]
-    given = [*command, "--folder", tmp_path]
-    with subprocess.Popen(given, cwd=CHECKOUT, stdout=subprocess.PIPE) as first:
-        poll(stored.exists)
-        first.send_signal(signal.SIGINT)
-        assert first.wait(60) == 130
-    before = json.loads(stored.read_text())["figures"]
-    # Expect what was measured to be kept, and every count to be right
-    answered = json.loads(subprocess.check_output(given, cwd=CHECKOUT))
-    label = next(label for label, values in before.items() if values)
-    assert answered["figures"][label] == before[label] or answered["repeated"]  # if disturbed
+    command = [sys.executable, "-c", SMALL_FAULTLINE, "experiment", "workers", "--quick", "--json"]
+    command += ["--folder", tmp_path]
+    assert subprocess.run(command, cwd=CHECKOUT, check=False).returncode == 130
+    before = json.loads((tmp_path / "workers.json").read_text())["figures"]
+    (measured,) = (label for label, values in before.items() if values)
+
+    answered = json.loads(subprocess.check_output(command, cwd=CHECKOUT))
+    assert answered["figures"][measured] == before[measured]
     assert all(len(values) == 1 for values in answered["figures"].values())
     assert answered["wrong"] == []
-    # ... and a page with a picture and a row for each, that asks the network for nothing
+
+    # The page has a chart and a row for each arm, and loads nothing from the network.
     browser.get((tmp_path / "report.html").as_uri())
     assert browser.execute_script("return document.images[0].naturalWidth") > 0
     assert len(browser.find_elements("css selector", "td:first-child")) == len(answered["figures"])
@@ -135,8 +153,8 @@ def test_an_experiment_is_interrupted_and_goes_on(
     assert '"2 workers" should be at most' in answered["explanation"]
     assert answered["explanation"] in text
     assert "Other programs used up to" in text
-    asked = "return performance.getEntriesByType('resource').map(entry => entry.name)"
-    assert browser.execute_script(asked) == []
+    requests = "return performance.getEntriesByType('resource').map(entry => entry.name)"
+    assert browser.execute_script(requests) == []
     assert browser.get_log("browser") == []
     assert "![workers](workers.png)" in (tmp_path / "report.md").read_text()
     assert (tmp_path / "workers.png").exists()

@@ -1,4 +1,4 @@
-"""Experiments beside other programs: what these took, and what becomes of a disturbed run."""
+"""Measuring background load during an experiment, and repeating the runs that it disturbed."""
 
 from __future__ import annotations
 
@@ -19,23 +19,30 @@ from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import about, explanation
 from tests.experiments.scripted_meter import ScriptedMeter
-from tests.netns import CHECKOUT, poll
+from tests.netns import CHECKOUT
 
-#: Processor time that each loop uses, seconds.
-BURN = 0.3
-LOOP = f"""
+#: The CPU time that each call to burn() uses, in seconds.
+BURN = 0.2
+DEFINE_BURN = f"""
 import os, sys, time
 def burn():
     began = time.process_time()
     while time.process_time() - began < {BURN}: pass
 """
-#: Prints the processors' seconds that others took, and that they did not take.
-MEASURED = f"""{LOOP}
-import signal
-from faultline.experiments.background_load import Meter
+#: Burns CPU time in a daemon and a killed child, then keeps measuring until it reads a line. Prints
+#: the CPU seconds that the meter attributes to other programs, and the remaining CPU seconds.
+MEASURE = f"""{DEFINE_BURN}
+import psutil, signal
+from faultline.experiments import background_load
+
+# Hide the ancestors that can adopt orphans. The meter would take other tests' orphans for its own.
+hidden = {{ancestor.pid for ancestor in psutil.Process().parents()[1:]}}
+all_pids = background_load.all_pids
+background_load.all_pids = lambda proc: set(all_pids(proc)) - hidden
+
 cores = sorted(os.sched_getaffinity(0))[:int(sys.argv[1])]
 os.sched_setaffinity(0, cores)
-meter, (burnt, tell), (end, hold) = Meter(), os.pipe(), os.pipe()
+meter, (burnt, tell), (end, hold) = background_load.Meter(), os.pipe(), os.pipe()
 began = time.monotonic()
 with meter.measuring():
     if not (child := os.fork()):
@@ -53,34 +60,32 @@ print(meter.share * seconds, (1 - meter.share) * seconds)
 
 
 @pytest.mark.parametrize("cores", [1, 4096], ids=["one core", "all cores"])
-def test_others_are_told_from_our_own(cores: int) -> None:
-    """Given a daemon and a killed child of our own, and then a stranger's short program. Expect
-    bounds that hold whatever else the machine does."""
-    command = [sys.executable, "-c", MEASURED, str(cores)]
-    stranger = f"{LOOP}os.sched_setaffinity(0, [{min(os.sched_getaffinity(0))}]); burn(); burn()"
-
-    def stranger_is_seen() -> bool:
-        with subprocess.Popen(command, cwd=CHECKOUT, stdin=PIPE, stdout=PIPE, text=True) as ours:
-            assert ours.stdout
-            ours.stdout.readline()
-            subprocess.run([sys.executable, "-c", stranger], check=True)
-            taken, left = map(float, ours.communicate("\n")[0].split())
-        assert left >= 1.5 * BURN
-        return taken >= BURN / 2
-
-    poll(stranger_is_seen)  # on one core, daemons of other tests hide it if they end meanwhile
+def test_the_meter_counts_other_programs_but_not_the_experiments_processes(cores: int) -> None:
+    """The assertions are loose enough to hold whatever else the machine is doing."""
+    command = [sys.executable, "-c", MEASURE, str(cores)]
+    first_core = min(os.sched_getaffinity(0))
+    other_program = f"{DEFINE_BURN}os.sched_setaffinity(0, [{first_core}]); burn(); burn()"
+    with subprocess.Popen(command, cwd=CHECKOUT, stdin=PIPE, stdout=PIPE, text=True) as measuring:
+        measuring.stdout.readline()
+        subprocess.run([sys.executable, "-c", other_program], check=True)
+        background, remaining = map(float, measuring.communicate("\n")[0].split())
+    assert background >= BURN / 2
+    assert remaining >= 1.5 * BURN
 
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One look, which takes no time, decides if the machine is quiet."""
+    """Decide whether the machine is quiet from one instant measurement."""
     monkeypatch.setattr(running, "QUIET_SECONDS", 0)
     monkeypatch.setattr(running, "PATIENCE_SECONDS", -1)
 
 
 def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = False) -> Result:
-    """Run two arms that take ten times as long when disturbed. Each run and each look at the
-    machine takes one of the shares, and all are used."""
+    """Run an experiment whose two arms take ten times as long under background load.
+
+    ``shares`` gives the load during each run and each check for a quiet machine, in order. The
+    experiment must use all of them.
+    """
     meter, runs = ScriptedMeter(*shares), count()
 
     @experiment(yes=yes)
@@ -109,14 +114,16 @@ def test_a_disturbed_run_is_repeated(tmp_path: Path) -> None:
     assert "1 run had to be repeated" in report.method(result)
 
 
-def test_repeats_are_bounded(tmp_path: Path) -> None:
-    """Given a machine that is quiet only between the runs."""
+def test_a_run_is_repeated_at_most_twice(tmp_path: Path) -> None:
+    """The machine is quiet only between the runs."""
     result = measured(tmp_path, 0.5, 0, 0, 0.5, 0, 0.5)
     assert result.repeated == 2
     assert re.match("No answer: .*busy.* 1 of 2 runs", answer(result))
 
 
-def test_a_busy_machine_gives_no_answer_until_it_is_asked_again(tmp_path: Path) -> None:
+def test_the_answer_is_withheld_until_a_later_command_repeats_the_disturbed_run(
+    tmp_path: Path,
+) -> None:
     result = measured(tmp_path, 0.62, 0, 0.5)
     page = " ".join(" ".join(report.markdown([result])).split())
     assert re.search("No answer: .*busy.* 1 of 2 runs.* up to 62%.*command again", page)
@@ -124,23 +131,23 @@ def test_a_busy_machine_gives_no_answer_until_it_is_asked_again(tmp_path: Path) 
     stored = json.loads((tmp_path / "mine.json").read_text())
     assert (stored["disturbed"], stored["agrees"]) == (1, None)
     assert stored["explanation"].startswith("In theory: ")
-    # If the command is typed again; expect only that run to be measured
+    # The next command measures only the disturbed run.
     result = measured(tmp_path, 0)
     assert (result.figures, result.repeated) == ({"single": [1], "double": [2]}, 1)
     assert explanation(result).startswith("Why: It has twice the work.")
 
 
-def test_counts_are_judged_on_a_busy_machine(tmp_path: Path) -> None:
+def test_counts_are_checked_even_on_a_busy_machine(tmp_path: Path) -> None:
     text = answer(measured(tmp_path, 0.5, 0.5, yes="right"))
     assert re.match("Yes: .*correct in both runs", text)
     assert re.search("not comparable.*busy.* 2 of 2 runs", text)
-    # If a disturbed run counts wrongly; expect no repeat to hide that
+    # A disturbed run with a wrong count is not repeated, because that would hide the error.
     result = measured(tmp_path, 0.5, 0, wrong=True)
     assert result.repeated == 0
     assert "invalid: a word differs" in answer(result)
 
 
-def test_figures_of_an_earlier_version_open_and_go_on(tmp_path: Path) -> None:
+def test_an_experiment_started_by_an_older_version_can_be_resumed(tmp_path: Path) -> None:
     stored = {
         "name": "mine", "lab": "Lab", "question": "Does it?", "unit": "seconds", "quick": True,
         "seed": 1, "runs": 1, "machine": "a machine", "yes": "higher", "answer": "1 runs so far.",

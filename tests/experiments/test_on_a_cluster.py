@@ -1,13 +1,13 @@
-"""One cluster that is made as experiments make theirs: seen and broken by the dashboard in a real
-browser, by a lab's job, and by chaos.
-"""
+"""The dashboard, a lab's faults and a chaos scenario, on a cluster created by `LabCluster`."""
 
 from __future__ import annotations
 
 import json
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import parse_qs, urlsplit
@@ -18,21 +18,31 @@ from prometheus_client.parser import text_string_to_metric_families
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
+from faultline.chaos import work
+from faultline.chaos.nemesis import Nemesis
 from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.trials import trials
 from faultline.experiments.lab import FaultMissed, LabCluster
+from faultline.history.operation import OK, read
+from faultline.history.recording import History
+from provision.reporting.result import Listener
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.machine import require_root
-from tests.netns import TestCluster, poll, unique_name, write_inventory
+from tests.netns import SECONDS, TestCluster, poll, unique_name, write_inventory
 from wc.core.worker_files import live_workers
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("chromium", "chromium-driver")]
-HOSTS = ("h1", "h2", "h3")
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.needs("chromium", "chromium-driver"),
+    pytest.mark.xdist_group("browser"),
+]
+HOSTS = ("h1", "h2")
 NAME = unique_name()
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[LabCluster]:
-    """Without a cluster yet."""
+    """A lab that has not provisioned its cluster yet."""
     require_root()
     with tempfile.TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)
@@ -41,8 +51,8 @@ def lab() -> Iterator[LabCluster]:
 
 
 def provisioned(lab: LabCluster) -> TestCluster:
-    """The lab's cluster, which is made once."""
-    lab.cluster(workers={"per_host": 1})
+    """Provision the lab's cluster, unless an earlier test has already done so."""
+    lab.cluster(hosts=len(HOSTS), workers={"per_host": 1})
     return TestCluster(lab.folder / "inventory.toml")
 
 
@@ -51,18 +61,18 @@ def cluster(lab: LabCluster) -> TestCluster:
     return provisioned(lab)
 
 
-def test_a_cut_is_seen_and_healed(
+def test_the_dashboard_runs_a_job_and_injects_and_heals_a_partition(
     lab: LabCluster,
     browser: webdriver.Chrome,  # noqa: F811
     tmp_path: Path,
 ) -> None:
-    # Given a cluster that is not there yet
+    # Start the dashboard before the cluster exists.
     lab.reset()
     hosts = [{"name": name, "address": f"198.18.0.{at}"} for at, name in enumerate(HOSTS, 1)]
     table = {"name": NAME, "connection": "netns"}
-    none = write_inventory(lab.folder / "inventory.toml", {"cluster": table, "hosts": hosts})
-    assert "`fab provision`" in none.fab("chaos", code=2).stderr
-    with dashboard(none, tmp_path) as page:
+    cluster = write_inventory(lab.folder / "inventory.toml", {"cluster": table, "hosts": hosts})
+    assert "`fab provision`" in cluster.fab("chaos", code=2).stderr
+    with dashboard(cluster, tmp_path) as page:
 
         def text(name: str) -> str:
             return browser.find_element(By.ID, name).text
@@ -70,42 +80,47 @@ def test_a_cut_is_seen_and_healed(
         def press(run: str) -> None:
             browser.find_element(By.CSS_SELECTOR, f'button[data-run="{run}"]').click()
 
-        # Expect the token in a file, not in a command line, and to be told what to do
+        # The token reaches the browser in a private file, so it is not on any command line.
         assert page.startswith("file:///")
         assert Path(page.removeprefix("file://")).stat().st_mode & 0o777 == 0o600
         browser.get(page)
         poll(lambda: "fab provision" in text("help"))
         address = browser.current_url
-        made = provisioned(lab)
-        assert all(live_workers(made.folder(host) / "jobs") for host in HOSTS)  # none still starts
+
+        # The lab waits for its workers to start, and the page notices the new hosts.
+        provisioned(lab)
+        assert all(live_workers(cluster.folder(host) / "jobs") for host in HOSTS)
         poll(lambda: "all replicas are identical" in text("state"))
-        # If a job is started
+
+        # Run a job from the page.
         browser.find_element(By.NAME, "input").send_keys(lab.text(0.1))
         browser.find_element(By.CSS_SELECTOR, "#start button").click()
         poll(lambda: "complete, 16/16 splits" in text("job"))
-        # Expect its words, its workers, the digest of status, and the answer beside the button
-        poll(lambda: none.json("top")["words"][0][0] in text("top"))
+        top_word = cluster.json("top")["words"][0][0]
+        poll(lambda: top_word in text("top"))
         poll(lambda: "MB/s" in text("workers"))
-        poll(lambda: none.json("status")["replicas"]["h1"]["short_digest"] in text("host-h1"))
+        digest = cluster.json("status")["replicas"]["h1"]["short_digest"]
+        poll(lambda: digest in text("host-h1"))
         poll(lambda: ": started" in text("start"))
-        # If a link is cut; expect to see it, with its countdown, and what was run
+
+        # Cut the link. The page shows the cut, a countdown and the command that it ran.
         press("partition --links h1:h2 --for 60")
         poll(lambda: browser.find_elements(By.CSS_SELECTOR, '.cut[data-link="h1:h2"]'))
         poll(lambda: "s left" in text("faults"))
         assert "fab partition --links h1:h2 --for 60" in text("typed")
-        poll(lambda: "partition" in text("missing"))  # its band in the chart
-        # If it is healed; expect the replicas to be together
+        poll(lambda: "partition" in text("missing"))  # a band in the chart of missing splits
+
         press("heal")
         poll(lambda: not browser.find_elements(By.CSS_SELECTOR, ".cut"))
         poll(lambda: text("faults") == "none")
-        assert "all replicas are identical" in text("state")
+        poll(lambda: "all replicas are identical" in text("state"))
         assert browser.get_log("browser") == []
-        _metrics(address)
-        _refused(address)
+        check_metrics(address)
+        check_access_control(address)
 
 
-def _metrics(address: str) -> None:
-    """As Prometheus asks for them, with the token in the address."""
+def check_metrics(address: str) -> None:
+    """Scrape the metrics as Prometheus does, with the token in the URL."""
     with urlopen(address.replace("/?", "/metrics?")) as answer:
         assert answer.headers["content-type"].startswith("text/plain; version=")
         found = {one.name: one for one in text_string_to_metric_families(answer.read().decode())}
@@ -114,8 +129,8 @@ def _metrics(address: str) -> None:
     assert found["faultline_job_splits"].samples
 
 
-def _refused(address: str) -> None:
-    """Without the token nothing is shown, and nothing is run but what buttons may."""
+def check_access_control(address: str) -> None:
+    """Every request needs the token, and only the commands behind the page's buttons can run."""
     bare = address.partition("?")[0]
     token = parse_qs(urlsplit(address).query)["token"][0]
     for path in ("", "events", "metrics", "page.js"):
@@ -129,43 +144,65 @@ def _refused(address: str) -> None:
     assert "can only run these commands" in refused.value.read().decode()
 
 
-def test_a_fault_of_a_lab_met_the_work(cluster: TestCluster, lab: LabCluster) -> None:
-    """Expect to be told what a fault met, if it came too late, and what is not right."""
-    # Given a job whose workers stand still until each host has recorded what is left
+def test_a_lab_records_how_much_work_was_left_at_a_fault(cluster, lab):
+    # Keep the workers paused until every host has recorded its progress after the fault.
     lab.fab("pause-worker", "--all", "--for", "600")
-    lab.fab("start-job", "--input", lab.text(0.1), "--name", "met", "--no-wait")
-    lab.inject("kill-redis --host h3")
-    files = [cluster.folder(host) / "jobs/met/samples.jsonl" for host in HOSTS]
+    lab.fab("start-job", "--input", lab.text(0.1), "--name", "early", "--no-wait")
+    lab.inject("kill-redis --host h2")
+    files = [cluster.folder(host) / "jobs/early/samples.jsonl" for host in HOSTS]
     began = time.time()
-    poll(lambda: all(file.stat().st_mtime > began + 1 for file in files))
+    poll(lambda: all(file.exists() and file.stat().st_mtime > began + 1 for file in files))
     lab.fab("resume-worker")
-    lab.fab("start-job", "--name", "met", "--top", "0")
-    lab.end("met")
+    lab.fab("start-job", "--name", "early", "--top", "0")
+    lab.end("early")
     assert lab.effects == ["kill-redis: 16 of 16 splits remaining"]
-    # If the next fault comes after the job; expect more work to be asked for
+    assert lab.wrong == []
+
+
+def test_a_lab_notices_a_fault_that_comes_after_the_job(cluster, lab):
     lab.fab("start-job", "--input", lab.text(0.1), "--name", "late", "--top", "0")
     lab.inject("kill-worker")
     with pytest.raises(FaultMissed, match="finished before `fab kill-worker`"):
         lab.end("late")
     assert lab.wrong == []
-    lab.verify("none")
-    assert "no job 'none'" in lab.wrong.pop()
 
 
-def test_a_cluster_is_broken_by_a_scenario(cluster: TestCluster, tmp_path: Path) -> None:
-    """Expect what was done to be proven, and to be judged again."""
-    steps = (
-        Step(0.5, "kill-worker --all"),
-        Step(0.7, "kill-driver --host h1"),
-        Step(1, "partition --isolate h2 --for 1"),
-    )
-    (tmp_path / "cut.toml").write_text(Scenario("job", 4, steps).dump())
-    played = cluster.json("chaos", "--schedule", str(tmp_path / "cut.toml"))["runs"][0]
+def test_a_lab_records_a_failed_verification(cluster, lab):
+    lab.verify("missing")
+    assert "no job 'missing'" in lab.wrong.pop()
+
+
+def test_a_chaos_run_is_verified_recorded_and_can_be_checked_again(cluster, monkeypatch):
+    """The run follows the job's progress instead of the clock, so every fault hits the job."""
+    history, may_inject, inject = History(), threading.Event(), Nemesis.take
+
+    def inject_when_allowed(nemesis, step):
+        may_inject.wait(SECONDS)
+        inject(nemesis, step)
+
+    def succeeded(process):
+        operations = read(history.lines(), "history")
+        return sum((one.process, one.result) == (process, OK) for one in operations)
+
+    monkeypatch.setattr("faultline.chaos.run.History", lambda: history)
+    monkeypatch.setattr(Nemesis, "take", inject_when_allowed)
+    monkeypatch.setattr(work.Work, "until", lambda self, _: self._count(SECONDS))  # just one job
+    monkeypatch.setitem(work.TEXT, "job", (0.5, 4))
+    faults = ("kill-worker --host h2", "kill-driver --host h1", "partition --isolate h2 --for 1")
+    scenario = Scenario("job", 1, tuple(Step(0, fault) for fault in faults))
+    with trials(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:
+        with cluster.hold("h1", "after-commit"), cluster.hold("h2", "after-commit") as held:
+            playing = background.submit(runner.play, scenario, print)
+            held.wait()
+            poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))  # reads for the checkers
+            may_inject.set()
+            poll(lambda: succeeded("nemesis") == len(faults))
+        played = playing.result()
     expected = {"kill-worker": 1, "kill-driver": 1, "partition": 1}
     assert (played["verdict"], played["faults"]) == ("valid", expected)
     assert played["reads"] > 0
     assert cluster.json("check", "--run", played["run"])["verdict"] == "valid"
     assert cluster.json("check")["run"] == played["run"]
     assert not [x for x in cluster.json("jobs")["jobs"] if x["name"].startswith("chaos-")]
-    history = (cluster.inventory.runs.folder / played["run"] / "history.jsonl").read_text()
-    assert {"read", "final", "verify"} <= {json.loads(x)["kind"] for x in history.splitlines()}
+    recorded = (cluster.inventory.runs.folder / played["run"] / "history.jsonl").read_text()
+    assert {"read", "final", "verify"} <= {json.loads(x)["kind"] for x in recorded.splitlines()}

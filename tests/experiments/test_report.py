@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
 from faultline.experiments import report
 from faultline.experiments.commands import Plan
 from faultline.experiments.figures import Result
@@ -26,12 +24,12 @@ CRASHES = Result.of({
 })  # fmt: skip
 
 
-@pytest.mark.parametrize("file", ["crashes.svg", "report.md", "report.html"])
-def test_a_correctness_question_shows_the_verdicts(tmp_path: Path, file: str) -> None:
+def test_a_correctness_question_shows_the_verdicts(tmp_path: Path) -> None:
     report.write(tmp_path, [CRASHES])
-    text = (tmp_path / file).read_text()
-    for verdicts in ("3 of 3 correct", "2 of 3 correct, 1 wrong", "2 of 3 correct, 1 unknown"):
-        assert verdicts in text
+    for file in ("crashes.svg", "report.md", "report.html"):
+        text = (tmp_path / file).read_text()
+        for verdicts in ("3 of 3 correct", "2 of 3 correct, 1 wrong", "2 of 3 correct, 1 unknown"):
+            assert verdicts in text, file
 
 
 def test_unverified_counts_are_not_shown_as_correct() -> None:

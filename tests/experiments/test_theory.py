@@ -1,4 +1,4 @@
-"""The reasons for answers: what theory expects, and what is said when the figures differ."""
+"""Comparing an experiment's measurements with the predictions of its theory."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def result(expected: Expected, *slow: float) -> Result:
 
 
 @pytest.mark.parametrize(
-    ("expected", "slow", "told", "agreed"),
+    ("expected", "slow", "prediction", "agreed"),
     [
         (about(1.09), [11], "1.09 times as long", True),
         (about(1.09), [56], "1.09 times as long", False),
@@ -41,18 +41,18 @@ def result(expected: Expected, *slow: float) -> Result:
         (LOWER, [5, 6, 12], "less time", None),
     ],
 )
-def test_theory_is_the_reason_only_if_the_figures_agree(
-    expected: Expected, slow: list[float], told: str, agreed: bool | None
+def test_the_theory_is_given_as_the_reason_only_if_the_measurements_agree(
+    expected: Expected, slow: list[float], prediction: str, agreed: bool | None
 ) -> None:
     found = result(expected, *slow)
     begins = {True: "Why: ", None: "In theory: ", False: "The measurement disagrees with theory: "}
     assert agrees(found) is agreed
     assert explanation(found).startswith(begins[agreed])
     assert "A cause." in explanation(found)
-    assert f'"slow" should take {told}.' in explanation(found)
+    assert f'"slow" should take {prediction}.' in explanation(found)
 
 
-def test_wrong_counts_confirm_no_theory() -> None:
+def test_a_run_with_wrong_counts_cannot_confirm_a_theory() -> None:
     found = result(about(2), 20)
     found.wrong.append("slow: invalid: 3 words differ")
     assert agrees(found) is None
@@ -61,7 +61,7 @@ def test_wrong_counts_confirm_no_theory() -> None:
 
 
 @pytest.mark.parametrize("quick", [True, False])
-def test_every_question_has_a_theory_of_its_arms(
+def test_every_question_has_an_explanation_and_valid_predictions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quick: bool
 ) -> None:
     monkeypatch.setattr(text, "make", lambda *_: "gigabytes of text")
@@ -78,7 +78,7 @@ def test_every_question_has_a_theory_of_its_arms(
     assert values["leases"]["10 s, two killed"] == figure(10, 15)
 
 
-def test_theory_about_a_missing_arm_is_refused(tmp_path: Path) -> None:
+def test_a_prediction_for_an_unknown_arm_is_refused(tmp_path: Path) -> None:
     @experiment()
     def mine(lab: LabCluster) -> Arms:
         """Does it?"""

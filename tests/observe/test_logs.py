@@ -1,14 +1,14 @@
-"""`fab logs --follow` ends with Ctrl-C, whenever that comes."""
+"""Ctrl-C always stops `fab logs --follow`, even if the log is idle."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
-from tests.netns import CHECKOUT
+from tests.netns import CHECKOUT, SECONDS
 
-#: The log says nothing more. SIGINT is taken by another thread once the main one reads: as if it
-#: had come just before, it does not end the read.
+#: Follows a log that goes idle after one line. A second thread receives SIGINT during the read.
+#: Like a signal that arrives just before the read, this does not interrupt it.
 SCRIPT = """
 import os, signal, threading
 from contextlib import nullcontext
@@ -34,8 +34,12 @@ with mock.patch.multiple(logs, connect=lambda *_: nullcontext(), _lines=lines):
 """
 
 
-def test_an_interrupt_just_before_a_read_ends_it() -> None:
+def test_ctrl_c_just_before_a_blocking_read_stops_following() -> None:
     done = subprocess.run(
-        [sys.executable, "-c", SCRIPT], cwd=CHECKOUT, stdout=subprocess.PIPE, timeout=20, check=True
+        [sys.executable, "-c", SCRIPT],
+        cwd=CHECKOUT,
+        stdout=subprocess.PIPE,
+        timeout=SECONDS,
+        check=True,
     )
     assert done.stdout == b"one\n"

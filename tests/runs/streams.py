@@ -1,5 +1,7 @@
-"""The rows that three hosts would record of a stream of two minutes, and the faults meanwhile: a
-small simulation of queues with two workers each, the same for the same seed."""
+"""Simulated recordings of a two-minute stream on three hosts, with a few faults.
+
+Each host is modelled as a queue with two workers. The same seed always gives the same rows.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +14,16 @@ from tests.machine import hdrh
 
 Row = dict[str, Any]
 START, SECONDS, HOSTS = 1766085600.0, 120, ("h1", "h2", "h3")
-#: Files a second of each host, and how many may be in flight until injection is held back.
+#: Each host's files per second, and how many can be in flight before backpressure starts.
 RATE, BOUND = 42.0, 150
+#: When the slow worker and the partition start and end, in seconds.
 SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
-#: A worker of h2, its Redis, for how long that is away, and until it has what it missed.
-KILL_WORKER, KILL, AWAY, REFILLED = 8.4, 95.0, 2.6, 104.0
+#: When a worker on h2 is killed, when its Redis is killed, how long Redis stays down, and when it
+#: has recovered its lost splits. All are in seconds.
+KILL_WORKER, KILL, DOWNTIME, REFILLED = 8.4, 95.0, 2.6, 104.0
 RANGE = hdrh().HdrHistogram(1, 3_600_000_000, 2)
 
-#: As faultline/faults/recorded_faults.py has them.
+#: The faults, in the format of faultline/faults/recorded_faults.py.
 FAULTS: list[dict[str, Any]] = [
     {
         "id": "slow-worker-worker-0-1", "fault": "slow-worker", "host": "h1", "target": "worker-0",
@@ -46,12 +50,12 @@ FAULTS: list[dict[str, Any]] = [
 
 
 def bucket(microseconds: float) -> str:
-    """As a recorder rounds it."""
+    """Round a latency to its histogram bucket, as the hosts do."""
     return str(RANGE.get_lowest_equivalent_value(max(1, int(microseconds))))
 
 
 def stream(seed: int = 7) -> dict[str, list[Row]]:
-    """By host its rows."""
+    """Return each host's recorded rows, keyed by host name."""
     return {host: _rows(host, random.Random(f"{seed} {host}")) for host in HOSTS}
 
 
@@ -77,8 +81,8 @@ def _rows(host: str, chance: random.Random) -> list[Row]:
             held.append((injected, waited))
         at, worker = heapq.heappop(free)
         begun = max(at, injected + 0.001)
-        if host == "h2" and KILL <= begun < KILL + AWAY:
-            begun = KILL + AWAY
+        if host == "h2" and KILL <= begun < KILL + DOWNTIME:
+            begun = KILL + DOWNTIME
         done = begun + _service(host, worker, begun, chance)
         heapq.heappush(free, (done, worker))
         files.append((due, injected, begun, done))
@@ -102,9 +106,11 @@ def _row(
             del workers["worker-1"]
     if host == "h2" and at > KILL:
         taken += 2 * (at > KILL + 5)
-        before = sum(file[3] <= KILL - 4 for file in files)  # as its last checkpoint has it
+        before = sum(file[3] <= KILL - 4 for file in files)  # the splits in the last checkpoint
         has = len(done) if at > REFILLED else before + (len(done) - before) * (at - KILL) / 10
-        redis = {"id": "b", "memory": 2_000_000 + 9_000 * int(has)} if at > KILL + AWAY else None
+        redis = (
+            {"id": "b", "memory": 2_000_000 + 9_000 * int(has)} if at > KILL + DOWNTIME else None
+        )
     return {
         "at": START + at,
         "host": host,

@@ -1,4 +1,4 @@
-"""The folders of runs: the latest, old ones that go, what is not ours, and whose files they are."""
+"""The runs directory: finding and pruning runs, the `latest` link, and file ownership."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def write(runs: RunFolders, name: str, start: float) -> Path:
     return path
 
 
-def test_a_run_names_what_it_lacks(runs: RunFolders) -> None:
+def test_an_incomplete_run_lists_what_is_missing(runs: RunFolders) -> None:
     facts = {"start": 1, "versions": {"faultline": "0.1"}}
     runs.write("part", {RUN: json.dumps(facts | {"ended": False})})
     runs.write("whole", {RUN: json.dumps(facts | {"ended": True})})
@@ -39,7 +39,7 @@ def test_a_run_names_what_it_lacks(runs: RunFolders) -> None:
     assert runs.find("part").unseen == ["recorded while still running", "h3 not verified"]
 
 
-def test_written_found_and_removed(runs: RunFolders) -> None:
+def test_runs_can_be_written_found_and_removed(runs: RunFolders) -> None:
     with pytest.raises(RunError, match="recorded by `fab start-job`"):
         runs.find("latest")
     for start, name in enumerate(("old", "new")):
@@ -49,21 +49,20 @@ def test_written_found_and_removed(runs: RunFolders) -> None:
     assert runs.find(f"{runs.path}/old/").name == "old"
     with pytest.raises(RunError, match='Did you mean "old"'):
         runs.find("odl")
-    # If a verdict is written, expect it there, and the latest to be the same
+    # Adding a verdict to an older run does not make it the latest.
     runs.write("old", {VERDICT: '{"verdict": "valid"}'})
     assert runs.find("old").verdict == "valid"
     assert runs.find("latest").name == "new"
     assert os.readlink(runs.path / "latest") == "new"
-    # If the latest is removed, expect the one before it to be that, and then no link to nowhere
+    # The link moves to the previous run, and disappears with the last one.
     runs.remove(runs.find("latest"))
     assert os.readlink(runs.path / "latest") == "old"
     runs.remove(runs.find("old"))
     assert not list(runs.path.iterdir())
 
 
-def test_old_runs_go_and_nothing_else(runs: RunFolders) -> None:
-    """Given more runs than are kept, folders of somebody else, and a link to another place. Expect
-    the oldest runs to go, but never the one just written, and all else to stay."""
+def test_pruning_removes_only_the_oldest_runs(runs: RunFolders) -> None:
+    """It spares the run that was just written, unrelated folders, and links to other places."""
     for start in range(5):
         write(runs, f"run-{start}", start)
     for name, text in (("thesis", None), ("tracker", '{"epochs": 9}'), ("broken", "{")):
@@ -80,11 +79,11 @@ def test_old_runs_go_and_nothing_else(runs: RunFolders) -> None:
     assert (elsewhere / RUN).exists()
 
 
-def test_invalid_runs_stay_and_those_of_a_running_command(runs: RunFolders) -> None:
+def test_pruning_keeps_invalid_runs_and_the_runs_of_an_active_command(runs: RunFolders) -> None:
     for start, name in enumerate(("invalid", "old", "before")):
         write(runs, name, start)
     runs.write("invalid", {VERDICT: '{"verdict": "invalid"}'})
-    # If a command makes more runs than are kept; expect all of them, until the next run
+    # A command's runs all survive, even beyond the limit, until a later command prunes them.
     with runs.holding(keep=2):
         for start in (3, 4, 5):
             RunFolders(runs.path).prune(write(runs, str(start), start), keep=2)
@@ -103,11 +102,10 @@ def add_histories(path: Path, keep: int, offset: float) -> None:
 
 @pytest.mark.parametrize("keep", [0, 2])
 def test_processes_can_share_a_directory(runs: RunFolders, keep: int) -> None:
-    # Given four processes whose runs have the same name and start in the same seconds.
+    # The four processes' runs have the same name and start in the same seconds.
     with ProcessPoolExecutor(4) as pool:
         for added in [pool.submit(add_histories, runs.path, keep, n / 4) for n in range(4)]:
             added.result()
-    # Expect a correct link, no leftovers, and no overwritten runs.
     names = [run.name for run in runs.all()]
     assert os.readlink(runs.path / "latest") == names[0]
     assert set(os.listdir(runs.path)) == {"latest", *names}
@@ -116,16 +114,15 @@ def test_processes_can_share_a_directory(runs: RunFolders, keep: int) -> None:
 
 @pytest.fixture
 def public() -> Iterator[Path]:
-    """A folder that others than root may enter: pytest's own are closed to them."""
+    """A folder that every user can enter, unlike pytest's temporary folders."""
     with tempfile.TemporaryDirectory(dir="/var/tmp") as path:
         os.chmod(path, 0o755)
         yield Path(path)
 
 
 @needs_root
-def test_root_writes_as_the_owner_of_the_place(public: Path) -> None:
-    """Given a folder of somebody else's. If root writes a run there, expect it to be theirs; and if
-    they put a link in its way to a place of root's, expect nothing to be written there."""
+def test_root_writes_runs_as_the_owner_of_the_directory(public: Path) -> None:
+    """This also stops the owner from using a symlink to make root write somewhere else."""
     home, own = public / "home", public / "root"
     home.mkdir()
     own.mkdir(mode=0o755)

@@ -38,14 +38,14 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_check_accepts_a_path(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = faultline.Cluster()
-    # If given a path, expect that run rather than the local run with the same name.
+    # A path takes precedence over the local run with the same name.
     for path in (run, f"../there/runs/{run.name}/", "../there/runs/latest"):
         assert cluster.check(run=path)["run"] == run.name
     assert cluster.run("check", "--run", run.name, codes=[1])["verdict"] == "invalid"
     for path in ("../typo/runs/latest", "../there/runs", f"{run}/run.json"):
         with pytest.raises(faultline.Error, match=f"{path} is not a run directory"):
             cluster.check(run=path)
-    # If the local inventory is broken or missing, expect it not to matter.
+    # A path works even if the local inventory is broken or missing.
     Path("inventory.toml").write_text("=")
     assert cluster.check(run=run)["run"] == run.name
     for directory, path in ((run.parent, run.name), (run.parent, "latest"), (run, ".")):
@@ -54,12 +54,10 @@ def test_check_accepts_a_path(run: Path, monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_copied_run_can_be_plotted_and_deleted(run: Path, tmp_path: Path) -> None:
-    # Given a copy of a run, next to an unrelated link.
     copy = shutil.copytree(run, tmp_path / run.name)
-    (tmp_path / "latest").symlink_to("there")
+    (tmp_path / "latest").symlink_to("there")  # an unrelated link, which must survive
     cluster = faultline.Cluster()
     assert cluster.timeline(run=f"../{run.name}")["png"] == str(copy / "timeline.png")
-    # If the copy is deleted, expect everything else to remain.
     cluster.runs(delete=copy, yes=True)
     assert sorted(os.listdir(tmp_path)) == ["here", "latest", "there"]
     assert Path("runs", run.name).exists()

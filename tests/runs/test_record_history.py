@@ -1,4 +1,4 @@
-"""A history becomes a run, also when its cluster is gone."""
+"""Recording a client history as a run, even if its cluster no longer exists."""
 
 from __future__ import annotations
 
@@ -54,15 +54,14 @@ def test_an_unprovisioned_cluster_does_not_affect_the_verdict(inventory: Path) -
     assert (recorded["verdict"], recorded["missing"]) == ("valid", {})
     assert recorded["run"].startswith("test_lock-fenced-1.5-")
     assert cluster.check(run=recorded["run"])["verdict"] == "valid"
-    # If the same history is recorded again, expect it to replace its run.
+    # Recording the same history again replaces its run.
     assert cluster.record_history(file)["run"] == recorded["run"]
 
 
 @needs_root
 @pytest.mark.usefixtures("rebooted")
-def test_a_history_becomes_a_run(inventory: Path, tmp_path: Path) -> None:
-    """Given a history with an error, and no hosts. Expect the run to name the hosts whose faults
-    it lacks, and its verdict to be the same when it is judged again."""
+def test_an_invalid_history_is_recorded_without_its_hosts(inventory: Path, tmp_path: Path) -> None:
+    """The run lists the hosts whose faults could not be read, and `check` repeats its verdict."""
     history = faultline.History()
     with history.write("x", 1):
         pass
@@ -80,9 +79,8 @@ def test_a_history_becomes_a_run(inventory: Path, tmp_path: Path) -> None:
     assert Path(cluster.timeline()["png"]).exists()
 
 
-def test_operations_in_a_timeline() -> None:
-    """Given ten operations a second, one without an answer for two seconds, and one in a witness.
-    Expect events for these two, and the rates of three seconds."""
+def test_operations_become_timeline_events_and_rates() -> None:
+    """Only a long wait and the operations in the witness get their own events."""
     operations = [
         Operation("client", "write", "x", 100 + n / 10, 100 + n / 10 + 0.01, OK, n)
         for n in range(30)
@@ -103,7 +101,7 @@ def test_operations_in_a_timeline() -> None:
 @needs_root
 @pytest.mark.usefixtures("rebooted")
 def test_a_history_without_its_faults_is_unknown(inventory: Path, tmp_path: Path) -> None:
-    """Given right answers that are a century apart. Expect a timeline of the usual size."""
+    """The history also spans a century, which must not make its timeline huge."""
     write = Operation("a", "write", "x", START, START + 1, OK, 1)
     read = Operation("a", "read", "x", START + 2, START + 3e9, OK, 1)
     (file := tmp_path / "long.jsonl").write_text(f"{write.line()}\n{read.line()}\n")
@@ -113,9 +111,8 @@ def test_a_history_without_its_faults_is_unknown(inventory: Path, tmp_path: Path
     assert Path(cluster.timeline()["html"]).stat().st_size < 10e6
 
 
-def test_a_run_shows_who_lost_writes_and_when(inventory: Path) -> None:
-    """Given two clients that add ten elements a second, and a fault during which those of one are
-    lost. Expect a bar in its lane, the rate of losses, and the reason in the title."""
+def test_a_run_shows_which_client_lost_writes_and_when(inventory: Path) -> None:
+    """Two clients each add ten elements per second, and h1's elements are lost during a fault."""
     adds = [
         Operation(host, "add", "s", START + n / 10, START + n / 10 + 0.01, OK, f"{host}$_{n}$_")
         for n in range(40)

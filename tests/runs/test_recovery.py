@@ -1,4 +1,4 @@
-"""How long a stream takes to recover, on literal seconds."""
+"""Measuring how long a stream's latency takes to recover from a fault."""
 
 from __future__ import annotations
 
@@ -9,16 +9,18 @@ from faultline.runs.recovery import line, recoveries
 
 
 def table(*p99: float | None, oldest: dict[int, float] | None = None) -> list[dict[str, Any]]:
-    """A row a second with these percentiles in ms; the age of the oldest file in some of them."""
+    """Return one row per second, with the given p99 latencies in milliseconds.
+
+    ``oldest`` maps a second to the age of the oldest unfinished file at that time.
+    """
     return [
         {"second": float(second), "p99_ms": one, "oldest": (oldest or {}).get(second, 0.0)}
         for second, one in enumerate(p99, 1)
     ]
 
 
-def test_the_latency_of_a_killed_workers_files_is_known_later() -> None:
-    """Given files that wait for three seconds until they are taken over, while others are as quick
-    as before. Expect the recovery to be after them."""
+def test_recovery_includes_the_wait_for_a_killed_workers_files() -> None:
+    """The latency looks normal until those files are taken over, three seconds after the kill."""
     rows = table(10, 12, 10, 10, 10, 3000, 10, 10, 10, oldest={4: 0.8, 5: 1.8})
     killed = event("h2", "kill-worker", "worker-1 killed", 103.2)
     (found,) = recoveries(rows, [killed], 100.0)
@@ -29,31 +31,28 @@ def test_the_latency_of_a_killed_workers_files_is_known_later() -> None:
     )
 
 
-def test_a_fault_that_nobody_notices() -> None:
+def test_a_fault_that_barely_affects_latency_needs_no_recovery() -> None:
     rows = table(10, 12, 14, 17, 10, 10)
     (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
     assert found["seconds"] == 0.0
     assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 17 ms)"
 
 
-def test_a_slow_second_long_after_a_fault_is_not_its_own() -> None:
-    """Given a fault that nobody notices, and a slow second when all had been well for a while."""
+def test_a_latency_spike_long_after_a_fault_is_not_blamed_on_it() -> None:
     rows = table(14, 14, 14, 14, 14, 14, 309, 14, 14, 14)
     (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
     assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 14 ms)"
 
 
-def test_a_fault_that_is_over_once_it_ends() -> None:
-    """Given latency that is as before as soon as a fault ends. A row is a second: expect no more
-    exact time than that."""
+def test_an_immediate_recovery_is_reported_as_within_a_second() -> None:
+    """There is one row per second, so a more precise time would be misleading."""
     rows = table(10, 10, 500, 500, 10, 10, 10)
     (found,) = recoveries(rows, [event("h1", "slow-worker", "worker-0 limited", 2.0, 4.0)], 0.0)
     assert line(found).endswith("from 10 ms to 500 ms, recovered within a second")
 
 
-def test_one_fault_on_several_hosts_that_lasts_and_one_without_recovery() -> None:
-    """Given a partition as two hosts have it, then a straggler until the end; and what followed
-    from them. Expect a recovery of each, from the end of the fault on, judged until the next."""
+def test_recovery_is_measured_from_the_end_of_a_fault_until_the_next_fault() -> None:
+    """Two hosts record the same partition. A straggler then lasts until the stream ends."""
     rows = table(10, 10, 500, 10, 10, 10, 800, 20, 10, 10, 10, 90, 90)
     events = [
         event("h1", "partition", "no packets from h3", 2.0, 5.5),
@@ -68,7 +67,7 @@ def test_one_fault_on_several_hosts_that_lasts_and_one_without_recovery() -> Non
     assert line(slow).endswith("no recovery observed")
 
 
-def test_what_came_before_the_stream() -> None:
+def test_a_fault_before_the_first_measurement_is_ignored() -> None:
     rows = table(None, 10, 10)
     assert recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 0.5)], 0.0) == []
 

@@ -1,4 +1,4 @@
-"""Rows of hosts into seconds of a run: on literal rows, and against HdrHistogram."""
+"""Combining the hosts' recorded rows into one row for each second of a run."""
 
 from __future__ import annotations
 
@@ -22,8 +22,7 @@ def column(name: str, *hosts: list[dict[str, Any]], start: float = 1000.0) -> li
     return [line[name] for line in table]
 
 
-def test_counters_into_rates() -> None:
-    """Given two hosts that count 4 a second, and 2 a second for 2 s. Expect the sum of both."""
+def test_the_counters_of_all_hosts_are_added_and_turned_into_rates() -> None:
     one, two = [row(1, 4), row(2, 8), row(3, 12)], [row(1, 2), row(2, 4)]
     assert column("second", one, two) == [1, 2, 3]
     assert column("out", one, two) == [6, 6, 4]
@@ -31,32 +30,28 @@ def test_counters_into_rates() -> None:
     assert column("lag", one, two) == [14, 8, 4]
 
 
-def test_a_gap_has_its_mean_rate() -> None:
-    # Given nothing recorded from 1 s to 4 s, and half of the seconds' ends between two rows
+def test_the_rate_is_interpolated_between_rows() -> None:
     assert column("out", [row(1, 3), row(4, 9)]) == [3, 2, 2, 2]
     assert column("out", [row(0.5, 2), row(1.5, 6), row(2, 6)]) == [4, 2]
 
 
 @pytest.mark.parametrize(("length", "ends"), [(0.3, [0.3]), (1.4, [1.4]), (1.6, [1, 1.6])])
-def test_a_short_run(length: float, ends: list[float]) -> None:
-    """Expect rows of about a second, and the mean over all of it to be right."""
+def test_a_short_run_is_divided_into_rows_of_about_a_second(length, ends):
     assert column("second", [row(length, 6)]) == pytest.approx(ends)
     assert column("out", [row(length, 6)]) == pytest.approx([6 / length] * len(ends))
 
 
-def test_a_revised_job_begins_anew() -> None:
-    """Given a job that had ended long before its files were revised. Expect what was counted since,
-    from then on."""
+def test_a_revised_job_only_shows_the_work_since_the_revision() -> None:
     rows = [row(1, 4), row(2, 10), row(5001, 13), row(5002, 14)]
     assert column("out", rows, start=6000.0) == [3, 1]
 
 
-def test_what_a_replica_has_lost_is_no_negative_rate() -> None:
+def test_lost_splits_do_not_make_the_rate_negative() -> None:
     assert column("out", [row(1, 8), row(2, 2), row(3, 8)]) == [8, 0, 6]
 
 
-def test_what_nobody_measured() -> None:
-    """Given a Redis that is away for a moment, a host without rows, and rows that lack keys."""
+def test_missing_measurements_are_tolerated() -> None:
+    """Redis is briefly down, one host has no rows, and some rows lack keys."""
     redis = [{"id": "a", "memory": 5}, None, {"id": "b", "memory": 3}]
     rows = [row(at, at, redis=one) for at, one in enumerate(redis, 1)]
     assert column("redis_h1", rows, []) == [5, None, 3]
@@ -66,23 +61,20 @@ def test_what_nobody_measured() -> None:
 
 
 def test_a_change_is_not_shown_before_its_second() -> None:
-    """Given a worker that dies at 2.1 s, and rows 0.4 s after each full second. Expect it to be
-    there until 2 s, and gone in the second after."""
+    """A worker dies at 2.1 s, and rows are recorded 0.4 s after each full second."""
     rows = [row(at + 0.4, 0, workers=dict.fromkeys(range(2 if at < 2 else 1))) for at in range(5)]
     assert column("workers", rows) == [2, 2, 1, 1]
 
 
-def test_what_was_left_when_a_fault_came() -> None:
-    """Given two hosts with ten inputs each, of which one loses what it had counted. Expect neither
-    what was counted until the next row, nor what was lost later, to be left."""
+def test_the_work_left_at_a_given_time_is_never_overestimated() -> None:
+    """It excludes inputs that were counted by the next row, and inputs that h2 only lost later."""
     one, two = [row(1, 2), row(2, 6), row(3, 10)], [row(1, 10), row(2, 5), row(3, 10)]
     rows = {name: rows_since(own, 1000.0) for name, own in (("h1", one), ("h2", two))}
     assert [left(rows, 1000 + at) for at in (-5, 0.5, 1.5, 2.5, 4)] == [8, 8, 4, 0, 0]
 
 
-def test_what_replicas_lack() -> None:
-    """Given a replica that is cut off for a second, with splits of its own, and a host that has
-    none. Expect each to lack what the others have, at that moment."""
+def test_a_replica_is_missing_the_splits_that_other_replicas_have() -> None:
+    """h3 is cut off for a second. In the last assertion, h2 has no replica at all."""
 
     def has(at: float, one: int, two: int) -> dict[str, Any]:
         return row(at, 0, replica={"applied": {"h1": one, "h2": two}})
@@ -95,7 +87,7 @@ def test_what_replicas_lack() -> None:
     assert column("lacks_h2", first, [row(3, 1)]) == [None] * 3
 
 
-def test_latencies_are_those_of_all_hosts() -> None:
+def test_latencies_are_merged_across_hosts() -> None:
     rows = [
         [row(1, 1, latency={"total": {"1504": 3}}), row(2, 1, latency={"total": {"800": 1}})],
         [row(1.02, 1, latency={"total": {"2000000": 1}, "queueing": {"96": 1}})],
@@ -105,9 +97,7 @@ def test_latencies_are_those_of_all_hosts() -> None:
     assert column("queueing_p99_ms", *rows) == [0.096, None]
 
 
-def test_percentiles_are_those_of_an_hdrhistogram() -> None:
-    """Given latencies recorded in parts, rounded as recorders do. Expect each percentile of the
-    merged parts to be the one that an HdrHistogram of all values tells."""
+def test_percentiles_of_merged_histograms_match_hdrhistogram() -> None:
     chance = random.Random(3)
     RANGE.reset()
     parts = []
@@ -119,6 +109,6 @@ def test_percentiles_are_those_of_an_hdrhistogram() -> None:
     whole = merged(parts)
     assert sum(whole.values()) == RANGE.get_total_count()
     for share in (1, 50, 90, 99, 99.9, 100):
-        told = RANGE.get_lowest_equivalent_value(RANGE.get_value_at_percentile(share))
-        assert percentile(whole, share) == told / 1000
+        expected = RANGE.get_lowest_equivalent_value(RANGE.get_value_at_percentile(share))
+        assert percentile(whole, share) == expected / 1000
     RANGE.reset()

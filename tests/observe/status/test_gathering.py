@@ -1,4 +1,4 @@
-"""Putting together what each replica knows of a job: the most any of them has."""
+"""Combining the replicas' views of a job into one status, and formatting it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def state(job: dict[str, Any] | None, reachable: bool = True) -> dict[str, Any]:
 def job(
     name: str = "books", created: float = 1.0, published: bool = True, **origins: list[int | None]
 ) -> dict[str, Any]:
-    """A job as one replica has it; origins as [total, applied, dead]."""
+    """Return one replica's view of a job. Each origin is given as [total, applied, dead]."""
     return {
         "name": name,
         "created": created,
@@ -35,8 +35,8 @@ def job(
     }
 
 
-def test_the_most_that_any_replica_has_counts() -> None:
-    """Given two replicas, each behind on the other's origin, one without a seal."""
+def test_each_origin_shows_the_furthest_progress_on_any_replica() -> None:
+    """Each replica is behind on the other's splits, and does not know their total yet."""
     one = job(h1=[5, 5, 0], h2=[None, 1, 0])
     two = job(h1=[None, 2, 0], h2=[4, 3, 0], published=False)
     found = _job("books", {"h1": state(one), "h2": state(two)})
@@ -47,11 +47,11 @@ def test_the_most_that_any_replica_has_counts() -> None:
     assert found["stats"]["takeovers"] == 2
 
 
-def test_complete_means_all_applied_and_none_dead() -> None:
+def test_a_job_is_complete_if_all_splits_are_applied_and_none_failed() -> None:
     whole = job(h1=[5, 5, 0])
     assert (_job("books", {"h1": state(whole)}) or {})["complete"] is True
-    given_up = job(h1=[5, 4, 1]) | {"dead": {"h1/3": {"error": "not UTF-8"}}}
-    found = _job("books", {"h1": state(given_up), "h2": state(whole)})
+    with_failure = job(h1=[5, 4, 1]) | {"dead": {"h1/3": {"error": "not UTF-8"}}}
+    found = _job("books", {"h1": state(with_failure), "h2": state(whole)})
     assert found is not None
     assert found["complete"] is False
     assert found["dead"] == {"h1/3": {"error": "not UTF-8"}}
@@ -64,8 +64,8 @@ def test_a_job_that_no_replica_has_sealed_has_no_total() -> None:
     assert found["complete"] is False
 
 
-def test_the_latest_job_is_the_newest_that_anyone_knows() -> None:
-    """Given a replica that was away when the newer job came."""
+def test_the_latest_job_is_the_newest_one_on_any_replica() -> None:
+    """h1 was unreachable when the newer job started."""
     states = {
         "h1": state(job("old", 1.0, h1=[1, 1, 0])),
         "h2": state(job("new", 2.0, h1=[1, 0, 0])),
@@ -91,7 +91,7 @@ def test_the_latest_job_is_the_newest_that_anyone_knows() -> None:
     }
 
 
-def test_no_job_at_all() -> None:
+def test_a_cluster_without_jobs_has_no_latest_job() -> None:
     assert latest([state(None)]) == ""
     assert _job("", {"h1": state(None)}) is None
 
@@ -106,12 +106,14 @@ def test_no_job_at_all() -> None:
         (False, {"words": 1, "distinct": 2}, "no"),
     ],
 )
-def test_how_much_is_published(published: bool, extent: dict[str, int] | None, text: str) -> None:
+def test_the_published_column_shows_if_only_some_words_are_published(
+    published: bool, extent: dict[str, int] | None, text: str
+) -> None:
     assert tables.published({"published": published, "extent": extent}) == text
 
 
 @pytest.mark.parametrize(
-    ("did", "text"),
+    ("repairs", "text"),
     [
         ({"h1": (0, 0, 0, 0)}, "background repair: nothing copied so far"),
         (
@@ -125,9 +127,9 @@ def test_how_much_is_published(published: bool, extent: dict[str, int] | None, t
         ),
     ],
 )
-def test_what_the_background_repairs_did(did: dict[str, tuple[int, ...]], text: str) -> None:
+def test_the_summary_of_background_repair(repairs: dict[str, tuple[int, ...]], text: str) -> None:
     names = ("missing", "copied", "bytes", "dropped")
-    found = {host: dict(zip(names, row, strict=True)) for host, row in did.items()}
+    found = {host: dict(zip(names, row, strict=True)) for host, row in repairs.items()}
     assert tables._repair(found).plain == text
 
 
@@ -159,5 +161,7 @@ def checkpoint(seconds_ago: float, error: str = "") -> dict[str, Any]:
         ),
     ],
 )
-def test_the_latest_checkpoint(history: list[dict[str, Any]], text: str) -> None:
+def test_the_checkpoint_line_shows_the_last_success_and_any_failures(
+    history: list[dict[str, Any]], text: str
+) -> None:
     assert tables.checkpoint_line("h1", history) == text

@@ -1,4 +1,4 @@
-"""What `status` shows fits a terminal of 80 by 24, also when much is wrong."""
+"""The default output of `fab status` for a cluster with many problems."""
 
 from __future__ import annotations
 
@@ -77,23 +77,22 @@ STATUS: dict[str, Any] = {
 }
 
 
-def test_a_past_error_is_not_a_present_one() -> None:
-    """Given failed calls to a replica. Expect it to work again only once all hosts reach it."""
+def test_a_replica_is_only_shown_as_recovered_once_every_host_can_reach_it() -> None:
     (line,) = error_lines(STATUS)
     assert line.startswith("replica h3: 2 calls failed with OOM")
-    well = {**STATUS["replicas"], "h3": STATUS["replicas"]["h1"]}
-    assert error_lines({**STATUS, "replicas": well}) == [line]
-    (line,) = error_lines({**STATUS, "replicas": well, "reachability": {}})
+    healthy = {**STATUS["replicas"], "h3": STATUS["replicas"]["h1"]}
+    assert error_lines({**STATUS, "replicas": healthy}) == [line]
+    (line,) = error_lines({**STATUS, "replicas": healthy, "reachability": {}})
     assert line.startswith("replica h3 (recovered): 2 calls failed with OOM")
 
 
-def test_it_fits_80_by_24() -> None:
+def test_the_status_fits_an_80_by_24_terminal() -> None:
     out = StringIO()
     Console(file=out, width=80).print(render(STATUS))
     lines = out.getvalue().splitlines()
-    assert len(lines) <= 22  # with the command and the next prompt
+    assert len(lines) <= 22  # leaves room for the command and the next prompt
     assert max(map(len, lines)) <= 80
-    # The job comes first, and what is wrong is there
+    # The job comes first, and none of the problems is left out.
     assert lines[0].startswith("books: counting, 1,234 of 3,000 splits applied")
     text = " ".join(" ".join(lines).split())
     for part in (

@@ -1,4 +1,4 @@
-"""What a timeline shows: panels with data, bands, and texts that are not on each other."""
+"""The layout of a timeline: its panels, fault bands and labels."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def band(at: float, until: float, host: str = "h1", kind: str = "partition") -> 
 
 
 def test_panels_without_data_are_left_out() -> None:
-    """Given a job: no latency, nothing shed, and one Redis that never answered."""
+    """The run has no latencies, no shed files, and a Redis on h2 that never responded."""
     nothing: list[float | None] = [None, None]
     found = chart.panels(
         timeline(second=[1, 2], out=[3, 0], shed=[0, 0], p50_ms=nothing, redis_h1=[5, None],
@@ -28,7 +28,7 @@ def test_panels_without_data_are_left_out() -> None:
     assert shown == {"inputs per second": ["out"], "Redis memory (MB)": ["h1"]}
 
 
-def test_a_fault_of_several_hosts_is_one_band() -> None:
+def test_a_fault_on_several_hosts_is_drawn_as_one_band() -> None:
     partition, slow = chart.colour("partition"), chart.colour("slow-worker")
     found = chart.bands(
         timeline(band(1, 5), band(2, 6, "h2"), band(4, 5, kind="slow-worker"), band(8, 9))
@@ -36,16 +36,15 @@ def test_a_fault_of_several_hosts_is_one_band() -> None:
     assert found == [(partition, 1, 6), (partition, 8, 9), (slow, 4, 5)]
 
 
-def test_a_fault_looks_alike_on_any_process() -> None:
+def test_a_fault_has_the_same_style_whichever_process_it_targets() -> None:
     assert chart.colour("pause") == chart.colour("pause-worker") != chart.colour("other")
     moments = [{"kind": kind, "at": 1, "until": None} for kind in ("kill", "kill-redis")]
     assert chart.kills(timeline(*moments)) == [1, 1]
     assert len({chart.mark(event) for event in moments}) == 1
 
 
-def test_no_text_is_on_another() -> None:
-    """Given events that last for less than their text is long. Expect each text within its event or
-    beside it, in a lane of its host where nothing else is."""
+def test_event_labels_do_not_overlap() -> None:
+    """A label that is wider than its event goes next to it, in a free lane of the same host."""
     spans = [(0, 5), (2, 30), (15, 16), (95, 99), (97, 100), (40, 41)]
     lanes = chart.lanes(timeline(*(band(*s) for s in spans), band(0, 9, "h2")), 0.01)
     taken = []
@@ -62,6 +61,6 @@ def test_no_text_is_on_another() -> None:
     assert {lane for lane, _, _ in taken} == {1, 2, 3, 5}
 
 
-def test_a_band_has_a_colour_that_every_plotly_takes() -> None:
-    """Given a fault that lasts. Expect its translucent bar as rgba(), as plotly 6 needs it."""
+def test_a_translucent_bar_uses_an_rgba_colour() -> None:
+    """Plotly 6 rejects hex colours that have an alpha channel."""
     assert ', 0.47)","width":15' in html.draw(timeline(band(1, 5)))

@@ -1,4 +1,4 @@
-"""A stream's timeline drawn, and its page opened in a real browser that has no network."""
+"""Drawing timelines as PNG images, and as pages that are checked in a real browser."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.browser import browser  # noqa: F401 - a fixture
 from tests.netns import poll
 from tests.runs import streams
 
-pytestmark = pytest.mark.needs("chromium", "chromium-driver")
+pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 
 
 @pytest.fixture(scope="module")
 def stream(tmp_path_factory: pytest.TempPathFactory) -> Timeline:
-    """Two minutes with a slow worker, a partition, and a killed Redis, read from a run's folder."""
+    """The timeline of a two-minute stream with a slow worker, a partition and a killed Redis."""
     path = tmp_path_factory.mktemp("stream")
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
     end = streams.START + streams.SECONDS
@@ -38,20 +38,17 @@ def stream(tmp_path_factory: pytest.TempPathFactory) -> Timeline:
     return reading.read(Run(path, facts | times))
 
 
-def test_the_picture(stream: Timeline) -> None:
-    """Expect a PNG 1600 pixels wide."""
+def test_the_image_is_a_png_1600_pixels_wide(stream: Timeline) -> None:
     drawn = png.draw(stream)
     assert drawn[:8] == b"\x89PNG\r\n\x1a\n"
     assert int.from_bytes(drawn[16:20], "big") == 1600
 
 
-def test_the_page(
+def test_the_page_draws_every_line_and_label_without_a_network(
     stream: Timeline,
     browser: webdriver.Chrome,  # noqa: F811
     tmp_path: Path,
 ) -> None:
-    """Expect every line of every panel drawn, the events' texts there to read, no error, and no
-    network asked for anything."""
     page = tmp_path / "timeline.html"
     page.write_text(html.draw(stream))
     browser.get(page.as_uri())
@@ -63,12 +60,12 @@ def test_the_page(
         return [...document.querySelectorAll(".scatterlayer .trace")]
             .filter(trace => [...trace.querySelectorAll(".js-line")].some(wide)).length
     """
-    poll(lambda: browser.execute_script(drawn) == lines + lasting, 60)
+    poll(lambda: browser.execute_script(drawn) == lines + lasting)
     text = browser.find_element("tag name", "body").text
     for shown in (stream.title, "no packets from h1, h2", "latency (ms)", "Redis started", "p99.9"):
         assert shown in text
-    asked = "return performance.getEntriesByType('resource').map(entry => entry.name)"
-    assert browser.execute_script(asked) == []
+    requests = "return performance.getEntriesByType('resource').map(entry => entry.name)"
+    assert browser.execute_script(requests) == []
     assert browser.get_log("browser") == []
 
 
@@ -81,15 +78,14 @@ def test_latency_labels_on_the_page_do_not_overlap(
     timeline = Timeline("run", "seconds", 2, ["h1"], {"second": [1, 2], "p99_ms": [11, 95]}, [])
     page.write_text(html.draw(timeline))
     browser.get(page.as_uri())
-    poll(lambda: len(browser.find_elements("css selector", ".y2tick")) >= 2, 60)
+    poll(lambda: len(browser.find_elements("css selector", ".y2tick")) >= 2)
     boxes = [label.rect for label in browser.find_elements("css selector", ".y2tick")]
     boxes.sort(key=lambda box: box["y"])
     assert all(upper["y"] + upper["height"] <= lower["y"] for upper, lower in pairwise(boxes))
 
 
-def test_a_run_of_which_nothing_is_known(stream: Timeline) -> None:
-    """Given hosts that recorded nothing. Expect a picture and a page of what happened."""
-    empty = Timeline("a run", "seconds", 0.4, stream.hosts, {}, [])
+def test_a_run_without_any_samples_can_still_be_drawn() -> None:
+    empty = Timeline("a run", "seconds", 0.4, list(streams.HOSTS), {}, [])
     assert png.draw(empty)
     assert "a run" in html.draw(empty)
 
@@ -108,12 +104,12 @@ def test_text_from_clients_is_not_markup(
     page = tmp_path / "timeline.html"
     page.write_text(html.draw(timeline))
     browser.get(page.as_uri())
-    poll(lambda: browser.find_elements("css selector", ".textpoint"), 60)
+    poll(lambda: browser.find_elements("css selector", ".textpoint"))
     browser.execute_script(
         "Plotly.Fx.hover(document.querySelector('.js-plotly-plot'), {xval: 5}, 'xy')"
     )
     shown = "return [...document.querySelectorAll(arguments[0])].map(e => e.textContent).join()"
-    poll(lambda: f"mark {text}" in browser.execute_script(shown, ".hoverlayer text"), 60)
+    poll(lambda: f"mark {text}" in browser.execute_script(shown, ".hoverlayer text"))
     for selector in (".gtitle", ".xtitle", ".ytick", ".textpoint"):
         assert text in browser.execute_script(shown, selector)
     assert f"bar {text}" in browser.execute_script(shown, ".hoverlayer text")
