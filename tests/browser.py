@@ -32,6 +32,8 @@ MINIMAL = (
     "--disable-extensions",
     "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,InitialWebUI,"
     "SpareRendererForSitePerProcess",
+    # The pages are too short-lived to benefit from the optimizing JavaScript compilers.
+    "--js-flags=--no-turbofan --no-maglev --single-threaded",
 )
 _BROWSER = pytest.StashKey[webdriver.Chrome]()
 

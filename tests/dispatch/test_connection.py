@@ -147,6 +147,14 @@ def test_a_task_on_an_unprovisioned_host_suggests_provisioning(cluster: TestClus
         environment.symlink_to(sys.prefix)
 
 
+@needs_namespaces
+def test_a_host_without_a_namespace_suggests_provisioning(tmp_path: Path) -> None:
+    settings = {"cluster": {"name": unique_name(), "connection": "netns"}}
+    cluster = write_inventory(tmp_path / "own.toml", settings)
+    with pytest.raises(faultline.Error, match="fab provision"):
+        faultline.Cluster(cluster.path).connection("h1").open()
+
+
 def test_custom_tasks_are_listed_and_cannot_replace_built_in_commands(tmp_path: Path) -> None:
     fabfile, nowhere = tmp_path / "fabfile.py", TestCluster(tmp_path / "none.toml")
     fabfile.write_text((CHECKOUT / "fabfile.py").read_text() + TASKS)

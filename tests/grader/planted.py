@@ -82,6 +82,12 @@ NO_FUNCTION_LOAD = (
 )
 NO_TAKEOVER = ("mrds.py", '        start = b"0-0"\n', "        return None\n")
 SHORT_LEASE = ("mrds.py", "LEASE_MS = 2000", "LEASE_MS = 10")
+#: The second half of a commit that is split in two. It marks the file as done and acknowledges it.
+SECOND_STEP = (
+    "self.rds.eval("
+    "\"redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])\", "
+    "2, IN, DONE, Worker.GROUP, entry)"
+)
 NOT_ATOMIC = (
     "mrds.py",
     COMMIT,
@@ -92,11 +98,9 @@ NOT_ATOMIC = (
     "            pipeline.execute()\n"
     # Without this retry, the solution would have a second bug: its workers would die with Redis.
     "        Retry(ConstantBackoff(0.1), 600).call_with_retry(add, lambda _: None)\n"
-    "        self.rds.sadd(DONE, entry)\n"
-    "        self._call(self.rds.xack, IN, Worker.GROUP, entry)",
+    f"        {SECOND_STEP}",
 )
 NOT_ATOMIC_CAUSE = "sent ZINCRBY outside|more than once|did not count"
-SECOND_STEP = "redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])"
 #: Without config.json, the grader treats a submission as one for the older version of the course.
 OLDER_LAYOUT = ("config.json", "client.py", "checkpoint.py")
 
@@ -157,7 +161,7 @@ WITHOUT_FAULTS = {
         edits=(("worker.py", "fields[FNAME.encode()]", "fields[FNAME]"),),
     ),
     "fails-on-empty-tweets": Planted(
-        "none",
+        "one-worker",
         "wrong",
         "'float'.* tweets have an empty text(?!.*keep-client)",
         words="wrong",
@@ -354,7 +358,7 @@ TWO_STEP_COMMIT = Planted(
             "            fcntl.flock(lock, fcntl.LOCK_EX)\n"
             f"            {COMMIT}\n"
             "            time.sleep(0.03)\n"
-            f"            self.rds.eval({SECOND_STEP!r}, 2, IN, DONE, Worker.GROUP, entry)",
+            f"            {SECOND_STEP}",
         ),
         ("mrds.py", RESTART, f"{RESTART}\n        return"),
         ("worker.py", WRITE, f"{WRITE}; time.sleep(0.2)"),

@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -20,12 +21,16 @@ import pytest
 import redis
 
 from faultline.grader.environment import prepare
+from faultline.grader.grades import course
 from faultline.grader.grades.batch import grade_all
+from faultline.grader.grades.printed import Progress
 from faultline.grader.grades.records import Store
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data, grade
 from faultline.grader.intake.submissions import Submission
+from faultline.grader.tweets import make_data
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener
 from tests import forked
 from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
 from tests.netns import CHECKOUT, FAB, FAB_SECONDS, poll
@@ -83,6 +88,16 @@ def test_interrupted_grading_resumes_and_writes_grades_and_feedback(tweets, tmp_
         assert f"**{result}**" in feedback
         assert "redis-py 4.6.0" in feedback
         assert classmate not in feedback
+
+
+def test_generated_tweets_are_the_default_input(environment, tmp_path, monkeypatch):
+    monkeypatch.setattr(course, "make_data", partial(make_data, tweets=1))
+    submission = copy_with_edits(REFERENCE, tmp_path / "ada", NO_PANDAS)
+    settings = Settings(("one-worker",), 1, 1, 120, keep_client=False, all_runs=False)
+    progress = Progress(Listener(), {}, as_csv=False)
+    course.grade_folder(str(submission), tmp_path / "grades", settings, {}, 1, progress)
+    rows = rows_by_submission((tmp_path / "grades/grades.csv").read_text("utf-8-sig"))
+    assert rows["ada"]["result"] == "correct"
 
 
 def test_an_interruption_kills_a_sandbox_that_is_still_starting(

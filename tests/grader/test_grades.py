@@ -150,6 +150,23 @@ def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Pa
     assert "    KeyError: ```" in text
 
 
+def test_wrong_words_are_explained_even_if_every_fault_test_passed(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("crash",), runs=1))
+    record = store.record(Submission("ada"))
+    words = RunVerdict("wrong", 0, {}, "It splits on any whitespace.")
+    store.add(replace(run("ada", "crash", 1), words=words))
+    assert table.cause(record) == "words: It splits on any whitespace."
+    assert "## words: wrong\n\nReason: It splits on any whitespace." in feedback(record, {})
+
+
+def test_feedback_lists_the_injected_faults(tmp_path: Path) -> None:
+    store = Store(tmp_path, SETTINGS)
+    record = store.record(Submission("ada"))
+    outcome = Outcome("", 1, broken=["0.5 s: worker 12 killed"])
+    store.add(replace(run("ada", "crash", 1, "wrong"), outcome=outcome))
+    assert "\n- 0.5 s: worker 12 killed\n" in feedback(record, {})
+
+
 def test_an_exception_that_most_submissions_raise_is_pointed_out(tmp_path: Path) -> None:
     store = Store(tmp_path, SETTINGS)
     records = [store.record(Submission(name)) for name in "abcde"]

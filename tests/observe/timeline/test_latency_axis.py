@@ -29,16 +29,15 @@ from faultline.observe.timeline.reading import Timeline
 def test_labels_do_not_overlap(low: float, high: float, monkeypatch: pytest.MonkeyPatch) -> None:
     """Any range of latencies gets at least two labels, with space between them."""
     boxes = []
-    save = Figure.savefig
 
-    def save_and_measure(figure: Any, file: Any) -> None:
-        save(figure, file)
+    def measure_instead_of_saving(figure: Any, file: Any) -> None:
+        figure.draw_without_rendering()
         bottom, top = figure.axes[-1].get_ylim()
         for label in figure.axes[-1].get_yticklabels(which="both"):
             if label.get_text() and bottom <= label.get_position()[1] <= top:
                 boxes.append(label.get_window_extent())
 
-    monkeypatch.setattr(Figure, "savefig", save_and_measure)
+    monkeypatch.setattr(Figure, "savefig", measure_instead_of_saving)
     # Draw other panels too, because a single panel would be taller than usual.
     columns: Any = {name: [1, 2] for name in ("second", "out", "workers", "bytes", "lag")}
     png.draw(Timeline("run", "seconds", 2, ["h1"], columns | {"p99_ms": [low, high]}, []))
