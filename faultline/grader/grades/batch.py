@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import psutil
 
@@ -20,6 +21,9 @@ from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.task import Outcome
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration, plural
+
+#: If Ctrl-C arrives just before a wait starts, Python does not notice it until the wait returns.
+WAIT_SECONDS = 1.0
 
 
 def grade_all(
@@ -54,12 +58,15 @@ def grade_all(
                 while waiting and len(running) < jobs:
                     submission, record, fault = one = waiting.popleft()
                     if numbers := record.missing(fault):
-                        future = pool.submit(
+                        task = partial(
                             grade, submission.folder, data, fault, numbers[0],
                             record.settings.seconds, keep_client=record.settings.keep_client,
                             environment=environment, own=own[submission.name],
                         )  # fmt: skip
+                        # Register the run before it starts, so that Ctrl-C can always abort it.
+                        future: Future[GradedRun] = Future()
                         running[future] = one
+                        pool.submit(_perform, task, future)
                         left = sum(len(record.missing(fault)) for _, record, fault in series)
                         seconds = (time.monotonic() - began) / done * left if done else 0
                         time_left = f" (about {format_duration(seconds)})" if done else ""
@@ -67,7 +74,7 @@ def grade_all(
                             f"{submission.name} ({fault}): run {numbers[0]}, "
                             f"{plural(left, 'run')} left{time_left}"
                         )
-                for future in wait(running, return_when=FIRST_COMPLETED).done:
+                for future in wait(running, WAIT_SECONDS, FIRST_COMPLETED).done:
                     one = running.pop(future)
                     run = _result(future, *one, first=not done)
                     store.add(run)
@@ -78,6 +85,15 @@ def grade_all(
                         del own[run.submission]
         finally:
             _abort(running)
+
+
+def _perform(task: Callable[[], GradedRun], future: Future[GradedRun]) -> None:
+    """Run a task and store its result or exception in ``future``, unless that was cancelled."""
+    if future.set_running_or_notify_cancel():
+        try:
+            future.set_result(task())
+        except BaseException as error:
+            future.set_exception(error)
 
 
 def _result(

@@ -1,0 +1,77 @@
+"""Ctrl-C kills the runs in progress, even if it arrives at an awkward moment."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import threading
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from faultline.grader.grades import batch
+from faultline.grader.grades.records import Store
+from faultline.grader.grades.settings import Settings
+from faultline.grader.intake.submissions import Submission
+from tests.netns import poll
+
+
+@pytest.fixture
+def assert_run_is_killed(tmp_path, monkeypatch):
+    """A function that grades with a fake sandbox, and expects Ctrl-C to kill that sandbox.
+
+    Its argument is called in the run's thread once the sandbox has started.
+    """
+    bwrap = tmp_path / "bwrap"
+    bwrap.write_text("#!/bin/sh\nsleep 120\nexit 0\n")
+    bwrap.chmod(0o755)
+
+    def assert_run_is_killed(on_start):
+        sandboxes = []
+
+        def grade(*_, **__):
+            with subprocess.Popen([bwrap]) as sandbox:
+                sandboxes.append(sandbox)
+                on_start()
+
+        monkeypatch.setattr(batch, "grade", grade)
+        settings = Settings(("none",), 1, 1, 120, keep_client=False, all_runs=False)
+        store = Store(tmp_path / "grades", settings)
+        with pytest.raises(KeyboardInterrupt):
+            batch.grade_all([Submission("a", tmp_path)], store, None, None, 1, print, print)
+        assert [sandbox.returncode for sandbox in sandboxes] == [-signal.SIGKILL]
+
+    return assert_run_is_killed
+
+
+def test_ctrl_c_while_a_run_is_being_handed_to_its_thread(assert_run_is_killed, monkeypatch):
+    started = threading.Event()
+
+    class InterruptedPool(ThreadPoolExecutor):
+        def submit(self, *args, **kwargs):
+            super().submit(*args, **kwargs)
+            poll(started.is_set)
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(batch, "ThreadPoolExecutor", InterruptedPool)
+    assert_run_is_killed(started.set)
+
+
+def test_ctrl_c_just_before_the_main_thread_starts_waiting(assert_run_is_killed):
+    """Such a signal does not wake the main thread. Sending it to another thread has that effect."""
+
+    def main_thread_is_waiting():
+        stack = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident])
+        return any(frame.name == "wait" and "futures" in frame.filename for frame in stack)
+
+    def interrupt():
+        poll(main_thread_is_waiting)
+        signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        assert_run_is_killed(interrupt)
+    finally:
+        signal.signal(signal.SIGINT, previous)
