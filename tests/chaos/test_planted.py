@@ -24,7 +24,7 @@ LEFTOVERS = "every fault ends, and leaves nothing"
 
 @large
 def test_random_runs_find_a_planted_bug_in_retraction(tmp_path: Path) -> None:
-    bug = next(bug for bug in mutants.LUA if bug.name.startswith("what is retracted inside"))
+    bug = next(bug for bug in mutants.LUA if bug.name.startswith("retracting a compacted"))
     workers = {"per_host": 1, "lease_seconds": 2}
     # These faults do not restart Redis, which would reload the correct library.
     options = ["--faults", "pause,kill-worker", "--duration", "4", "--interval", "1.5"]

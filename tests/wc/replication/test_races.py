@@ -42,7 +42,7 @@ def test_a_view_counts_each_split_once_if_compaction_overtakes_it(job: Lockstep)
         steps = job.driver("h1").steps
         with steps.interrupted(0, steps.die, "wc_trim"), pytest.raises(Died):
             job.try_compact("h1")
-        assert twin.look().memory.through["h1"] == 20
+        assert twin.read().memory.through["h1"] == 20
 
     # This happens after the view has read the bitmaps, but before it reads the base.
     with twin.steps.interrupted(1, compact_and_crash) as steps:
@@ -90,7 +90,7 @@ def test_two_repairs_that_copy_different_bases_do_not_mix_them_up(job: Lockstep)
     job.compact("h1")
     job.apply(NAMES, splits(6, 10))
     job.compact("h2")
-    job.twins["h3"].lose()
+    job.twins["h3"].wipe()
     one, two = job.driver("h1"), job.driver("h2")
 
     # Just before h1 installs its base, h2 uploads a longer one and crashes.
