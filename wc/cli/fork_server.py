@@ -7,7 +7,6 @@ server's user and root can access the socket. If the server is down, commands ru
 from __future__ import annotations
 
 import argparse
-import importlib
 import os
 import signal
 import socket
@@ -48,7 +47,7 @@ if __name__ == "__main__":
         epilog="example: python -m wc.cli.fork_server --config etc/wc.json",
     )
     parser.add_argument("--config", required=True, help="Path to the host's wc.json.")
-    for module in ("file_commands", "replica_commands", "replica_progress", "task_commands"):
-        importlib.import_module(f"wc.cli.{module}")
-    main.parser()  # build the cached parser once, so that children inherit it
+    from wc.cli.preload import preload  # slow to import, so wait until after the restart
+
+    preload()
     serve(fork_client.socket_path(parser.parse_args().config))
