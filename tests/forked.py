@@ -1,6 +1,8 @@
-"""`fab`, drivers and workers in processes that are forked from one that has imported them: to start
-Python and import takes longer than most of them live, and tests run thousands. Others are started
-as a user or supervisord does it."""
+"""Run `fab`, drivers and workers by forking a process that has already imported them.
+
+The tests start thousands of these processes, and starting Python would take longer than most of
+them run. Use `subprocess` instead if a test is about how a program starts or exits.
+"""
 
 from __future__ import annotations
 
@@ -16,20 +18,11 @@ from runpy import run_module
 from tempfile import TemporaryDirectory
 
 _context = get_context("forkserver")
-_context.set_forkserver_preload(
-    [
-        __name__,
-        *("fabric.main", "faultline.program"),
-        *("faultline.jobs.revise_job", "faultline.jobs.run_map_reduce", "faultline.counts.verify"),
-        *("faultline.replicas.merge_counters", "faultline.observe.show_status"),
-        *("provision.provisioning", "provision.destroy.destroying", "faultline.faults.table"),
-        *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
-    ]
-)
+_context.set_forkserver_preload([__name__, "tests.forked_preload"])
 
 
 class Daemon:
-    """`python -m MODULE ARGUMENTS...`, whose output goes to a file. Like a subprocess.Popen."""
+    """Runs `python -m MODULE ARGUMENTS...` and logs to a file. It is used like a `Popen`."""
 
     def __init__(self, module: str, arguments: Sequence[str], log: Path) -> None:
         command = [module, *arguments]
@@ -71,7 +64,7 @@ def _daemon(command: list[str], environment: dict[str, str], log: str) -> None:
 
 
 def run(command: Sequence[str], folder: Path, seconds: float) -> subprocess.CompletedProcess[str]:
-    """What `subprocess.run` returns for it. Raises TimeoutExpired."""
+    """Run a `fab` command in ``folder`` and capture its output, as `subprocess.run` would."""
     with TemporaryDirectory() as name:
         out, err = Path(name, "out"), Path(name, "err")
         work = (list(command), str(folder), dict(os.environ), str(out), str(err))
@@ -93,12 +86,12 @@ def _fab(command: list[str], folder: str, environment: dict[str, str], *outputs:
     os.environ.update(environment)
     os.chdir(folder)
     sys.argv = command
-    from fabric.main import program  # noqa: PLC0415 - the parent needs none of it
+    from fabric.main import program  # noqa: PLC0415 - only the child needs Fabric
 
     program.run()
 
 
 def _write_to(out: str, err: str) -> None:
-    """Have standard output and standard error go to files."""
+    """Redirect standard output and standard error to files."""
     for number, path in enumerate((out, err), 1):
         os.dup2(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND), number)

@@ -1,6 +1,6 @@
-"""Real clusters for tests: unique names, real namespaces, real sshd, everything removed after.
+"""Create real clusters for tests, in network namespaces or over SSH, and destroy them afterwards.
 
-Clusters of one machine may all use the same addresses: each has a network of its own.
+Each cluster has a unique name and a separate network, so all of them can use the same addresses.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
 import toml
 
+import faultline
 from provision.agent.programs import supervisord
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
@@ -34,11 +35,11 @@ from tests.machine import require_root
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 FAB = Path(sys.executable).with_name("fab")
-#: Deadlines, not expectations: other work may share the machine, and one that is kept is free.
+#: These deadlines are generous, because the machine may be busy.
 FAB_SECONDS = 240
 SECONDS = 120.0
 
-# Stands in for a route to the hosts: a proxy command that runs inside the switch's namespace.
+#: An SSH proxy command. There is no route to the hosts, so it runs in the switch's namespace.
 RELAY = """
 import os, socket, sys, threading
 peer = socket.create_connection((sys.argv[1], int(sys.argv[2])))
@@ -57,20 +58,22 @@ PidFile {keys}/{host}.pid
 StrictModes no
 UsePAM no
 PasswordAuthentication no
+# the default post-quantum key exchange costs more CPU time than most commands
+KexAlgorithms curve25519-sha256
 # bash would otherwise read root's .bashrc at every command
 Match User root
     SetEnv SHLVL=1
 """
 
 
-@lru_cache  # tests ask for a host's folder thousands of times
+@lru_cache  # tests look up a host's folder thousands of times
 def _load(path: Path, _written: int) -> Inventory:
     return placed(load(path))
 
 
 @dataclass
 class TestCluster:
-    """A cluster of one test: its inventory, and the `fab` that is run with it."""
+    """An inventory file, with helpers for running commands on its cluster and inspecting it."""
 
     __test__ = False
     path: Path
@@ -92,7 +95,7 @@ class TestCluster:
         return Path(self.inventory.folder(self.inventory.host(host)))
 
     def fab(self, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        """Run `fab`; the test fails unless it exits with `code`."""
+        """Run `fab`, and fail the test unless it exits with ``code``."""
         command = self.command(*arguments)
         if (self.checkout, self.program) == (CHECKOUT, (str(FAB),)):
             done = forked.run(command, CHECKOUT, FAB_SECONDS)
@@ -115,18 +118,34 @@ class TestCluster:
     def json(self, *arguments: str, code: int = 0) -> dict[str, Any]:
         return dict(json.loads(self.fab(*arguments, "--json", code=code).stdout))
 
+    def call(self, *arguments: str, code: int | tuple[int, ...] = 0) -> dict[str, Any]:
+        """Like `json`, but run the command through the Python API, which is much cheaper."""
+        codes = (code,) if isinstance(code, int) else code
+        return faultline.Cluster(self.path).run(*arguments, codes=codes)
+
+    def error(self, *arguments: str) -> str:
+        """Run a command that must fail with exit code 2, and return its error message."""
+        return self.call(*arguments, code=2)["error"]["message"]
+
     def edit(self, change: Callable[[dict[str, Any]], None]) -> None:
         """Change the inventory file."""
         document = toml.loads(self.path.read_text())
         change(document)
         self.path.write_text(toml.dumps(document))
 
+    def edited_copy(self, change: Callable[[dict[str, Any]], None]) -> TestCluster:
+        """Return the same cluster with a changed copy of its inventory. The hosts do not change."""
+        copy = replace(self, path=self.path.with_name(f"copy-{secrets.token_hex(4)}.toml"))
+        copy.path.write_text(self.path.read_text())
+        copy.edit(change)
+        return copy
+
     def hold(self, host: str, point: str) -> AbstractContextManager[Hold]:
         """Pause every process on ``host`` that reaches a hold point, until the block ends."""
         return hold(self.folder(host), point)
 
     def programs(self, host: str) -> dict[str, int]:
-        """Process ids by program name, as supervisord on the host has them."""
+        """Return the PID of each program that the host's supervisord reports as running."""
         try:
             infos = supervisord.programs(str(self.folder(host)))
         except OSError:
@@ -134,18 +153,18 @@ class TestCluster:
         return {supervisord.full_name(i): i["pid"] for i in infos if i["statename"] == "RUNNING"}
 
     def all_run(self, host: str) -> bool:
-        """Whether every program that the host should have runs."""
+        """Return True if all of the host's programs are running."""
         inventory = self.inventory
         return set(self.programs(host)) == set(program_names(inventory, inventory.host(host)))
 
 
 def unique_name() -> str:
-    """Begins with the run's name, by which scripts/test removes what a killed run left."""
+    """Return a new cluster name. scripts/test uses its prefix to clean up after a killed run."""
     return f"{os.environ.get('FAULTLINE_TESTS', 't')}{secrets.token_hex(3)}"
 
 
 def write_inventory(path: Path, document: dict[str, Any]) -> TestCluster:
-    # `fab` runs in the checkout, which is not to fill with the tests' runs.
+    # Keep the recorded runs out of the checkout, which is the working directory of `fab`.
     runs = {"folder": str(path.with_suffix(".runs"))}
     path.write_text(toml.dumps({"runs": runs, **document}))
     return TestCluster(path)
@@ -153,7 +172,7 @@ def write_inventory(path: Path, document: dict[str, Any]) -> TestCluster:
 
 @contextmanager
 def netns_cluster(folder: Path, hosts: int = 3, **tables: dict[str, Any]) -> Iterator[TestCluster]:
-    """A netns cluster of hosts h1, h2, ...: written down, not provisioned; destroyed after."""
+    """Yield an unprovisioned netns cluster with hosts h1, h2 and so on, then destroy it."""
     require_root()
     name = unique_name()
     document: dict[str, Any] = {"cluster": {"name": name, "connection": "netns"}, **tables}
@@ -169,10 +188,10 @@ def netns_cluster(folder: Path, hosts: int = 3, **tables: dict[str, Any]) -> Ite
 def ssh_cluster(
     folder: Path, hosts: int = 3, disk: Path | None = None, **tables: Any
 ) -> Iterator[TestCluster]:
-    """An SSH cluster: an sshd in each namespace of a network made for it; not provisioned.
+    """Yield an unprovisioned SSH cluster, whose hosts are namespaces that each run an sshd.
 
-    `folder` gets login, host_h1, ... (keys), known_hosts, and the inventory. If `disk` is given,
-    h1 sees `disk`/h1 in its place, and so on.
+    The inventory, known_hosts and the keys (login, host_h1 and so on) are written to ``folder``.
+    If ``disk`` is given, each host sees a different directory at that path: h1 sees ``disk``/h1.
     """
     require_root()
     network = unique_name()
@@ -217,7 +236,7 @@ def ssh_cluster(
 
 
 def start_sshd(wires: Inventory, host: str, folder: Path, disk: Path | None = None) -> None:
-    """An sshd inside a namespace. It needs /run/sshd, and its absolute path to re-execute."""
+    """Start sshd in a host's namespace. sshd requires /run/sshd and an absolute path to itself."""
     Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
     config = folder / f"sshd_{host}.conf"
     config.write_text(SSHD.format(keys=folder, host=host))
@@ -233,19 +252,19 @@ def start_sshd(wires: Inventory, host: str, folder: Path, disk: Path | None = No
 
 
 def poll(condition: Callable[[], object], seconds: float = SECONDS) -> None:
-    """Wait until the condition holds; the test fails when it does not in time."""
+    """Wait until ``condition`` returns a true value, and fail the test after ``seconds``."""
     asked = time.monotonic()
     deadline = asked + seconds
     while not condition():
         now = time.monotonic()
         assert now < deadline, f"Timed out after {seconds:g} s waiting for: {awaited(condition)}"
-        # Asking takes the processor from what is waited for: a quarter of the time at most.
+        # Spend at most a quarter of the time polling, to leave the CPU to the cluster.
         time.sleep(max(0.05, 3 * (now - asked)))
         asked = time.monotonic()
 
 
 def awaited(condition: Callable[[], object]) -> str:
-    """The lines in which the condition is written: a lambda's own name tells nothing."""
+    """Return the source code of a condition, which says more than the name of a lambda."""
     try:
         return " ".join(inspect.getsource(condition).split())
     except (OSError, TypeError):
