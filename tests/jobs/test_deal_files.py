@@ -1,4 +1,4 @@
-"""Dealing files to origins: nothing lost, nothing doubled, nobody far above their share."""
+"""Dividing a job's files evenly among the hosts, and grouping small files into splits."""
 
 from __future__ import annotations
 
@@ -23,42 +23,46 @@ from faultline.jobs.planning.deal_files import (
 from wc.jobs.reading import Reading
 
 origin_names = st.integers(1, 7).map(lambda n: [f"h{i}" for i in range(1, n + 1)])
-sizes = st.lists(st.integers(0, 1 << 40), max_size=60)
+size_lists = st.lists(st.integers(0, 1 << 40), max_size=60)
 
 
-def rows(of: list[int]) -> list[Row]:
-    return [[f"/in/{n:03}", size, 1, "none", False] for n, size in enumerate(of)]
+def rows(sizes: list[int]) -> list[Row]:
+    return [[f"/in/{n:03}", size, 1, "none", False] for n, size in enumerate(sizes)]
 
 
-@given(sizes, origin_names)
-def test_every_file_goes_to_one_origin_in_its_order(of: list[int], origins: list[str]) -> None:
-    shares = assign_files(rows(of), origins)
+@given(size_lists, origin_names)
+def test_each_file_goes_to_exactly_one_host_and_the_order_is_kept(
+    sizes: list[int], origins: list[str]
+) -> None:
+    shares = assign_files(rows(sizes), origins)
     assert list(shares) == origins
-    assert sorted(row for share in shares.values() for row in share) == rows(of)
+    assert sorted(row for share in shares.values() for row in share) == rows(sizes)
     assert all(share == sorted(share) for share in shares.values())
 
 
 @given(st.lists(st.integers(0, 1000), min_size=1, max_size=6), st.integers(1, 3))
-def test_no_origin_has_much_more_than_the_best_possible(of: list[int], count: int) -> None:
-    """Graham's bound for longest processing time first, against every dealing there is."""
+def test_the_largest_share_is_close_to_optimal(sizes: list[int], count: int) -> None:
+    """Check Graham's bound for longest-first scheduling against a brute-force search."""
     origins = [f"h{i}" for i in range(count)]
     most = max(
-        sum(row[SIZE] for row in share) for share in assign_files(rows(of), origins).values()
+        sum(row[SIZE] for row in share) for share in assign_files(rows(sizes), origins).values()
     )
     best = min(
-        max(sum(size for size, to in zip(of, dealt, strict=True) if to == i) for i in range(count))
-        for dealt in product(range(count), repeat=len(of))
+        max(
+            sum(size for size, to in zip(sizes, choice, strict=True) if to == i)
+            for i in range(count)
+        )
+        for choice in product(range(count), repeat=len(sizes))
     )
     assert 3 * count * most <= (4 * count - 1) * best
 
 
-def test_empty_files_are_spread_too() -> None:
-    """Given files without a byte. Expect no origin to get all of them."""
+def test_empty_files_are_spread_evenly() -> None:
     shares = assign_files(rows([0] * 9), ["h1", "h2", "h3"])
     assert [len(share) for share in shares.values()] == [3, 3, 3]
 
 
-def test_the_largest_comes_first() -> None:
+def test_the_largest_file_is_assigned_first() -> None:
     shares = assign_files(rows([1, 1, 1, 3]), ["h1", "h2"])
     assert {name: [row[SIZE] for row in share] for name, share in shares.items()} == {
         "h1": [3],
@@ -66,7 +70,7 @@ def test_the_largest_comes_first() -> None:
     }
 
 
-def test_only_many_files_share_splits() -> None:
+def test_files_share_splits_only_if_there_are_many_and_they_are_plain_text() -> None:
     assert files_per_split(rows([1] * (MANY - 1)), Reading()) == files_per_split([], Reading()) == 1
     assert files_per_split(rows([1] * MANY), Reading()) == FILES_PER_SPLIT
     assert files_per_split(rows([1] * MANY), Reading("tweets-csv-4")) == 1
@@ -81,7 +85,7 @@ def test_only_many_files_share_splits() -> None:
         ({"kind": "reduce", "most_bad": 0}, MANY_MAPS, 1),
     ],
 )
-def test_files_share_a_map_task_unless_each_has_to_be_one(
+def test_many_files_share_a_map_task_unless_bad_records_may_be_skipped(
     tasks: dict[str, Any], files: int, expected: int
 ) -> None:
     assert files_per_split(rows([1] * files), Reading(), Mock(**tasks)) == expected

@@ -45,7 +45,9 @@ def test_messages_label_the_empty_word() -> None:
 
 
 @pytest.mark.parametrize(("word", "shown"), [("", "7"), (None, "-")])
-def test_read_repair_tells_the_empty_word_from_no_word(word: str | None, shown: str) -> None:
+def test_read_repair_distinguishes_the_empty_word_from_no_word(
+    word: str | None, shown: str
+) -> None:
     answer: Any = dict.fromkeys(("seconds", "copied", "bytes", "missing", "compared"), 0)
     answer |= {"jobs": ["tweets"], "unreachable": [], "converged": True}
     answer["before"] = {"tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d"}}}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections import Counter
 from collections.abc import Iterator
@@ -13,10 +14,10 @@ from threading import Thread
 import pytest
 
 from faultline.testing.host_network import inside
-from tests.netns import TestCluster, ssh_cluster
+from tests.end_to_end.support import wait_until_ready
+from tests.netns import ssh_cluster
 from tests.wc.inputs.test_storage import TEXT, Handler
 
-#: The tests share a cluster, and change it from "single" to "crdt" mode before removing a host.
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.xdist_group("files on each host"),
@@ -32,18 +33,22 @@ def disk() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory, disk: Path) -> Iterator[TestCluster]:
-    tables = {"redis": {"replication": "single"}, "workers": {"per_host": 1}}
-    with ssh_cluster(tmp_path_factory.mktemp("own"), 2, disk, **tables) as made:
-        made.fab("provision")
-        yield made
+def cluster(tmp_path_factory, disk):
+    """Two SSH hosts, each of which counts its own files."""
+    tables = {"workers": {"per_host": 1}, "repair": {"interval_seconds": 0}}
+    with ssh_cluster(tmp_path_factory.mktemp("own"), 2, disk, **tables) as cluster:
+        cluster.fab("provision")
+        wait_until_ready(cluster)
+        yield cluster
 
 
 @pytest.fixture(scope="module")
-def crdt(cluster: TestCluster) -> TestCluster:
-    cluster.edit(lambda document: document["redis"].update(replication="crdt"))
-    cluster.fab("provision")
-    return cluster
+def single(cluster):
+    """The same hosts with replication = "single", so that new jobs only count the files on h1.
+
+    The controller decides which hosts count, so there is no need to provision again.
+    """
+    return cluster.edited_copy(lambda document: document.update(redis={"replication": "single"}))
 
 
 def write(disk: Path, name: str, **texts: str) -> str:
@@ -56,73 +61,75 @@ def write(disk: Path, name: str, **texts: str) -> str:
     return f"{(disk / name).parent}/*"
 
 
-def test_files_that_would_be_skipped_are_refused(cluster: TestCluster, disk: Path) -> None:
-    glob = write(disk, "logs/a", h1="one", h2="one")
-    assert "count once" in cluster.fab("start-job", "--input", glob, "--name", "logs").stdout
-    assert cluster.json("top", "--job", "logs")["words"] == [["one", 1]]
+def test_a_job_is_refused_if_it_would_skip_files_on_another_host(single, disk):
+    glob = write(disk, "logs/a", h1="one", h2="two")
+    assert "logs/a on h2 differs" in single.error("start-job", "--input", glob)
     write(disk, "logs/b", h2="two")
-    update, stream = (
-        ("start-job", "--update", "--name=logs"),
-        ("stream", "--rate=9", "--input", glob),
-    )
-    for words in (update, stream):
-        assert "logs/b on h2 is not on h1" in cluster.fab(*words, code=2).stderr
-    write(disk, "logs/b", h1="six")
-    assert "logs/b on h2 differs" in cluster.fab("start-job", "--input", glob, code=2).stderr
-    refusal = cluster.fab("stream", "--watch", f"{disk}/logs", "--no-wait", code=2).stderr
-    assert "files that arrive on h2 would not be counted" in refusal
+    assert "logs/b on h2 is not on h1" in single.error("stream", "--rate=9", "--input", glob)
+    message = single.error("stream", "--watch", f"{disk}/logs", "--no-wait")
+    assert "files that arrive on h2 would not be counted" in message
 
 
-def test_shared_files_are_checked_on_the_hosts_that_respond(
-    cluster: TestCluster, disk: Path
-) -> None:
-    start = ("start-job", "--input", write(disk, "shared/a", h1="one", h2="two"))
-    original = cluster.path.read_text()
-    try:
-        cluster.edit(lambda document: document.update(job={"shared_files": True}))
-        assert "shared/a on h2 differs" in cluster.fab(*start, code=2).stderr
-        write(disk, "shared/a", h2="one")
-        cluster.edit(lambda document: document["hosts"][1].update(port=1))
-        cluster.fab(*start)
-        cluster.edit(lambda document: document.pop("job"))
-        assert "Cannot tell whether h2 has files" in cluster.fab(*start, code=2).stderr
-    finally:
-        cluster.path.write_text(original)
+def test_identical_copies_count_once_but_an_update_refuses_a_new_file(cluster, single, disk):
+    glob = write(disk, "copies/a", h1="one", h2="one")
+    done = single.fab("start-job", "--input", glob, "--name", "copies", "--json")
+    assert "count once" in done.stderr
+    assert json.loads(done.stdout)["words"] == [["one", 1]]
+
+    # The job still only uses h1, even after the inventory has switched to "crdt".
+    write(disk, "copies/b", h2="two")
+    message = cluster.error("start-job", "--update", "--name", "copies")
+    assert "copies/b on h2 is not on h1" in message
+    assert "Start a new job" in message
 
 
-def test_an_update_refuses_files_on_a_host_that_the_job_does_not_use(
-    cluster: TestCluster, disk: Path, request: pytest.FixtureRequest
-) -> None:
-    cluster.fab("start-job", "--input", write(disk, "early/a", h1="one"), "--name", "early")
-    request.getfixturevalue("crdt")
-    write(disk, "early/b", h2="two")
-    refusal = cluster.fab("start-job", "--update", "--name", "early", code=2).stderr
-    assert "early/b on h2 is not on h1" in refusal
+def test_shared_files_are_compared_on_the_hosts_that_respond(single, disk):
+    start_job = ("start-job", "--input", write(disk, "shared/a", h1="one", h2="two"))
+    shared = single.edited_copy(lambda document: document.update(job={"shared_files": True}))
+    assert "shared/a on h2 differs" in shared.error(*start_job)
+
+    # If h2 is unreachable, the job can start only because the inventory says that files are shared.
+    shared.edit(lambda document: document["hosts"][1].update(port=1))
+    shared.call(*start_job, "--no-wait")
+    unshared = shared.edited_copy(lambda document: document.pop("job"))
+    assert "Cannot tell whether h2 has files" in unshared.error(*start_job)
 
 
-def test_a_url_is_counted_once(crdt: TestCluster) -> None:
-    sshd = crdt.path.with_name("h1.pid").read_text().strip()
+def test_a_url_is_counted_once(cluster):
+    sshd = cluster.path.with_name("h1.pid").read_text().strip()
     with inside(Path(f"/proc/{sshd}/ns/net")):
         server = ThreadingHTTPServer(("198.18.0.1", 8000), Handler)
     with server:
         Thread(target=server.serve_forever, daemon=True).start()
         try:
-            answer = crdt.json("start-job", "--input", "http://198.18.0.1:8000/a.txt")
+            answer = cluster.call("start-job", "--input", "http://198.18.0.1:8000/a.txt")
         finally:
             server.shutdown()
     assert max(dict(answer["words"]).values()) == max(Counter(TEXT.split()).values())
 
 
-def test_verify_explains_that_a_removed_hosts_files_are_gone(crdt: TestCluster, disk: Path) -> None:
-    jobs = {"apart": {"h2": "two"}, "alike": {"h1": "one", "h2": "two"}, "changed": {"h1": "one"}}
-    for job, texts in jobs.items():
-        crdt.fab("start-job", "--input", write(disk, f"{job}/a", **texts), "--name", job)
+@pytest.fixture(scope="module")
+def without_h2(cluster):
+    return cluster.edited_copy(lambda document: document["hosts"].pop())
+
+
+@pytest.mark.parametrize(
+    ("job", "texts"),
+    [("missing", {"h2": "two"}), ("different", {"h1": "one", "h2": "two"})],
+    ids=["h1 has no such file", "h1 has a different file"],
+)
+def test_verify_explains_that_a_removed_hosts_files_are_gone(cluster, without_h2, disk, job, texts):
+    cluster.call("start-job", "--input", write(disk, f"{job}/a", **texts), "--name", job)
+    reason = without_h2.call("verify", "--job", job, code=2)["reason"]
+    assert "files on h2 cannot be recounted" in reason
+    assert "no longer in the inventory" in reason
+    assert "--update" not in reason
+
+
+def test_verify_does_not_suggest_an_update_that_needs_a_removed_host(cluster, without_h2, disk):
+    cluster.call("start-job", "--input", write(disk, "changed/a", h1="one"), "--name", "changed")
     write(disk, "changed/a", h1="three")
-    crdt.fab("destroy", "--limit", "h2", "--yes")
-    crdt.edit(lambda document: document["hosts"].pop())
-    crdt.fab("provision")
-    for job in jobs:
-        reason = crdt.json("verify", "--job", job, code=2)["reason"]
-        assert ("has changed" if job == "changed" else "files on h2 cannot be recounted") in reason
-        assert "no longer in the inventory" in reason
-        assert "--update" not in reason
+    reason = without_h2.call("verify", "--job", "changed", code=2)["reason"]
+    assert "has changed" in reason
+    assert "no longer in the inventory" in reason
+    assert "--update" not in reason

@@ -1,4 +1,4 @@
-"""Globs as typed, and as a specification has them."""
+"""Turning the values of --input into the globs that are stored in a job's specification."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ from wc.jobs.reading import Reading
         ([], ""),
     ],
 )
-def test_braces_and_several_globs(typed: list[str], expected: str) -> None:
+def test_braces_are_expanded_and_duplicates_removed(typed: list[str], expected: str) -> None:
     assert joined(typed) == expected
 
 
 @pytest.mark.parametrize("name", ["lab[2]", "lab{2,3}", "lab?"])
-def test_the_folder_that_a_glob_starts_from_is_no_glob(
+def test_wildcards_in_the_working_or_home_directory_are_literal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    # Given a working folder, which is also the home, whose name would match another folder
+    # Read as a glob, the name of the working and home directory would match lab2.
     here = tmp_path / name
     for path in (
         "lab2/a1",
@@ -47,7 +47,7 @@ def test_the_folder_that_a_glob_starts_from_is_no_glob(
     monkeypatch.chdir(here)
     monkeypatch.setenv("HOME", str(here))
     (here / "i.toml").write_text('[cluster]\nname = "lab"\n[job]\ninput = "{a?,a1}"')
-    # Expect the files that a shell finds, and a file by its own name
+    # Globs match what a shell would match, and the exact name of a file always matches that file.
     for typed, expected in [
         *((glob, here / "a1") for glob in ("a?", "~/a?", "{a1,~/a1}", "file://a?")),
         *((glob, tmp_path / "far/a1") for glob in ("link/../a?", "l*/../a1", "../far/in/../a1")),
@@ -56,12 +56,12 @@ def test_the_folder_that_a_glob_starts_from_is_no_glob(
     ]:
         [file] = expand_all(joined([typed]).split("\n"), Reading())
         assert expected.samefile(file.path.removeprefix("file://")), typed
-    # and a job of an earlier version to be the same, unless it has counted the other folder
+    # Older versions did not escape the directory. Such a job is the same unless it matched lab2.
     assert is_same(f"{here}/a[1]", joined(["a[1]"]))
     assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 
 
 @pytest.mark.parametrize("typed", ["", "/a\n/b", "/a/{1..3}.txt"])
-def test_refused(typed: str) -> None:
+def test_empty_globs_newlines_and_brace_ranges_are_refused(typed: str) -> None:
     with pytest.raises(UsageError, match="--input"):
         joined([typed])

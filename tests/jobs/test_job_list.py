@@ -1,4 +1,4 @@
-"""Which jobs may be cancelled."""
+"""Deciding whether a job can be cancelled."""
 
 from faultline.jobs.state.job_list import Listing, require_state
 

@@ -1,4 +1,4 @@
-"""Following a job to its end, whatever becomes of the hosts that are asked."""
+"""Following a job until it finishes, even if some hosts are unreachable."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DONE = {"phase": "done", "outcome": {"complete": True, "away": [], "dead": {}}}
 
 
 class Hosts:
-    """Stands for a cluster whose hosts give these updates; hosts without one do not answer."""
+    """A fake cluster in which each host sends one update. Hosts without one are unreachable."""
 
     def __init__(self, updates: dict[str, dict[str, Any]]) -> None:
         self._updates = updates
@@ -33,17 +33,17 @@ class Hosts:
         yield self._updates[host.name]
 
 
-def test_a_host_that_goes_when_the_job_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Given a job that has ended on two hosts, neither of which knew of a host that was away
+def test_a_host_that_fails_after_the_job_finished_is_reported_as_lost(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(job_progress, "LAST_SECONDS", 0.2)
     hosts: Any = Hosts({"h1": DONE, "h2": DONE})
-    # If the third does not answer; expect the following to end, and to say so
     progress = job_progress.follow(hosts, SPEC, lambda _: None)
     assert progress.ended
     assert progress.away == progress.lost_contact == ["h3"]
 
 
-def test_a_host_that_is_known_to_be_away_is_not_waited_for() -> None:
+def test_a_host_is_not_waited_for_if_the_job_finished_without_it() -> None:
     away = {"phase": "done", "outcome": DONE["outcome"] | {"away": ["h3"]}}
     hosts: Any = Hosts({"h1": away, "h2": away})
     progress = job_progress.follow(hosts, SPEC, lambda _: None)

@@ -1,4 +1,4 @@
-"""How figures, progress, summaries and verdicts are worded, on literal values."""
+"""The wording of sizes, progress lines, job summaries and verdicts."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from wc.jobs.spec import JobSpec
         (3_210_000_000_000, "3210.0 GB"),
     ],
 )
-def test_size(count: float, text: str) -> None:
+def test_sizes_use_decimal_units(count: float, text: str) -> None:
     assert format_size(count) == text
 
 
@@ -45,7 +45,7 @@ def test_size(count: float, text: str) -> None:
         (90_000.0, "25 h 00 min"),
     ],
 )
-def test_span(seconds: float, text: str) -> None:
+def test_durations_use_at_most_two_units(seconds: float, text: str) -> None:
     assert format_duration(seconds) == text
 
 
@@ -61,7 +61,7 @@ def update(phase: str, **figures: Any) -> dict[str, Any]:
     }
 
 
-def test_a_line_of_progress() -> None:
+def test_the_progress_line_adds_up_all_hosts() -> None:
     progress = Progress(
         {"h1": update("converging", applied=10, counted=1000), "h2": update("counting")}
     )
@@ -71,7 +71,7 @@ def test_a_line_of_progress() -> None:
     )
 
 
-def test_one_split_is_not_splits() -> None:
+def test_a_single_split_is_not_pluralized() -> None:
     progress = Progress({"h1": update("counting", splits=1, applied=1)})
     assert progress_bar.line(progress).startswith("counting: 1/1 split, ")
     words = {
@@ -86,24 +86,24 @@ def test_one_split_is_not_splits() -> None:
     assert [*title(words)] == ["j on h1: complete, 1/1 split"]
 
 
-def test_the_rate_is_of_what_was_counted_since() -> None:
-    # Given a job of which 900 bytes were counted when somebody attached, and 1,400 after 2 s
+def test_the_rate_excludes_bytes_counted_before_attaching() -> None:
+    # 900 bytes had been counted when the command attached, and 1,400 two seconds later.
     counted = [update("counting", counted=400), update("counting", counted=1000)]
     progress = Progress(dict(zip(("h1", "h2"), counted, strict=True)), seconds=2.0)
     progress.counted_before = 900
     assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in progress_bar.line(progress)
-    # Expect none of a job that had ended
+    # If nothing has been counted since attaching, no rate is shown.
     progress.counted_before = 1400
     assert progress_bar.line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
 
 
-def test_a_line_names_who_does_not_answer() -> None:
+def test_the_progress_line_names_unreachable_hosts() -> None:
     progress = Progress({"h1": update("unreachable", error="timed out")})
     assert progress_bar.line(progress).startswith("unreachable: 4/10 splits")
     assert progress_bar.line(progress).endswith("h1 is unreachable: timed out")
 
 
-def test_an_error_with_several_lines_is_shown_on_one() -> None:
+def test_an_error_with_several_lines_is_shown_on_one_line() -> None:
     progress = Progress({"h1": update("unreachable", error="no banner\nconnection closed")})
     assert progress_bar.line(progress).endswith("no banner; connection closed")
 
@@ -144,22 +144,24 @@ def test_summary_of_a_job_that_took_long_to_publish() -> None:
     ]
 
 
-def again(first: dict[str, Any], **changes: Any) -> dict[str, Any]:
-    """The outcome of a job that ended again at 9,000 s, on a host that knows its first end."""
+def republished(first: dict[str, Any], **changes: Any) -> dict[str, Any]:
+    """An update from a host that finished the job again at 9,000 s, after the ``first`` time."""
     return update("done", outcome=outcome(counted=8999.0, ended=9000.0, first=first, **changes))
 
 
-def test_what_comes_after_a_jobs_end_does_not_change_its_time() -> None:
-    """Given a job that ended on h1 after 1.0 s and without h4, which came later. Then h2 published
-    again, as its Redis had lost it, and h3 was made anew."""
+def test_republishing_does_not_change_a_jobs_duration() -> None:
+    """The job finished after 1.0 s without h4, which caught up later.
+
+    Then h2 republished the job because its Redis had lost it, and h3 was rebuilt from scratch.
+    """
     first = {"counted": 100.8, "ended": 100.9, "away": ["h4"]}
     late = outcome(counted=399.0, ended=400.0, first={"counted": 399.0, "ended": 400.0, "away": []})
     hosts = {
         "h1": update(
             "done", outcome=outcome(counted=100.7, ended=101.0, first=first | {"ended": 101})
         ),
-        "h2": again(first),
-        "h3": again({}),
+        "h2": republished(first),
+        "h3": republished({}),
         "h4": update("done", outcome=late),
     }
     found = figures(SPEC, Progress(hosts))
@@ -170,9 +172,9 @@ def test_what_comes_after_a_jobs_end_does_not_change_its_time() -> None:
     assert "republished on h2, h3 and h4" in later
 
 
-def test_the_time_of_a_revised_job_is_that_of_its_last_change() -> None:
+def test_a_revised_job_reports_the_duration_of_its_last_update() -> None:
     first = {"counted": 5000.2, "ended": 5000.5, "away": [], "began": 5000.0}
-    hosts = {"h1": again(first, revision=2)}
+    hosts = {"h1": republished(first, revision=2)}
     assert figures(SPEC, Progress(hosts))["seconds"] == 0.5
     assert summary_lines(SPEC, Progress(hosts))[0] == (
         "job books: complete, 10 splits, 1.0 kB (last update took 0.5 s)"
@@ -210,7 +212,7 @@ def test_summary_of_a_job_says_how_many_words_are_published(words: int, more: li
         ),
     ],
 )
-def test_what_no_counts_mean(
+def test_count_explains_why_a_word_has_a_count_of_zero(
     words: list[Any], complete: bool, tokenizer: str, expected: list[str]
 ) -> None:
     answer = {"words": words, "complete": complete, "tokenizer": tokenizer}
@@ -218,8 +220,8 @@ def test_what_no_counts_mean(
         assert fact in line
 
 
-def test_summary_tells_of_trouble_and_names_splits() -> None:
-    """Given origins that report the same splits, and more of them than are worth a line."""
+def test_summary_lists_incidents_and_the_first_five_failed_splits() -> None:
+    """Both hosts report the same seven failed splits, which must not be listed twice."""
     dead = {f"h1/{n}": {"error": f"/in/{n}.txt: not UTF-8"} for n in range(1, 8)}
     stats = {"takeovers": 2, "duplicates": 3, "failures": 1}
     lost = {"recounted": 1, "copied": 5}
@@ -251,7 +253,7 @@ def verdict(**changes: Any) -> dict[str, Any]:
     } | changes
 
 
-def test_verdict_valid() -> None:
+def test_a_valid_verdict_says_what_was_compared() -> None:
     lines = verdict_lines(verdict(), 1.25)
     assert lines[0].startswith("valid: books ")
     assert "h1 and h2" in lines[0]
@@ -260,13 +262,13 @@ def test_verdict_valid() -> None:
     assert lines[2].endswith("sorted set.")
 
 
-def test_verdict_on_a_set_of_some_words_says_so() -> None:
+def test_a_verdict_mentions_that_only_the_top_words_are_published() -> None:
     some = {name: {"different": 0, "merged": 1234, "published": 1000} for name in ("h1", "h2")}
     lines = verdict_lines(verdict(replicas=some), 1.25)
     assert "sorted set (top 1,000 words)" in lines[2]
 
 
-def test_verdict_of_a_job_without_deltas() -> None:
+def test_a_verdict_omits_merged_counts_if_the_job_has_none() -> None:
     alone = {"h1": {"different": 0, "merged": None, "published": 1234}}
     lines = verdict_lines(verdict(replicas=alone), 1.25)
     assert lines[0].endswith("on h1")
@@ -274,7 +276,7 @@ def test_verdict_of_a_job_without_deltas() -> None:
     assert "merged" not in lines[2]
 
 
-def test_verdict_invalid_names_replica_form_word_and_both_counts() -> None:
+def test_an_invalid_verdict_shows_the_replica_the_word_and_both_counts() -> None:
     lines = verdict_lines(
         verdict(
             verdict="invalid",
@@ -291,15 +293,13 @@ def test_verdict_invalid_names_replica_form_word_and_both_counts() -> None:
     assert "h3: no answer" in skipped
 
 
-def test_verdict_unknown_says_why() -> None:
+def test_an_unknown_verdict_gives_the_reason() -> None:
     (line,) = verdict_lines(verdict(verdict="unknown", reason="h2: gone"), 1.0)
     assert line.startswith("unknown: books ")
     assert line.endswith("h2: gone")
 
 
-def test_words_are_data_not_markup() -> None:
-    """Given words that look like markup, move the cursor, or never end.
-    Expect them on screen as they are, or made visible, or shortened."""
+def test_the_table_ignores_markup_escapes_control_codes_and_shortens_long_words() -> None:
     out = StringIO()
     Console(file=out, width=100).print(word_table([("[red]", 3), ("a\x1b[2J", 2), ("x" * 999, 1)]))
     text = out.getvalue()

@@ -1,4 +1,4 @@
-"""What a controller sends when a job starts is what the hosts keep."""
+"""Building a job's specification and submitting it to the hosts."""
 
 from __future__ import annotations
 
@@ -18,27 +18,26 @@ from wc.cli.file_commands import ANSWERS
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 
+#: "peers" is also a key in the request, so a host with that name could confuse the parser.
 HOSTS = ("h1", "peers", "h3")
 
 
 @pytest.mark.parametrize("shared", [True, False])
-def test_each_host_keeps_its_files_and_where_they_are_shared_the_others_too(
+def test_a_host_stores_the_other_hosts_file_lists_only_if_files_are_shared(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
 ) -> None:
-    # Given a share for each host, of files whose names look like a request
+    # The file names contain pieces of JSON that resemble the request itself.
     shares = {
         host: [[f'/{host}", "peers": {{"\udc80\\', 7, number, "none", False]]
         for number, host in enumerate(HOSTS)
     }
     spec = JobSpec("job", '", "peers": ', "whitespace", "strict", 9, 1, HOSTS, shared, 1.0)
-    # If the job is prepared
     for host in HOSTS:
         monkeypatch.setattr(
             sys, "stdin", io.StringIO(submission.submission(spec, shares).request(host))
         )
         config: Any = SimpleNamespace(jobs=tmp_path / host, host=host)
         ANSWERS["prepare"](config, argparse.Namespace(activate=True))
-    # Expect each host to have its own, and those of the others only if it can read them
     for host in HOSTS:
         folder = JobFolder(tmp_path / host / "job")
         assert folder.spec() == spec
@@ -50,8 +49,8 @@ def test_each_host_keeps_its_files_and_where_they_are_shared_the_others_too(
 
 
 @pytest.mark.parametrize(("files", "batch"), [(3000, 64), (30, 256)])
-def test_a_claim_has_only_so_many_files(files: int, batch: int) -> None:
-    """Given many files of a few bytes, 64 of which share a split; or few, with a split each."""
+def test_batches_are_smaller_when_files_share_splits(files: int, batch: int) -> None:
+    """With 3,000 tiny files, each split holds 64 of them. With 30, each file is a split."""
     workers = SimpleNamespace(per_host=2)
     inventory: Any = SimpleNamespace(workers=workers, hosts=())
     request = specifying.JobRequest("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
@@ -59,10 +58,10 @@ def test_a_claim_has_only_so_many_files(files: int, batch: int) -> None:
     assert specifying.specify(inventory, request, shares).batch == batch
 
 
-def test_prepared_parts_stay_while_an_origin_that_may_have_begun_is_down(
+def test_no_other_host_is_prepared_while_an_unreachable_host_may_have_the_job(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # Given a first origin that is down, and others that know no job of that name
+    """h1 may already have started a job with this name, which must not be overwritten."""
     prepared: list[str] = []
 
     def prepare(_: Any, __: Any, origins: list[str]) -> dict[str, Any]:
@@ -74,7 +73,6 @@ def test_prepared_parts_stay_while_an_origin_that_may_have_begun_is_down(
     monkeypatch.setattr(submission, "files_by_origin", lambda *_: {host: [] for host in HOSTS})
     monkeypatch.setattr(submission, "specify", lambda *_: spec)
     monkeypatch.setattr(submission, "prepare", prepare)
-    # If the start is repeated; expect it to fail before it touches the others
     request = specifying.JobRequest("/in/*", "job", "whitespace", "strict", 9, shared=True)
     with pytest.raises(HostError, match="h1: is down"):
         submission.start(SimpleNamespace(inventory=None), request, print)  # type: ignore[arg-type]

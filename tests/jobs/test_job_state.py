@@ -1,4 +1,4 @@
-"""What state a job is in, on literal answers of hosts."""
+"""Computing a job's state, and what it is waiting for, from the hosts' responses."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from faultline.jobs.state.job_state import job_state, merge_wait_reasons
 
 
 def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[str, Any]:
-    """What a replica has of an origin, with its manifest's revision and retracted splits."""
+    """Return a replica's record of the splits that one host (their origin) has queued."""
     return {
         "total": total,
         "applied": applied,
@@ -26,7 +26,7 @@ def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[
 
 
 def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dict[str, Any]:
-    """A host's answer: h1 with four splits and h2 with five, all applied, unless changed."""
+    """Return a host's response. By default, it has all 4 splits from h1 and all 5 from h2."""
     job = {
         "name": "books",
         "digest": "d",
@@ -48,7 +48,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
     ("h1", "h2", "state", "waits_for"),
     [
         (answer(), answer(), "complete", []),
-        # The one that does not answer is brought up to date when it is back.
+        # An unreachable replica does not delay the job, because it catches up when it returns.
         (answer(), SILENT, "complete", []),
         (
             answer(published=False, ended=False, h2=origin(None, 1)),
@@ -66,7 +66,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
                 "h2 to respond: timed out",
             ],
         ),
-        # Of each origin the most that any replica has counts.
+        # For each host's splits, the replica that has the most determines the progress.
         (
             answer(published=False, ended=False, h2=origin(None, 2)),
             answer(published=False, ended=False, h1=origin(None, 1)),
@@ -76,7 +76,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
                 "h2 to receive 3 splits from h1 and the total split count from h1",
             ],
         ),
-        # Cut off from each other, and both answer: one side has ended the job by itself.
+        # The hosts are partitioned, and h1 has finished the job without h2.
         (
             answer(outcome={"away": ["h2"]}),
             answer(published=False, ended=False, h1=origin(4, 0), digest="other"),
@@ -102,7 +102,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             "publishing",
             ["h2 to publish"],
         ),
-        # A revision that no driver has read yet: the replicas are as they were.
+        # The job was revised, but no driver has noticed yet, so the replicas are unchanged.
         (answer(), answer(ended=False), "publishing", ["the driver on h2 to finish the job"]),
         (
             answer(dead=DEAD, h1=origin(4, 3, 1)),
@@ -112,7 +112,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
         ),
         # A stream that dropped files.
         (answer(outcome={"shed": 3}), answer(), "incomplete", []),
-        # An interrupted change of the job's files: begun on one origin only.
+        # An update was interrupted after it had started on h1 only.
         (
             answer(ended=False, h1=origin(5, 5, revision=1)),
             answer(ended=False, h1=origin(5, 5, revision=1)),
@@ -121,22 +121,23 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
         ),
     ],
 )  # fmt: skip
-def test_state(h1: Any, h2: Any, state: str, waits_for: list[str]) -> None:
+def test_the_state_and_the_reasons_for_waiting(
+    h1: Any, h2: Any, state: str, waits_for: list[str]
+) -> None:
     found = job_state("books", {"h1": h1, "h2": h2})
     assert found is not None
     assert (found.state, list(found.waits_for)) == (state, waits_for)
     assert found.complete is (state == "complete")
 
 
-def test_retracted_splits_are_in_no_figure() -> None:
-    """Given a job of three splits, of which one was dead, whose file is retracted and another one
-    added instead: four sequence numbers, three applied."""
+def test_retracted_splits_are_left_out_of_the_totals() -> None:
+    # One of three splits failed. Its file was retracted, and a new file became the fourth split.
     revised = {"revision": 1, "retracted": 1, "retracted_total": 1, "retracted_unapplied": 1}
     h1 = origin(4, 3, **revised)
     found = job_state("books", {"h1": answer(h1=h1, h2=origin(0, 0, revision=1))})
     assert found is not None
     assert (found.state, found.applied, found.total) == ("complete", 3, 3)
-    # Expect the same where the retracted split had been applied, and while one is to be retracted.
+    # The totals are the same if the split had been counted, and h2 lacks its retraction.
     applied = h1 | {"applied": 4, "retracted_unapplied": 0}
     late = applied | {"retracted": 0}
     states = {
@@ -149,8 +150,7 @@ def test_retracted_splits_are_in_no_figure() -> None:
     assert found.waits_for == ("h2 to receive 1 retraction from h1",)
 
 
-def test_every_command_says_the_same() -> None:
-    """Given a job that waits. Expect the same state and reasons of `top` and `start-job`."""
+def test_top_and_start_job_show_the_same_state_and_reasons() -> None:
     found = job_state("books", {"h1": answer(), "h2": UNAWARE})
     assert found is not None
     words = {"job": "books", "host": "h1", "applied": 9, "total": 9} | found.figures()
@@ -158,19 +158,18 @@ def test_every_command_says_the_same() -> None:
         "books on h1: converging, 9/9 splits",
         "  waiting for h2 to receive the job",
     ]
-    # A driver that is cut off is where it was, whatever the others have done since.
+    # The job's state takes precedence over the outdated phase of a partitioned driver.
     progress = Progress({"h1": {"phase": "counting"}}, state=found)
     assert line(progress).startswith("converging: ")
     assert line(progress).endswith(", waiting for h2 to receive the job")
 
 
-def test_a_job_that_nobody_knows_has_no_state() -> None:
+def test_an_unknown_job_has_no_state() -> None:
     assert job_state("books", {"h1": UNAWARE, "h2": SILENT}) is None
     assert job_state("other", {"h1": answer()}) is None
 
 
-def test_what_refuses_is_named_with_its_words_once() -> None:
-    """Given a replica that takes no writes, and one that refuses a call, as two drivers say."""
+def test_a_problem_that_several_hosts_report_is_listed_once() -> None:
     troubles = {"replica h1": "OOM", "replica h2": "WRONGTYPE", "h1/worker-0": "1 of 2 replicas"}
     troubles["origin h3"] = troubles["replica h3"] = "away"
     counting = answer(published=False, ended=False, h1=origin(4, 3), troubles=troubles)
@@ -183,14 +182,14 @@ def test_what_refuses_is_named_with_its_words_once() -> None:
         "h1/worker-0: 1 of 2 replicas",
         "origin h3: away (as seen from h1, h2)",
     )
-    # ... and nothing once the job has ended
+    # Problems are not listed once the job has finished.
     ended = job_state("books", {"h1": answer() | {"refuses": "OOM"}, "h2": answer()})
     assert ended is not None
     assert ended.waits_for == ()
 
 
-def test_of_a_replica_it_is_said_who_has_trouble_with_it() -> None:
-    """Given a host that is cut off, and one whose Redis has no memory, as three hosts see them."""
+def test_a_problem_that_only_other_hosts_see_names_those_hosts() -> None:
+    """h3 is cut off and reports nothing, whereas h2 knows that its Redis is out of memory."""
     merged = merge_wait_reasons(
         {
             "h1": {"replica h2": "OOM", "replica h3": "Timeout"},

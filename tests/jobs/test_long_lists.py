@@ -32,7 +32,7 @@ def written(file_format, pairs):
 @pytest.mark.parametrize("new_tally", [kernel.new_tally, python_kernel.Tally])
 @pytest.mark.parametrize("limit", [0, 1, 5000, 10**6])
 def test_groups_are_in_the_same_order_as_top(new_tally, limit):
-    # Given many ties, long common prefixes, and words that differ only in trailing NULs
+    # These words have many ties and long common prefixes, and some differ only in trailing NULs.
     urls = [f"https://example.com/{number * number % 30011}" for number in range(16000)]
     tally = new_tally()
     assert not list(tally.groups(limit))

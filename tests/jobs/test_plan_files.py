@@ -1,4 +1,4 @@
-"""What is said while a plan is made."""
+"""Asking the hosts to list a job's input files."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from wc.jobs.reading import Reading
 INVENTORY = load(CHECKOUT / "inventory.toml")
 
 
-def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Given a host that plans until three reports have come, and one of an earlier version
+def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    # h1 keeps planning until three messages have appeared. h2 is too old to report its progress.
     for name in ("FIRST_SECONDS", "REPORT_SECONDS"):
         monkeypatch.setattr(plan_files, name, 0.0)
     seen = itertools.chain([None, 1000, 2000], itertools.repeat(None))
     enough = threading.Event()
-    said: list[str] = []
+    messages: list[str] = []
 
     class Cluster:
         inventory = INVENTORY
@@ -44,13 +44,13 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
             return {"host": host, "files": []}
 
     def report(text: str) -> None:
-        said.append(text)
-        if len(said) == 3:
+        messages.append(text)
+        if len(messages) == 3:
             enough.set()
 
     rows = plan_files.plan(Cluster(), "/*", Reading(), True, Findings(), report=report)  # type: ignore[arg-type]
     assert rows == {"h1": []}
-    assert said[:3] == [
+    assert messages[:3] == [
         "planning: 1,000 files so far",
         "planning: 2,000 files so far",
         "planning: receiving the file list",

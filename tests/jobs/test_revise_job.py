@@ -1,4 +1,4 @@
-"""A revision is refused before anything happens if counts to be retracted are nowhere any more."""
+"""A retraction is refused, without changing the job, if no host has the counts to subtract."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ SPEC = JobSpec("j", "/in/*.txt\n/in/b c", "whitespace", "strict", 1, 1, tuple(HO
 
 
 class Hosts:
-    """Answers as hosts do whose archives ``keep`` the counts of folded splits 1 and 2 of h1."""
+    """A fake cluster on which a retraction needs the compacted splits 1 and 2 from h1.
 
-    def __init__(self, keep: dict[str, list[int]]) -> None:
-        self.keep, self.asked = keep, list[str]()
+    ``archived`` lists the splits whose counts are still in each host's archive.
+    """
+
+    def __init__(self, archived: dict[str, list[int]]) -> None:
+        self.archived, self.asked = archived, list[str]()
         self.inventory = SimpleNamespace(host=lambda name: SimpleNamespace(name=name))
 
     def origins(self, spec: JobSpec) -> list[Any]:
@@ -37,50 +40,56 @@ class Hosts:
         if verb == "revise":
             return {"counted": 0, "retracts": [1, 2] if host.name == "h1" else []}
         if verb == "lacking":
-            kept = self.keep.get(host.name, [])
+            kept = self.archived.get(host.name, [])
             return {o: sorted(set(seqs) - set(kept)) for o, seqs in json.loads(stdin).items()}
         return {}
 
 
-def revised(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revisions.Revision:
+def retract(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revisions.Revision:
     monkeypatch.setattr(revisions, "require", lambda *_: replace(SPEC, **options))
     return revisions.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
 
 
-def test_counts_that_one_host_or_another_keeps_are_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_counts_may_come_from_the_archives_of_different_hosts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     hosts = Hosts({"h2": [2], "h3": [1]})
-    assert revised(monkeypatch, hosts).retracted_splits == 2
+    assert retract(monkeypatch, hosts).retracted_splits == 2
     assert hosts.asked.count("activate") == 3
 
 
-def test_counts_that_no_host_keeps_refuse_the_revision(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_retraction_is_refused_if_a_split_is_in_no_archive(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     hosts = Hosts({"h2": [2]})
     with pytest.raises(JobError) as refused:
-        revised(monkeypatch, hosts)
+        retract(monkeypatch, hosts)
     assert "1 compacted split" in str(refused.value)
     assert "--replace --name j --input '/in/*.txt' --input '/in/b c'" in str(refused.value)
     assert "activate" not in hosts.asked
 
 
-def test_a_job_without_deltas_retracts_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_retraction_is_refused_if_the_job_has_no_counts_per_split(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     hosts = Hosts({"h2": [2], "h3": [1]})
     with pytest.raises(JobError) as refused:
-        revised(monkeypatch, hosts, commit="fcall")
+        retract(monkeypatch, hosts, commit="fcall")
     assert "retract 1 file from job j, because --commit fcall" in str(refused.value)
     assert str(refused.value).endswith("--input '/in/b c' --commit fcall`.")
     assert "revise" not in hosts.asked
 
 
-def test_the_same_retraction_completes_one_that_was_cut_short(
+def test_repeating_an_interrupted_retraction_completes_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Given a revision that is active only on the origin of the retracted file."""
+    """The first attempt activated the revision only on h1, which had the retracted file."""
 
-    class CutShort(Hosts):
+    class Interrupted(Hosts):
         def ask(self, host: Any, verb: str, *words: str, stdin: str = "") -> dict[str, Any]:
             answer = super().ask(host, verb, *words, stdin=stdin)
             return answer | {"revision": int(host.name == "h1"), "files": [], "retracts": []}
 
-    hosts = CutShort({})
-    revised(monkeypatch, hosts)
+    hosts = Interrupted({})
+    retract(monkeypatch, hosts)
     assert hosts.asked.count("activate") == 3

@@ -1,4 +1,4 @@
-"""What makes a job a stream, from what was typed."""
+"""Parsing and validating the options of `fab stream`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from provision.reporting.exit_codes import UsageError
 from wc.jobs.manifests.schedule import Schedule
 
 
-def test_a_rate_and_a_ramp() -> None:
+def test_rate_and_ramp_become_a_schedule() -> None:
     steady = stream_options(rate="20", loop=True).schedule
     assert (steady.rate, steady.seconds) == (20, 600)
     ramp = stream_options(ramp="20:200:1m", window="10s", policy="shed")
@@ -19,8 +19,7 @@ def test_a_rate_and_a_ramp() -> None:
     assert (ramp.window, ramp.policy) == (10, "shed")
 
 
-def test_the_same_chance_again() -> None:
-    """Given no seed, expect one to be chosen, which the job keeps."""
+def test_a_poisson_schedule_gets_a_random_seed_unless_one_is_given() -> None:
     assert len({stream_options(rate=5, poisson=True).schedule.seed for _ in range(5)}) > 1
     assert stream_options(rate=5, poisson=True, seed=0).schedule.seed == 0
 
@@ -43,7 +42,7 @@ def test_the_same_chance_again() -> None:
         ({"rate": "fast"}, "--rate must be 'max' or a number between 0.001 and 1000000"),
     ],
 )
-def test_what_is_refused(typed: dict[str, Any], reason: str) -> None:
+def test_invalid_options_are_refused(typed: dict[str, Any], reason: str) -> None:
     with pytest.raises(UsageError) as refused:
         stream_options(**typed)
     assert reason in str(refused.value)

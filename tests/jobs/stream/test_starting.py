@@ -1,4 +1,4 @@
-"""What is refused before a stream exists, and the rate if some hosts have no files."""
+"""The checks before a stream starts, and its rate when some hosts have no files."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HOSTS = ("h2", "h1", "h3")
 
 
 class Cluster:
-    """Stands for hosts that refuse every folder, and answer nothing else."""
+    """A fake cluster on which no folder exists. Any command but `check-folder` fails the test."""
 
     inventory = SimpleNamespace(origins=[SimpleNamespace(name=name) for name in HOSTS])
 
@@ -33,15 +33,16 @@ def request(name: str = "", watch: str = "") -> JobRequest:
     return JobRequest("/in/*", name, "whitespace", "strict", 1, shared=True, stream=stream)
 
 
-def test_a_folder_that_cannot_be_watched() -> None:
-    """Expect the host that would watch it to refuse it, before any host has the stream."""
+def test_a_missing_folder_is_refused_before_the_stream_is_submitted() -> None:
     cluster: Any = Cluster()
     with pytest.raises(HostError, match="h1: /new does not exist"):
         starting.start(cluster, request(watch="/new"))
 
 
-def test_a_used_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Given a job under the name of a deleted one. Expect the command that deletes it."""
+def test_a_taken_name_is_refused_with_the_command_that_frees_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The existing job is stored as clicks.2, because a deleted job had the same name."""
     monkeypatch.setattr(finding, "find", lambda *_: SimpleNamespace(name="clicks.2"))
     cluster: Any = Cluster()
     with pytest.raises(JobError, match=r"fab delete-job --job clicks\.2`"):
@@ -50,7 +51,6 @@ def test_a_used_name(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("files", [1, 2, 3, 7])
 def test_hosts_without_files_do_not_lower_the_rate(files: int) -> None:
-    """Given files for some of three hosts, which send 50 a second again and again."""
     shares = {host: range(files)[index::3] for index, host in enumerate(sorted(HOSTS))}
     schedule = starting.at_full_rate(Stream(Schedule(0.0, 10.0, 50.0, loop=True)), shares).schedule
     sent = sum(

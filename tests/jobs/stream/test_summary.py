@@ -1,14 +1,15 @@
-"""How a stream is told, live and at its end, of rows as hosts record them."""
+"""A stream's live view and final summary, computed from simulated measurements."""
 
 from __future__ import annotations
 
+import io
 from dataclasses import replace
 
 import pytest
 
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.stream import max_rate, summary
-from faultline.jobs.stream.view import StreamView
+from faultline.jobs.stream.view import StreamView, reporter
 from faultline.runs.recorded import RunData
 from faultline.runs.seconds import rows_since
 from tests.runs import streams
@@ -22,7 +23,7 @@ SPEC = JobSpec(
 )
 
 
-def test_the_summary() -> None:
+def test_the_summary_shows_throughput_latency_and_problems() -> None:
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
     found = summary.figures(SPEC, Progress(), RunData(streams.START, rows, {}, {}))
     files = sum(one[-1]["committed"] for one in rows.values())
@@ -33,37 +34,34 @@ def test_the_summary() -> None:
     assert latency["p50_ms"] < latency["p90_ms"] < latency["p99_ms"] <= latency["max_ms"]
     dead = {"h1/7": {"error": "/in/7.txt has changed"}}
     progress = Progress({"h1": {"outcome": {"complete": False, "away": [], "dead": dead}}})
-    told = summary.lines("clicks", found | {"shed": 1, "waited": 2.0}, progress)
-    assert told[0].startswith(f"stream clicks: complete, {files:,} files at 126/s, counted in ")
-    assert told[2].startswith("p99 by stage: injection ")
-    assert any("blocked for 2.0 s" in line for line in told)
-    assert any("1 file was shed" in line for line in told)
-    given_up = told.index("1 split failed:")
-    assert told[given_up + 1] == "  h1/7: /in/7.txt has changed"
+    lines = summary.lines("clicks", found | {"shed": 1, "waited": 2.0}, progress)
+    assert lines[0].startswith(f"stream clicks: complete, {files:,} files at 126/s, counted in ")
+    assert lines[2].startswith("p99 by stage: injection ")
+    assert any("blocked for 2.0 s" in line for line in lines)
+    assert any("1 file was shed" in line for line in lines)
+    heading = lines.index("1 split failed:")
+    assert lines[heading + 1] == "  h1/7: /in/7.txt has changed"
 
 
-def test_what_a_stream_has_not_counted() -> None:
-    """Given files that were dropped, files for which a stream was too short, and a host whose
-    measurements are missing. Expect each to be told, and no complete stream."""
+def test_the_summary_reports_unsent_files_shed_files_and_missing_hosts() -> None:
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
     del rows["h3"]
     outcome = {"complete": True, "away": [], "dead": {}, "stats": {}, "unsent": 7}
     progress = Progress({"h1": {"outcome": outcome}})
     found = summary.figures(SPEC, progress, RunData(streams.START, rows, {"h3": "no route"}, {}))
-    told = summary.lines("clicks", found, progress)
-    assert told[0].startswith("stream clicks: ended early, ")
-    assert any("7 files were not sent" in line for line in told)
-    assert any("exclude the files sent by h3" in line for line in told)
+    lines = summary.lines("clicks", found, progress)
+    assert lines[0].startswith("stream clicks: ended early, ")
+    assert any("7 files were not sent" in line for line in lines)
+    assert any("exclude the files sent by h3" in line for line in lines)
     rows["h1"][-1] = rows["h1"][-1] | {"shed": 2}
     found = summary.figures(SPEC, progress, RunData(streams.START, rows, {}, {}))
     assert (found["complete"], found["shed"]) == (False, 2)
 
 
-@pytest.mark.parametrize("seconds", [6.0, 0.0])
-def test_the_rate_is_that_of_the_time_in_which_files_were_due(seconds: float) -> None:
-    """Given 6,000 files at 1,000 a second, of which hosts record the last ones in a seventh second;
-    with a duration, or until each was sent. One host of three has no files."""
-    begins, rate = streams.START, 1500.0  # with the turns of the host that sends nothing
+@pytest.mark.parametrize("seconds", [6.0, 0.0], ids=["with a duration", "until all are sent"])
+def test_the_sending_time_is_not_rounded_up_to_the_next_sample(seconds: float) -> None:
+    """Two hosts send 6,000 files in 6 s, but only record the last ones in the seventh second."""
+    begins, rate = streams.START, 1500.0  # 1,000/s, scaled up because h3 has no files
     due = [0, *(min(3000, 500 * second + 400) for second in range(7))]
     sender = [{"at": begins + 0.8 + n, "due": number} for n, number in enumerate(due, -1)]
     rows = {"h1": sender, "h2": sender, "h3": [row | {"due": 0} for row in sender]}
@@ -71,7 +69,7 @@ def test_the_rate_is_that_of_the_time_in_which_files_were_due(seconds: float) ->
     assert summary.seconds_due(spec, rows) == pytest.approx(6.0)
 
 
-def test_a_stream_of_which_nothing_was_recorded() -> None:
+def test_a_stream_without_measurements_still_has_a_summary() -> None:
     rows = {"h1": rows_since([], 0.0)}
     found = summary.figures(SPEC, Progress(), RunData(0.0, rows, {}, {}))
     assert (found["files"], found["rate"], found["latency"]["p99_ms"]) == (0, 0.0, None)
@@ -79,7 +77,6 @@ def test_a_stream_of_which_nothing_was_recorded() -> None:
 
 
 def test_the_live_view_is_readable_at_80_columns() -> None:
-    """Given two seconds' rows of each host, and more faults than are shown."""
     view, rows = StreamView(SPEC), streams.stream()
     for second in (59, 60):
         origins = {host: {"sample": found[second]} for host, found in rows.items()}
@@ -99,9 +96,17 @@ def test_the_live_view_is_readable_at_80_columns() -> None:
     ]
 
 
+def test_without_a_terminal_progress_is_printed_one_line_at_a_time(monkeypatch) -> None:
+    monkeypatch.setattr("faultline.jobs.stream.view.LINE_SECONDS", 0.0)
+    out, rows = io.StringIO(), streams.stream()["h1"]
+    with reporter(None, SPEC, out) as report:
+        for second in (59, 60, 60):
+            report(Progress(origins={"h1": {"sample": rows[second]}}))
+    _, line = out.getvalue().splitlines()
+    assert f"/s out, {rows[60]['in_flight']} in flight, p50 " in line
+
+
 @pytest.mark.parametrize("most", [0.5, 30.0, 777.0, 16_000.0])
-def test_the_greatest_rate_is_found(most: float) -> None:
-    """Given a cluster that keeps up with this rate. Expect it between the two that are found, which
-    are near each other."""
+def test_the_search_closely_brackets_the_highest_sustainable_rate(most: float) -> None:
     kept_up, too_much = max_rate.search(lambda rate: rate <= most)
     assert kept_up <= most < too_much <= max(1.0, kept_up) * max_rate.PRECISION

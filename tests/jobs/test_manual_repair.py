@@ -1,0 +1,73 @@
+"""In a job with --repair manual, only `fab read-repair` copies splits or reassigns them."""
+
+import pytest
+
+from faultline.jobs.state.job_state import ask, job_state
+from faultline.replicas.read_repair import repair_replicas
+from faultline.wc_client import drift
+from tests.wc.support.texts import write_files
+
+pytestmark = pytest.mark.cluster
+
+#: In simulated seconds. This is more than enough for a job with automatic repair to recover.
+LONG_WAIT = 12
+
+
+@pytest.fixture
+def expected(stepped, tmp_path):
+    """Submit a job with one split per host, start all the daemons, and return the right counts."""
+    counts = write_files(tmp_path / "in", files=3, repeat=3)
+    stepped.submit("job", f"{tmp_path}/in/*.txt", manual_repair=True)
+    stepped.start()
+    for node in stepped.nodes:
+        stepped.repair_daemon(node.name)
+    return counts
+
+
+def state(controller):
+    return job_state("job", ask(controller, "job"))
+
+
+def read_repair(controller):
+    return repair_replicas(controller, "job", (), (), check=False)
+
+
+def test_replicas_stay_diverged_after_a_partition_until_read_repair(stepped, controller, expected):
+    stepped.network.partition("h3")
+    stepped.run(LONG_WAIT, tick=1.0)
+    stepped.network.heal()
+    stepped.run(LONG_WAIT, tick=1.0)
+    assert state(controller).missing == {"h1": 1, "h2": 1, "h3": 2}
+    assert state(controller).needs_repair
+
+    assert read_repair(controller)["copied"] == 4
+    stepped.wait("job")
+    assert stepped.counts("job") == [expected] * 3
+
+
+def test_splits_are_recounted_if_their_only_copy_is_lost(stepped, controller, expected):
+    stepped.network.partition("h3")
+    stepped.wait_until(lambda: stepped.statuses("job")[2].origins["h3"].applied, "h3 has counted")
+    stepped.client("h3").flushall()
+    stepped.network.heal()
+    stepped.run(LONG_WAIT, tick=1.0)
+
+    assert read_repair(controller)["converged"]
+    stepped.wait("job")
+    assert stepped.counts("job") == [expected] * 3
+
+
+def test_a_lost_hosts_splits_are_adopted_only_after_read_repair(stepped, controller, expected):
+    stepped.node("h3").kill_redis()
+    stepped.run(LONG_WAIT, tick=1.0)
+    waiting = state(controller)
+    assert waiting.applied == 2
+    assert "`fab read-repair` to reassign its splits" in waiting.waits_for[0]
+
+    assert read_repair(controller)["adopting"] == ["job"]
+    outcomes = {
+        node.name: stepped.wait_until(lambda n=node: stepped.outcome(n, "job"), "the job finishes")
+        for node in stepped.nodes[:2]
+    }
+    assert "h1 driver adopted splits from h3" in drift.repair_texts(drift.repairs(outcomes))
+    assert stepped.counts_of("job", ["h1", "h2"]) == [expected] * 2
