@@ -1,34 +1,47 @@
-"""What a user does not do, and the tests need: look into a Redis, watch processes, kill them."""
+"""Helpers for looking inside a running cluster and for controlling its processes."""
 
 from __future__ import annotations
 
 import ctypes
 import json
 import os
+import pty
+import re
 import signal
 import subprocess
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
+import psutil
+import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from provision.host import namespaces
+from faultline.jobs.state.job_state import JobState, ask, job_state
+from faultline.wc_client.hosts import JobHosts
+from tests.holding import Hold
 from tests.netns import TestCluster, poll
 from wc.backends.redis.keys import JobKeys
+from wc.cli import fork_client
+from wc.core.files import json_lines
 
 CLONE_NEWNET = 0x40000000
-#: A deadline, not an expectation: other work may share the machine.
+#: A generous deadline, because the machine may be busy.
 JOB_SECONDS = 200.0
+#: These marks keep the tests that share the `cluster` or `one_host` fixture in one process.
+shares_cluster = pytest.mark.xdist_group("three hosts")
+shares_one_host = pytest.mark.xdist_group("one host")
 
 
 @contextmanager
 def inside(namespace: str) -> Iterator[None]:
-    """This thread in a network namespace. A socket stays in the one where it was made."""
+    """Move this thread into a network namespace. Sockets that it creates there stay there."""
     libc = ctypes.CDLL(None, use_errno=True)
     with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{namespace}") as other:
         assert libc.setns(other.fileno(), CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
@@ -39,7 +52,7 @@ def inside(namespace: str) -> Iterator[None]:
 
 
 class _Inside(redis.Connection):
-    """A connection made inside a namespace."""
+    """A Redis connection that is opened from inside a network namespace."""
 
     def __init__(self, *, namespace: str, **options: Any) -> None:
         self._namespace = namespace
@@ -51,7 +64,7 @@ class _Inside(redis.Connection):
 
 
 def admin(cluster: TestCluster, host: str) -> redis.Redis:
-    """A client of a host's Redis that may do anything."""
+    """Return a client for a host's Redis, logged in as the admin user."""
     inventory = cluster.inventory
     return redis.Redis(
         connection_pool=redis.ConnectionPool(
@@ -73,14 +86,14 @@ def host_names(cluster: TestCluster) -> list[str]:
 
 
 def count_of(answer: dict[str, Any]) -> Counter[str]:
-    """The words of an answer of `top` or `start-job`; each word is there once."""
+    """Return the counts in a result of `top` or `start-job`, checking that no word is repeated."""
     words = Counter(dict(answer["words"]))
     assert len(words) == len(answer["words"])
     return words
 
 
 def same(found: Counter[str], expected: Counter[str]) -> bool:
-    """Whether two counts are equal. Prints where not: pytest's own difference would be endless."""
+    """Compare two counts and print the differences. pytest's own diff would be far too long."""
     for word in sorted(found.keys() | expected.keys()):
         if found[word] != expected[word]:
             print(f"{word!r}: expected {expected[word]}, found {found[word]}")
@@ -88,7 +101,7 @@ def same(found: Counter[str], expected: Counter[str]) -> bool:
 
 
 def start(cluster: TestCluster, *options: str, command: str = "start-job") -> subprocess.Popen[str]:
-    """`fab start-job` in a process group of its own, as a shell would start it."""
+    """Start a `fab` command in a new process group, as a shell would."""
     return subprocess.Popen(
         cluster.command(command, *options),
         cwd=cluster.checkout,
@@ -101,7 +114,7 @@ def start(cluster: TestCluster, *options: str, command: str = "start-job") -> su
 
 
 def ended(process: subprocess.Popen[str], code: int = 0) -> tuple[str, str]:
-    """What it printed, once it has ended with this exit code."""
+    """Wait for a process to exit with ``code``, and return its stdout and stderr."""
     out, err = process.communicate(timeout=JOB_SECONDS)
     assert process.returncode == code, f"{process.args}\n{out}\n{err}"
     return out, err
@@ -111,8 +124,76 @@ def answer_of(process: subprocess.Popen[str], code: int = 0) -> dict[str, Any]:
     return dict(json.loads(ended(process, code)[0]))
 
 
+def in_background(
+    cluster: TestCluster, *arguments: str, code: int | tuple[int, ...] = 0
+) -> Callable[[], dict[str, Any]]:
+    """Start `cluster.call` in a thread, and return a function that waits for its result."""
+    future: Future[dict[str, Any]] = Future()
+
+    def call() -> None:
+        try:
+            future.set_result(cluster.call(*arguments, code=code))
+        except Exception as error:
+            future.set_exception(error)
+
+    Thread(target=call, daemon=True).start()
+    return lambda: future.result(JOB_SECONDS)
+
+
+def on_terminal(cluster: TestCluster, *arguments: str) -> str:
+    """Run a command on an 80 by 24 terminal, and return its output without escape sequences."""
+    ours, theirs = pty.openpty()
+    environment = os.environ | {"COLUMNS": "80", "LINES": "24", "TERM": "xterm"}
+    command, written = cluster.command(*arguments), b""
+    with subprocess.Popen(command, cwd=cluster.checkout, stdout=theirs, env=environment) as process:
+        os.close(theirs)
+        with suppress(OSError):  # the command has closed the terminal
+            while more := os.read(ours, 4096):
+                written += more
+    os.close(ours)
+    text = re.sub(r"\x1b\[[\d;?]*[a-zA-Z]|\r", "", written.decode())
+    assert process.returncode == 0, text
+    return text
+
+
+def write_texts(folder: Path, **texts: str) -> str:
+    """Write NAME.txt for each keyword argument, and return a glob for all such files."""
+    for name, text in texts.items():
+        (folder / f"{name}.txt").write_text(text)
+    return f"{folder}/*.txt"
+
+
+def state_of(cluster: TestCluster, job: str) -> JobState | None:
+    """Return a job's state. This is much cheaper than `fab status`."""
+    with JobHosts(cluster.inventory) as hosts:
+        return job_state(job, ask(hosts, job))
+
+
+def wait_until_ready(cluster: TestCluster) -> None:
+    """Wait until all programs are running, and the fork servers are accepting commands."""
+    until(lambda: all(map(cluster.all_run, host_names(cluster))))
+    wait_for_fork_servers(cluster)
+
+
+def wait_for_fork_servers(cluster: TestCluster) -> None:
+    """Commands also work before a host's fork server is up, but they cost ten times as much."""
+    sockets = [cluster.folder(host) / "jobs" / fork_client.NAME for host in host_names(cluster)]
+    until(lambda: all(path.exists() for path in sockets))
+
+
+def wait_for_job(cluster: TestCluster, job: str) -> None:
+    """Wait until a job has finished, and every replica is reachable and has published it."""
+    until(lambda: job_files(cluster, job, "outcome.json"))  # cheaper to poll than the state
+    until(lambda: (state := state_of(cluster, job)) and state.ended and not state.silent)
+
+
+def samples(cluster: TestCluster, host: str, job: str) -> list[dict[str, Any]]:
+    """Return the measurements of a job that a host's driver has recorded so far."""
+    return list(json_lines.read(cluster.folder(host) / "jobs" / job / "samples.jsonl"))
+
+
 def applied(client: redis.Redis, job: str, origin: str) -> int:
-    """How many splits of the origin this replica has; 0 while it does not answer."""
+    """Return how many of a host's splits a replica has, or 0 if the replica is unreachable."""
     try:
         return int(client.bitcount(JobKeys(job).applied(origin)))  # type: ignore[arg-type]
     except redis.ConnectionError:
@@ -120,23 +201,24 @@ def applied(client: redis.Redis, job: str, origin: str) -> int:
 
 
 def job_files(cluster: TestCluster, job: str, name: str) -> list[Path]:
-    """A file of the job's folder, on the hosts that have it."""
+    """Return the path of a file in the job's folder, for each host on which it exists."""
     found = [cluster.folder(host) / "jobs" / job / name for host in host_names(cluster)]
     return [path for path in found if path.exists()]
 
 
 def jobs_on_disk(cluster: TestCluster) -> set[str]:
-    """What jobs have beside each other, without what programs write there once they have begun."""
-    programs = {".checkpoints.json", ".commands", ".doorbell", ".workers"}
+    """List the hosts' jobs directories, ignoring the files that the daemons keep there."""
+    ignored = (".checkpoints.json", ".commands", ".doorbell", ".workers")
     return {
         path.name
         for host in host_names(cluster)
         for path in (cluster.folder(host) / "jobs").iterdir()
-    } - programs
+        if path.name.removesuffix(".part") not in ignored
+    }
 
 
 def workers(cluster: TestCluster) -> list[int]:
-    """Process ids of all workers, of all hosts."""
+    """Return the PIDs of the workers on all hosts."""
     return [
         pid
         for host in host_names(cluster)
@@ -146,30 +228,28 @@ def workers(cluster: TestCluster) -> list[int]:
 
 
 @contextmanager
+def holding(cluster: TestCluster, point: str) -> Iterator[list[Hold]]:
+    """Hold a point on every host. For example, "before-commit" keeps any job from finishing."""
+    with ExitStack() as stack:
+        yield [stack.enter_context(cluster.hold(host, point)) for host in host_names(cluster)]
+
+
+@contextmanager
 def stopped(pids: list[int]) -> Iterator[None]:
-    """Processes that stand still meanwhile."""
+    """Suspend processes with SIGSTOP until the block ends."""
     for pid in pids:
         os.kill(pid, signal.SIGSTOP)
     try:
         yield
     finally:
         for pid in pids:
-            with suppress(ProcessLookupError):  # it may have been ended for good
+            with suppress(ProcessLookupError):  # the test may have killed it
                 os.kill(pid, signal.SIGCONT)
 
 
-def questions(cluster: TestCluster) -> list[int]:
-    """Processes on the hosts that answer a controller (`python -m wc ...`)."""
-    inventory = cluster.inventory
-    names = [inventory.namespace(host) for host in inventory.hosts]
-    return [pid for pid in namespaces.pids(names) if b"\0-m\0wc\0" in _arguments(pid)]
-
-
-def _arguments(pid: int) -> bytes:
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return b""
+def running_commands(cluster: TestCluster, host: str) -> list[psutil.Process]:
+    """Return the `python -m wc` commands that a host's fork server is running."""
+    return psutil.Process(cluster.programs(host)["commands"]).children()
 
 
 def until(condition: Callable[[], object], seconds: float = JOB_SECONDS) -> None:

@@ -1,175 +1,177 @@
-"""The commands as such: what they list, explain, and exit with; and that no secret shows."""
-
-from __future__ import annotations
+"""Behaviour that all commands share: help, usage errors, exit codes and keeping secrets."""
 
 import json
 import os
 import re
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
+from invoke.parser.parser import Parser
 
+from faultline import program
 from provision.host.redis_users import USERS
 from tests import forked
-from tests.end_to_end.conftest import Corpus
-from tests.end_to_end.support import ended, host_names, job_files, start, stopped, workers
-from tests.netns import CHECKOUT, FAB, FAB_SECONDS, TestCluster
+from tests.end_to_end.support import (
+    answer_of,
+    running_commands,
+    shares_cluster,
+    shares_one_host,
+    start,
+    until,
+    write_texts,
+)
+from tests.netns import CHECKOUT, FAB, FAB_SECONDS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("counting")]
-
-
-def fab(*arguments: str) -> str:
-    done = forked.run([str(FAB), *arguments], CHECKOUT, FAB_SECONDS)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-def test_the_option_that_was_typed_is_named(cluster: TestCluster) -> None:
-    refused = cluster.fab("logs", "--host", "h9", "--process", "redis", code=2).stderr
-    assert re.match(r'--host: .*no host "h9"', refused), refused
+pytestmark = pytest.mark.cluster
 
 
-def test_every_command_explains_itself() -> None:
-    """Expect a line for each in the list, and in the help of each an example, and its options with
-    their texts."""
-    names = re.findall(r"^  ([a-z][a-z-]*)  ", fab("-l"), re.MULTILINE)
+@shares_one_host
+def test_every_command_is_listed_and_has_help_with_an_example(capsys):
+    listing = forked.run([str(FAB), "-l"], CHECKOUT, FAB_SECONDS).stdout
+    names = re.findall(r"^  ([a-z][a-z-]*)  ", listing, re.MULTILINE)
     assert {"provision", "start-job", "top", "verify", "status", "logs", "doctor"} <= set(names)
+    fab = program.Program(name="fab", binary="fab")
+    fab.parser = Parser(program.commands().to_contexts())
     for name in names:
-        text = " ".join(fab("--help", name).split())
+        fab.print_task_help(name)
+        text = " ".join(capsys.readouterr().out.split())
         assert re.search(rf"Example: fab {name}\b", text), name
         assert re.search(r"--json Print [^.]*JSON", text), name
 
 
-@pytest.mark.parametrize("unbuffered", ["", "1"], ids=["at the end", "at once"])
-@pytest.mark.parametrize("arguments", [("-l",), ("top", "--help"), ("doctor",)], ids=" ".join)
-def test_output_that_nobody_reads(arguments: tuple[str, ...], unbuffered: str) -> None:
-    # Given a pipe whose reader has gone, as with `| head` once it has enough
+@shares_one_host
+@pytest.mark.parametrize(
+    ("arguments", "unbuffered"),
+    [("-l", ""), ("top --help", "1"), ("runs", ""), ("runs", "1")],
+    ids=["list, buffered", "help, unbuffered", "command, buffered", "command, unbuffered"],
+)
+def test_a_closed_pipe_ends_the_command_quietly(one_host, arguments, unbuffered):
+    """This happens with `fab ... | head`, once `head` has read enough."""
     reader, writer = os.pipe()
     os.close(reader)
-    # If a command prints into it, line by line or all at its end
     done = subprocess.run(
-        [str(FAB), *arguments],
+        [str(FAB), *arguments.split()],
         cwd=CHECKOUT,
         stdout=writer,
         stderr=subprocess.PIPE,
-        env=os.environ | {"PYTHONUNBUFFERED": unbuffered},
+        env=os.environ
+        | {"PYTHONUNBUFFERED": unbuffered, "FAULTLINE_INVENTORY": str(one_host.path)},
         text=True,
         check=False,
     )
     os.close(writer)
-    # Expect a quiet end, and the exit code that a shell gives for SIGPIPE
-    assert (done.returncode, done.stderr) == (141, "")
+    assert (done.returncode, done.stderr) == (128 + signal.SIGPIPE, "")
 
 
-def test_doctor(cluster: TestCluster) -> None:
-    answer = cluster.json("doctor")
-    assert {finding["level"] for finding in answer["findings"]} <= {"ok", "warning"}
-    assert "ok" in cluster.fab("doctor").stdout
+@shares_one_host
+def test_doctor_finds_no_errors_on_a_healthy_cluster(one_host):
+    findings = one_host.json("doctor")["findings"]
+    assert {finding["level"] for finding in findings} <= {"ok", "warning"}
+    assert "ok" in one_host.fab("doctor").stdout
 
 
-def test_logs(cluster: TestCluster) -> None:
-    for host in host_names(cluster):
-        shown = cluster.fab("logs", "--host", host, "--process", "worker-0", "--lines", "5").stdout
-        assert 1 <= len(shown.splitlines()) <= 5
-    assert "spawned" in cluster.fab("logs", "--host", "h1", "--process", "supervisord").stdout
+@shares_cluster
+def test_logs_shows_the_end_of_one_programs_log(cluster):
+    shown = cluster.fab("logs", "--host", "h2", "--process", "supervisord", "--lines", "5").stdout
+    assert len(shown.splitlines()) == 5
+    assert "h2/worker-0" in cluster.fab("logs", "--host", "h2", "--process", "worker-0").stdout
 
 
-WRONG = {
-    "job": ("verify", "--job", "unheard-of"),
-    "top job": ("top", "--job", "unheard-of"),
-    "limit": ("top", "--limit", "ten"),
-    "every": ("status", "--every", "0"),
-    "host": ("logs", "--host", "h9", "--process", "redis"),
-    "process": ("logs", "--host", "h1", "--process", "worker-9"),
-}
+@shares_cluster
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("verify --job unheard-of", "no job 'unheard-of'"),
+        ("verify --without h9", "h1, h2, h3"),
+        ("verify --without h1,h2,h3", "at least one"),
+        ("top --job unheard-of", "no job 'unheard-of'"),
+        ("top --limit ten", "got 'ten'"),
+        ("count", "--words is missing"),
+        ("count --words a --job unheard-of", "no job 'unheard-of' on this cluster"),
+        ("status --every 0", "--every .*0"),
+        ("logs --host h9 --process redis", '^--host: .*no host "h9"'),
+        ("logs --host h1 --process worker-9", "worker-9"),
+        ("connect --host h9", "h1, h2, h3"),
+        ("start-job --input /x --write-quorum 4", "between 1 and 3"),
+        ("start-job --update", "--name"),
+        ("start-job --update --name unheard-of", "no job 'unheard-of'"),
+        ("retract", "--input"),
+        ("end-stream --job unheard-of", "no job 'unheard-of'"),
+        ("delete-job", "--job, --older-than or --all-but"),
+        ("delete-job --older-than 7x", "got '7x'"),
+    ],
+)
+def test_a_usage_error_says_what_is_wrong(cluster, command, message):
+    assert re.search(message, cluster.error(*command.split()))
 
 
-@pytest.mark.parametrize("case", WRONG)
-def test_wrong_usage(cluster: TestCluster, case: str) -> None:
-    done = cluster.fab(*WRONG[case], code=2)
-    assert WRONG[case][2] in done.stderr
-    assert "Traceback" not in done.stderr
+@shares_one_host
+@pytest.mark.parametrize(
+    ("command", "kind"), [("verify --job unheard-of", "job"), ("top --limit ten", "usage")]
+)
+def test_with_json_an_error_is_printed_as_one_object(one_host, command, kind):
+    done = one_host.fab(*command.split(), "--json", code=2)
+    error = json.loads(done.stdout)["error"]
+    assert error["kind"] == kind
+    assert error["message"] + "\n" == done.stderr
 
 
-def test_errors_are_json_too(cluster: TestCluster) -> None:
-    """Expect exactly one object on standard output, whatever went wrong."""
-    for kind, command in (("job", WRONG["job"]), ("usage", WRONG["limit"])):
-        done = cluster.fab(*command, "--json", code=2)
-        error = json.loads(done.stdout)["error"]
-        assert error["kind"] == kind
-        assert error["message"] + "\n" == done.stderr
+@shares_one_host
+def test_commands_suggest_provisioning_a_new_cluster(one_host):
+    new = one_host.edited_copy(lambda document: document["cluster"].update(name="unmade"))
+    for command in ("start-job --input /etc/hostname", "top", "verify"):
+        assert "fab provision" in new.error(*command.split())
+    assert "fab provision" in new.call("status", code=1)["hosts"]["h1"]["error"]
 
 
-def test_a_cluster_that_is_not_provisioned(cluster: TestCluster, tmp_path: Path) -> None:
-    """Given an inventory that was only written. Expect to be told to provision."""
-    path = tmp_path / "inventory.toml"
-    path.write_text(cluster.path.read_text())
-    other = TestCluster(path)
-    other.edit(lambda document: document["cluster"].update(name="unmade"))
-    for command in (("start-job", "--input", "/etc/hostname"), ("top",), ("verify",)):
-        assert "fab provision" in other.fab(*command, code=2).stderr
-    status = other.json("status", code=1)
-    assert all("fab provision" in host["error"] for host in status["hosts"].values())
+@shares_cluster
+def test_fabrics_hosts_option_limits_a_command_to_those_hosts(cluster):
+    assert list(cluster.json("-H", "h3", "provision", "--check")["hosts"]) == ["h3"]
+    # An unset variable in a script must not select all hosts.
+    assert "one or more host" in cluster.fab("provision", "--check", "-H", "", code=2).stderr
 
 
-def test_no_secret_shows(cluster: TestCluster, bible: Corpus) -> None:
-    """Given the passwords of all users. If a job runs. Expect none of them in any command line or
-    environment meanwhile, nor after it in logs, job folders, the answers, or the repository."""
-    found_secrets = {
-        p.read_text().strip() for h in host_names(cluster) for p in secret_files(cluster, h)
-    }
-    secrets = sorted(found_secrets - {""})  # the credentials of a store are nothing here
-    assert len(secrets) == len(USERS)
-    patterns = [secret.encode() for secret in secrets]
+@shares_one_host
+def test_redis_passwords_appear_only_in_their_own_files(one_host, folder):
+    root = one_host.folder("h1")
+    secret_files = set((root / "etc/secrets").iterdir())
+    assert {path.stat().st_mode & 0o777 for path in secret_files} == {0o600}
+    passwords = [(root / "etc/secrets" / user).read_bytes().strip() for user in USERS]
+    assert len(set(passwords)) == len(USERS)
 
-    def scan() -> None:
-        for place in ("cmdline", "environ"):
-            for path in Path("/proc").glob(f"[0-9]*/{place}"):
-                content = readable(path)
-                assert not any(pattern in content for pattern in patterns), path
+    def assert_no_password_in(paths):
+        for path in paths:
+            content = contents(path)
+            assert not any(password in content for password in passwords), path
 
-    with stopped(workers(cluster)):  # until the job was looked at, on a machine of any speed
-        process = start(cluster, "--input", bible.glob, "--name", "quiet", "--json")
-        while not job_files(cluster, "quiet", "spec.json"):
-            assert process.poll() is None
-            scan()
-        scan()
-    while process.poll() is None:
-        scan()
-    answers = [*ended(process), *(cluster.fab(c, "--json").stdout for c in ("status", "doctor"))]
-    assert not any(secret in answer for secret in secrets for answer in answers)
-    for host in host_names(cluster):
-        kept = secret_files(cluster, host)
-        assert {path.stat().st_mode & 0o777 for path in kept} == {0o600}
-        for folder in ("etc", "jobs", "log", "redis", "run"):
-            for path in {*(cluster.folder(host) / folder).rglob("*")}.difference(kept):
-                content = readable(path)
-                assert not any(pattern in content for pattern in patterns), path
+    # Check every process while a job is running and `fab` is following it.
+    with one_host.hold("h1", "before-commit") as held:
+        process = start(one_host, "--input", write_texts(folder, a="a b"), "--json")
+        held.wait()
+        until(lambda: running_commands(one_host, "h1"))
+        assert_no_password_in(Path("/proc").glob("[0-9]*/cmdline"))
+        assert_no_password_in(Path("/proc").glob("[0-9]*/environ"))
+
+    # Check the commands' output, the host's files and the repository.
+    output = json.dumps([answer_of(process), one_host.call("status"), one_host.json("doctor")])
+    assert not any(password.decode() in output for password in passwords)
+    for name in ("etc", "jobs", "log", "redis", "run"):
+        assert_no_password_in(set((root / name).rglob("*")) - secret_files)
     found = subprocess.run(
         ["git", "grep", "--untracked", "-F", "-l", "-f", "-"],
-        input="\n".join(secrets) + "\n",
+        input=b"\n".join([*passwords, b""]),
         cwd=CHECKOUT,
         capture_output=True,
-        text=True,
         check=False,
     )
-    assert (found.returncode, found.stdout, found.stderr) == (1, "", "")
+    assert (found.returncode, found.stdout, found.stderr) == (1, b"", b"")
 
 
-def secret_files(cluster: TestCluster, host: str) -> list[Path]:
-    return list((cluster.folder(host) / "etc/secrets").iterdir())
-
-
-def readable(path: Path) -> bytes:
-    """A file's content; nothing if it is none, or its process has ended."""
+def contents(path):
+    """Read a file, or return b"" if it is not a regular file or has disappeared."""
     try:
-        return b"" if path.is_fifo() else path.read_bytes()  # a pipe's reader would wait for ever
+        return b"" if path.is_fifo() else path.read_bytes()  # reading a pipe would block forever
     except OSError:
         return b""
-
-
-def test_fabrics_hosts_limit_a_command(cluster: TestCluster) -> None:
-    assert [*cluster.json("-H", "h1,h3", "provision", "--check")["hosts"]] == ["h1", "h3"]
-    # An empty variable of a script must not mean all hosts.
-    assert "one or more host" in cluster.fab("provision", "--check", "-H", "", code=2).stderr

@@ -1,6 +1,4 @@
-"""What is published can be read by anybody's Redis client, as a user who can do nothing else."""
-
-from __future__ import annotations
+"""`fab connect` explains how to read the published counts with any Redis client."""
 
 import os
 import re
@@ -10,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns import TestCluster
+from tests.end_to_end.support import shares_cluster, write_texts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("counting")]
+pytestmark = [pytest.mark.cluster, shares_cluster]
 
 FORBIDDEN = (
     "set {read}:counts 1",
@@ -29,10 +27,10 @@ FORBIDDEN = (
 )
 
 
-def follow_instructions(cluster: TestCluster, job: str) -> str:
-    """Type what `fab connect` prints, outside the host's namespace, and return the output."""
-    told = cluster.fab("connect", "--host", "h2").stdout.replace("{JOB}", f"{{{job}}}")
-    lines = re.findall(r"^    (.*)$", told, re.MULTILINE)
+def follow_instructions(cluster, job):
+    """Run the commands that `fab connect` prints, outside the host's namespace."""
+    instructions = cluster.fab("connect", "--host", "h2").stdout.replace("{JOB}", f"{{{job}}}")
+    lines = re.findall(r"^    (.*)$", instructions, re.MULTILINE)
     code = lines.index("import os, redis")
     shell = [*lines[:code], f"{sys.executable} - <<'END'", *lines[code:], "END", ""]
     done = subprocess.run(
@@ -43,33 +41,29 @@ def follow_instructions(cluster: TestCluster, job: str) -> str:
         check=False,
         env=os.environ | {"REDISCLI_AUTH": ""},
     )
-    assert done.returncode == 0, f"{told}\n{done.stdout}\n{done.stderr}"
+    assert done.returncode == 0, f"{instructions}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
 
-def test_how_to_read_is_told_and_works(cluster: TestCluster, folder: Path) -> None:
-    (folder / "a.txt").write_text("one the the")
-    cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "read", "--top", "0")
-    # If what the command tells is typed, for this job
+def test_the_printed_instructions_read_a_jobs_counts(cluster, folder):
+    cluster.call("start-job", "--input", write_texts(folder, a="one the the"), "--name", "read")
     output = follow_instructions(cluster, "read")
-    # Expect the job, its words, and a count
     assert "the\n2\none\n1\n2.0 {" in output
     assert "read\n" in output
     assert "'words': '2'" in output
 
-    # Nothing else is allowed
-    place = cluster.json("connect", "--host", "h2")
-    password = Path(place["password_file"]).read_text().strip()
+
+def test_the_reader_user_can_only_read_published_counts(cluster):
+    login = cluster.call("connect", "--host", "h2")
+    password = Path(login["password_file"]).read_text().strip()
     for command in FORBIDDEN:
-        client = ["redis-cli", "-s", place["socket"]]
-        answer = subprocess.run(
-            [*client, "--user", place["user"], *command.split()],
+        done = subprocess.run(
+            ["redis-cli", "-s", login["socket"], "--user", login["user"], *command.split()],
             capture_output=True,
             text=True,
             check=False,
             env=os.environ | {"REDISCLI_AUTH": password},
         )
-        assert "NOPERM" in answer.stdout, (command, answer.stdout, answer.stderr)
-    assert Path(place["password_file"]).stat().st_mode & 0o777 == 0o600
-    assert Path(place["socket"]).stat().st_mode & 0o777 == 0o700
-    assert "h1, h2, h3" in cluster.fab("connect", "--host", "h9", code=2).stderr
+        assert "NOPERM" in done.stdout, (command, done.stdout, done.stderr)
+    assert Path(login["password_file"]).stat().st_mode & 0o777 == 0o600
+    assert Path(login["socket"]).stat().st_mode & 0o777 == 0o700

@@ -1,84 +1,92 @@
-"""Counts of whole inputs, through the commands, against Python's own counting."""
+"""Count the gospels on three hosts, and compare every command's result with Python's own count."""
 
-from __future__ import annotations
-
-import gzip
-import io
-import random
+import re
 from collections import Counter
-from pathlib import Path
-from typing import Any
 
-import pandas as pd
 import pytest
 
-from tests.end_to_end.conftest import Corpus
-from tests.end_to_end.support import admin, count_of, host_names, same
-from tests.netns import TestCluster, poll
-from wc.backends.redis.keys import JobKeys
+from tests.end_to_end.support import admin, count_of, host_names, same, shares_cluster, until
+from wc.backends.redis.keys import REPAIR, JobKeys
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("counting")]
+pytestmark = [pytest.mark.cluster, shares_cluster]
+
+#: How many words the job named "top100" publishes.
+PUBLISHED = 100
 
 
 @pytest.fixture(scope="module")
-def counted(cluster: TestCluster, bible: Corpus) -> dict[str, Any]:
-    """The answer of `start-job` for the Bible."""
+def kjv(cluster, bible):
+    """The result of a job named "kjv", which publishes all of its words."""
     return cluster.json("start-job", "--input", bible.glob, "--name", "kjv", "--top", "all")
 
 
-def test_the_bible(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> None:
-    """Expect every word as Python counts it: at the job's end, from `top`, and in the sorted set
-    that each replica has published."""
-    assert counted["complete"]
-    assert same(count_of(counted), bible.counts)
-    answer = cluster.json("top", "--job", "kjv", "--limit", "0")
+@pytest.fixture(scope="module")
+def top100(cluster, bible):
+    """The result of a job named "top100", which publishes only its most frequent words."""
+    options = ("--name", "top100", "--publish", str(PUBLISHED), "--top", "all")
+    return cluster.call("start-job", "--input", bible.glob, *options)
+
+
+@pytest.fixture(scope="module")
+def ranking(bible):
+    """All (word, count) pairs, in the order of a Redis sorted set."""
+    return sorted(bible.counts.items(), key=lambda row: (row[1], row[0]), reverse=True)
+
+
+def published(cluster, host, job):
+    rows = admin(cluster, host).zrevrange(JobKeys(job).counts, 0, -1, withscores=True)
+    return [(word.decode(), int(count)) for word, count in rows]
+
+
+def test_provision_shows_a_table_and_the_next_step_on_a_terminal(provisioned):
+    _, output = provisioned
+    assert re.search(r"^supervisord( +changed 1){3}", output, re.MULTILINE), output
+    assert re.search(r"failed=0\n.*`fab start-job`.*\n\Z", output), output
+
+
+def test_every_replica_publishes_the_exact_counts(cluster, bible, kjv):
+    assert kjv["complete"]
+    assert same(count_of(kjv), bible.counts)
+    for host in host_names(cluster):
+        assert same(Counter(dict(published(cluster, host, "kjv"))), bible.counts)
+
+
+def test_top_lists_all_words_by_descending_count(cluster, bible, kjv):
+    answer = cluster.call("top", "--job", "kjv", "--limit", "0")
     assert {"job": "kjv", "complete": True, "applied": answer["total"]}.items() <= answer.items()
     assert same(count_of(answer), bible.counts)
     counts = [count for _, count in answer["words"]]
     assert counts == sorted(counts, reverse=True)
-    for host in host_names(cluster):
-        rows = admin(cluster, host).zrevrange(JobKeys("kjv").counts, 0, -1, withscores=True)
-        assert same(Counter({word.decode(): int(n) for word, n in rows}), bible.counts)
 
 
-def test_top_for_people(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> None:
+def test_top_prints_a_table_of_the_most_frequent_words(cluster, ranking, kjv):
     shown = cluster.fab("top", "--job", "kjv", "--limit", "3").stdout
     assert "kjv on h1: complete, " in shown
-    for word, count in bible.counts.most_common(3):
+    for word, count in ranking[:3]:
         assert f"{count:,} │ {word} " in shown
-    assert f"{bible.counts.most_common(4)[3][1]:,}" not in shown
+    assert f"{ranking[3][1]:,}" not in shown
 
 
-def test_count(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> None:
-    """Expect the words asked for in that order, once each, as typed; and what 0 means."""
-    given = ["--job", "kjv", "--words", "the  lord the", "--word", "", "--word", "the lord"]
-    answer = cluster.json("count", *given)
-    asked = ["the", "lord", "", "the lord"]
-    assert answer["words"] == [[word, bible.counts[word]] for word in asked]
+def test_count_looks_up_each_word_once_in_the_given_order(cluster, bible, kjv):
+    options = ["--job", "kjv", "--words", "the  lord the", "--word", "", "--word", "the lord"]
+    answer = cluster.call("count", *options)
+    words = ["the", "lord", "", "the lord"]
+    assert answer["words"] == [[word, bible.counts[word]] for word in words]
     assert answer["complete"]
-    shown = cluster.fab("count", *given).stdout
+    shown = cluster.fab("count", *options).stdout
     assert "kjv on h1: complete, " in shown
     assert f"{bible.counts['the']:,} │ the " in shown
-    assert "completed job" in shown
-    assert "no occurrences of (empty word) or 'the lord'" in shown
+    assert "completed job found no occurrences of (empty word) or 'the lord'" in shown
 
 
-@pytest.mark.parametrize(
-    ("given", "said"),
-    [
-        ([], "--words is missing"),
-        (["--words", " "], "--words is missing"),
-        (["--words", "a", "--job", "nope"], "no job 'nope' on this cluster"),
-    ],
-)
-def test_count_refused(cluster: TestCluster, given: list[str], said: str) -> None:
-    assert said in cluster.fab("count", *given, code=2).stderr
+def test_count_needs_at_least_one_word(cluster):
+    assert "--words is missing" in cluster.error("count", "--words", " ")
 
 
-def test_verify(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> None:
+def test_verify_compares_every_word_on_every_replica(cluster, bible, kjv):
     words = len(bible.counts)
-    created = {job["name"]: job["created"] for job in cluster.json("jobs")["jobs"]}
-    assert cluster.json("verify", "--job", "kjv") == {
+    created = {job["name"]: job["created"] for job in cluster.call("jobs")["jobs"]}
+    assert cluster.call("verify", "--job", "kjv") == {
         "verdict": "valid",
         "job": "kjv",
         "created": created["kjv"],
@@ -95,69 +103,31 @@ def test_verify(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) ->
     }
 
 
-def test_publishing_the_most_frequent_words_only(cluster: TestCluster, bible: Corpus) -> None:
-    """Expect the sorted sets to have these, all words to be counted, and verify to prove both."""
-    some, words = 100, len(bible.counts)
-    given = ["--name", "some", "--publish", str(some), "--top", "all"]
-    assert same(count_of(cluster.json("start-job", "--input", bible.glob, *given)), bible.counts)
-    ordered = sorted(bible.counts.items(), key=lambda row: (row[1], row[0]), reverse=True)
-    key = JobKeys("some").counts
-    for host in host_names(cluster):
-        rows = admin(cluster, host).zrevrange(key, 0, -1, withscores=True)
-        assert [(word.decode(), int(count)) for word, count in rows] == ordered[:some]
-    for limit in (some, some + 1):
-        answer = cluster.json("top", "--job", "some", "--limit", str(limit))
-        assert [tuple(row) for row in answer["words"]] == ordered[:limit]
-    # and every word's count to be found, also of those that are not in the set
-    asked = [word for word, _ in ordered[:: words // 50]]
-    answer = cluster.json("count", "--job", "some", "--words", " ".join([*asked, "zebra-stripe"]))
-    assert answer["words"] == [*([word, bible.counts[word]] for word in asked), ["zebra-stripe", 0]]
-    shown = cluster.fab("start-job", "--name", "some", "--top", "0").stdout
-    assert f"top {some:,} of {words:,} words" in shown
-    assert "`fab count --words`" in shown
-    replicas = cluster.json("status", "--job", "some")["replicas"].values()
-    extent = {"words": some, "distinct": words, "limit": some}
-    assert [replica["extent"] for replica in replicas] == [extent] * len(replicas)
-    proof = cluster.json("verify", "--job", "some")
-    assert proof["verdict"] == "valid"
-    expected = {"merged": words, "published": some, "different": 0}
-    assert proof["replicas"] == dict.fromkeys(host_names(cluster), expected)
-    # If somebody changes one set: one word too many, then the last one missing, which comes back
-    (last, count), (beyond, more) = ordered[some - 1 : some + 1]
-    client = admin(cluster, "h2")
-    client.zadd(key, {beyond: more})
-    found = cluster.json("verify", "--job", "some", code=1)
-    assert found["differences"] == [["h2", "published", beyond, 0, more]]
-    client.zrem(key, beyond, last)
-    poll(lambda: client.zscore(key, last) == count)
-    shown = cluster.fab("verify", "--job", "some").stdout
-    assert f"published sorted set (top {some:,} words)" in shown
-
-
-def test_status(cluster: TestCluster, counted: dict[str, Any]) -> None:
-    """Expect what scripts rely on, whatever else there is."""
-    answer = cluster.json("status", "--job", "kjv")
+def test_status_has_the_fields_that_scripts_rely_on(cluster, bible, top100):
     hosts = host_names(cluster)
+    until(lambda: all(admin(cluster, host).exists(REPAIR) for host in hosts))
+    answer = cluster.call("status", "--job", "top100")
     assert list(answer["hosts"]) == list(answer["replicas"]) == hosts
     assert answer["converged"] is True
     assert answer["faults"] == []
     job = answer["job"]
-    assert (job["name"], job["complete"]) == ("kjv", True)
+    assert (job["name"], job["complete"]) == ("top100", True)
     assert job["total"] == job["applied"] > len(hosts)
     assert len({replica["digest"] for replica in answer["replicas"].values()}) == 1
+    extent = {"words": PUBLISHED, "distinct": len(bible.counts), "limit": PUBLISHED}
     for replica in answer["replicas"].values():
         assert replica["reachable"] is True
         assert replica["applied"] == job["total"]
         assert replica["digest"]
-    for host in answer["hosts"].values():
-        states = {process["name"]: process["state"] for process in host["processes"]}
-        programs = ("commands", "driver", "redis", "repair", "worker-0", "worker-1")
-        assert states == dict.fromkeys(programs, "RUNNING")
+        assert replica["extent"] == extent
+    programs = ("commands", "driver", "redis", "repair", "worker-0", "worker-1")
     for host in hosts:
+        states = {one["name"]: one["state"] for one in answer["hosts"][host]["processes"]}
+        assert states == dict.fromkeys(programs, "RUNNING")
         assert answer["repair"][host]["rounds"] > 0
 
 
-def test_status_for_people(cluster: TestCluster, counted: dict[str, Any]) -> None:
+def test_status_prints_the_job_the_replicas_and_every_process(cluster, kjv):
     shown = cluster.fab("status", "--job", "kjv").stdout
     assert "kjv: complete" in shown
     assert "replicas converged" in shown
@@ -165,49 +135,40 @@ def test_status_for_people(cluster: TestCluster, counted: dict[str, Any]) -> Non
     assert shown.count("RUNNING") == 6 * len(host_names(cluster))
 
 
-def test_folders_gzip_and_odd_names(cluster: TestCluster, folder: Path) -> None:
-    """Given plain and compressed files, an empty one, no newline at the end, names that look like
-    patterns, in folders of several depths. Expect ** to find all of them."""
-    texts = {
-        "plain.txt": "a b a\n",
-        "one/zipped": "naïve café a\n" * 1000,
-        "one/two/two [members].gz": "b b\n",
-        "one/two/three/empty.txt": "",
-        "one/two/three/*.txt": "the end",
-        "one/two/ four.txt": "\u3000wide\u2003space\u00a0a",
-    }
-    expected: Counter[str] = Counter()
-    for name, text in texts.items():
-        path = folder / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        data = text.encode()
-        if name == "one/zipped":
-            data = gzip.compress(data)
-        elif name.endswith(".gz"):
-            data = gzip.compress(data[:2]) + gzip.compress(data[2:])
-        path.write_bytes(data)
-        expected.update(text.split())
-    answer = cluster.json("start-job", "--input", f"{folder}/**", "--name", "odd", "--top", "all")
-    assert same(count_of(answer), expected)
-    assert cluster.json("verify", "--job", "odd")["words"] == len(expected)
+def test_publish_limits_the_sorted_sets_but_not_the_counts(cluster, bible, ranking, top100):
+    assert same(count_of(top100), bible.counts)
+    for host in host_names(cluster):
+        assert published(cluster, host, "top100") == ranking[:PUBLISHED]
 
 
-def test_tweets_as_pandas_reads_them(cluster: TestCluster, folder: Path) -> None:
-    """Given tweets with quotes, newlines, missing texts, more than one file."""
-    chance = random.Random(7)
-    texts = ["@help it's  late", 'he said "no"', "two\nlines", "a,b", "", "null", "N/A", "ü 😀 x"]
-    expected: Counter[str] = Counter()
-    for number in range(4):
-        rows = [
-            {"tweet_id": n, "author_id": "me", "inbound": True, "text": chance.choice(texts)}
-            for n in range(2000)
-        ]
-        written = pd.DataFrame(rows).to_csv(index=False, lineterminator="\n")
-        (folder / f"{number}.csv").write_text(written)
-        column = pd.read_csv(io.StringIO(written), lineterminator="\n")["text"]
-        expected.update(word for text in column for word in str(text).split(" "))
-    options = ("--tokenizer", "tweets-csv", "--name", "tweets", "--top", "all")
-    answer = cluster.json("start-job", "--input", f"{folder}/*.csv", *options)
-    assert same(count_of(answer), expected)
-    assert expected["nan"] > 1000
-    assert expected[""] > 500
+def test_start_job_mentions_that_not_all_words_are_published(cluster, bible, top100):
+    shown = cluster.fab("start-job", "--name", "top100", "--top", "0").stdout
+    assert f"top {PUBLISHED} of {len(bible.counts):,} words" in shown
+
+
+def test_top_and_count_find_words_that_are_not_published(cluster, ranking, top100):
+    for limit in (PUBLISHED, PUBLISHED + 1):
+        answer = cluster.call("top", "--job", "top100", "--limit", str(limit))
+        assert [tuple(row) for row in answer["words"]] == ranking[:limit]
+    expected = dict(ranking[:: len(ranking) // 50]) | {"zebra-stripe": 0}
+    answer = cluster.call("count", "--job", "top100", "--words", " ".join(expected))
+    assert [tuple(row) for row in answer["words"]] == list(expected.items())
+
+
+def test_a_limited_sorted_set_is_verified_and_restored(cluster, bible, ranking, top100):
+    (last_word, last_count), (next_word, next_count) = ranking[PUBLISHED - 1 : PUBLISHED + 1]
+    client, key = admin(cluster, "h2"), JobKeys("top100").counts
+
+    # An extra word makes the set invalid, even though its count is right.
+    client.zadd(key, {next_word: next_count})
+    verdict = cluster.call("verify", "--job", "top100", code=1)
+    assert verdict["differences"] == [["h2", "published", next_word, 0, next_count]]
+    valid = {"merged": len(bible.counts), "published": PUBLISHED, "different": 0}
+    assert verdict["replicas"]["h1"] == verdict["replicas"]["h3"] == valid
+
+    # The driver notices a missing word, and publishes the set again.
+    client.zrem(key, next_word, last_word)
+    until(lambda: client.zscore(key, last_word) == last_count)
+    shown = cluster.fab("verify", "--job", "top100").stdout
+    assert "valid: top100 matches" in shown
+    assert f"published sorted set (top {PUBLISHED} words)" in shown

@@ -1,39 +1,42 @@
-"""`fab top --output` writes a job's whole result, or says that it has not."""
-
-from __future__ import annotations
+"""`fab top --output` writes all of a job's counts, or reports that the output is incomplete."""
 
 import json
 import subprocess
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
 import pytest
 
-from tests.end_to_end.support import stopped, workers
-from tests.netns import TestCluster
+from tests.end_to_end.support import running_commands, shares_one_host, wait_for_job
+from wc.core.word_groups import GROUP_WORDS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("counting")]
+pytestmark = [pytest.mark.cluster, shares_one_host]
 
-#: Far more than the pipes between the host and the test can hold.
-WORDS = [f"{number:0200}" for number in reversed(range(30_000))]
+#: Hosts send words in groups. These fill two groups, each of which is larger than a pipe's buffer.
+WORDS = [f"{number:0100}" for number in reversed(range(2 * GROUP_WORDS))]
 LINES = ["word\tcount", "=1+1\t2", *(f"{word}\t1" for word in WORDS)]
 EXPORT = ("top", "--job", "exported", "--output")
 
 
 @pytest.fixture(scope="module", autouse=True)
-def counted(cluster: TestCluster, public: Path) -> None:
+def exported_job(one_host, public):
     (path := public / "exported.txt").write_text("\n".join(["=1+1", *WORDS, "=1+1"]))
-    cluster.fab("start-job", "--input", str(path), "--name", "exported", "--publish", "10")
+    one_host.call("start-job", "--input", str(path), "--name", "exported", "--publish", "10")
 
 
-def test_all_words_are_written_in_order(cluster: TestCluster, tmp_path: Path) -> None:
+def test_all_words_are_written_in_order(one_host, tmp_path):
     path = tmp_path / "words.tsv"
-    answer = cluster.json(*EXPORT, str(path), "--host", "h2", "--repair")
-    assert {"host": "h2", "rows": len(LINES) - 1, "complete": True}.items() <= answer.items()
+    answer = one_host.call(*EXPORT, str(path), "--host", "h1", "--repair")
+    assert {"host": "h1", "rows": len(LINES) - 1, "complete": True}.items() <= answer.items()
     assert path.read_text().splitlines() == LINES
-    assert cluster.fab(*EXPORT, "-", "--limit", "11").stdout.splitlines() == LINES[:12]
-    assert "1 word" in cluster.fab(*EXPORT, f"{tmp_path}/top.CSV", "--limit", "1").stdout
+
+
+def test_a_hyphen_writes_to_standard_output(one_host):
+    assert one_host.fab(*EXPORT, "-", "--limit", "11").stdout.splitlines() == LINES[:12]
+
+
+def test_the_file_extension_selects_the_format(one_host, tmp_path):
+    assert "1 word" in one_host.fab(*EXPORT, f"{tmp_path}/top.CSV", "--limit", "1").stdout
     assert (tmp_path / "top.CSV").read_text("utf-8-sig") == '"word","count"\n"\'=1+1",2\n'
 
 
@@ -46,52 +49,52 @@ def test_all_words_are_written_in_order(cluster: TestCluster, tmp_path: Path) ->
         (["-", "--each"], "--host"),
     ],
 )
-def test_bad_options_are_refused_before_looking_for_the_job(
-    cluster: TestCluster, options: list[str], message: str
-) -> None:
-    assert message in cluster.fab("top", "--job", "none", "--output", *options, code=2).stderr
+def test_bad_options_are_refused_before_looking_for_the_job(one_host, options, message):
+    assert message in one_host.fab("top", "--job", "none", "--output", *options, code=2).stderr
 
 
-def test_a_failed_write_keeps_the_old_file(cluster: TestCluster, tmp_path: Path) -> None:
+def test_a_failed_write_keeps_the_old_file(one_host, tmp_path):
     (path := tmp_path / "words.tsv").write_text("old")
-    command = ["prlimit", "--fsize=2000000", *cluster.command(*EXPORT, str(path))]
+    command = ["prlimit", "--fsize=500000", *one_host.command(*EXPORT, str(path))]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert f"Cannot write to {path}" in done.stderr
     assert [file.read_text() for file in tmp_path.iterdir()] == ["old"]
 
 
-@pytest.mark.parametrize(("victim", "code"), [("host", 2), ("reader", 141)])
-def test_an_export_that_is_cut_short_fails(cluster: TestCluster, victim: str, code: int) -> None:
-    # Given an export that is waiting for its reader
-    command = cluster.command(*EXPORT, "-", "--host", "h1")
+@pytest.fixture
+def blocked_export(one_host):
+    """An export to a pipe, which cannot finish until the test reads the rest of its output."""
+    command = one_host.command(*EXPORT, "-")
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
-        assert export.stdout
         assert export.stdout.readline() == b"word\tcount\n"
-        # If either end goes away
-        if victim == "reader":
-            export.stdout.close()
-        else:  # the command runs under the fork server, or under `fab` if that was too slow
-            for parent in (cluster.programs("h1")["commands"], export.pid):
-                for child in psutil.Process(parent).children(recursive=True):
-                    with suppress(psutil.NoSuchProcess):
-                        child.kill()
-        errors = export.communicate()[1].decode()
-    # Expect a nonzero exit code, and a message unless the reader has left
-    assert export.returncode == code
-    assert ("The output is incomplete" in errors) == (victim == "host")
+        yield export
 
 
-def test_partial_counts_are_reported(cluster: TestCluster, folder: Path, tmp_path: Path) -> None:
-    # Given a job that is still running, and then finishes with a failed split
+def test_an_export_fails_if_the_command_on_the_host_dies(one_host, blocked_export):
+    # The command runs in the fork server, or as a child of `fab` if the server was slow to respond.
+    children = psutil.Process(blocked_export.pid).children(recursive=True)
+    for process in [*running_commands(one_host, "h1"), *children]:
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+    assert b"The output is incomplete" in blocked_export.communicate()[1]
+    assert blocked_export.returncode == 2
+
+
+def test_an_export_stops_quietly_if_its_reader_exits(blocked_export):
+    blocked_export.stdout.close()
+    assert blocked_export.communicate()[1] == b""
+    assert blocked_export.returncode == 141
+
+
+def test_exporting_an_unfinished_or_incomplete_job_exits_with_code_1(one_host, folder, tmp_path):
     (folder / "good.txt").write_text("good")
     (folder / "bad.txt").write_bytes(b"some text " * 2000 + b"\xff")
     export = ("top", "--job", "half", "--output", f"{tmp_path}/words.jsonl")
-    with stopped(workers(cluster)):
-        cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "half", "--no-wait")
-        assert "has not finished" in cluster.fab(*export, code=1).stderr
-    cluster.fab("start-job", "--name", "half", code=1)
-    # Expect exit code 1 both times, and a file with the counts so far
-    assert "is incomplete" in cluster.fab(*export, code=1).stderr
+    with one_host.hold("h1", "before-commit") as held:
+        one_host.call("start-job", "--input", f"{folder}/*.txt", "--name", "half", "--no-wait")
+        held.wait()
+        assert "has not finished" in one_host.fab(*export, code=1).stderr
+    wait_for_job(one_host, "half")
+    assert "is incomplete" in one_host.fab(*export, code=1).stderr
     assert json.loads((tmp_path / "words.jsonl").read_text()) == {"word": "good", "count": 1}
-    cluster.fab("delete-job", "--job", "half")

@@ -1,184 +1,163 @@
-"""Workers that run while a driver asks for them, on a host with a real supervisord and driver.
-
-The wish is what a stream sends: the driver's own code writes it, as the driver's user, into the
-driver's standard output.
-"""
-
-from __future__ import annotations
+"""A host's scaler runs extra workers for as long as the driver requests them."""
 
 import os
 import signal
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from threading import Event, Thread
 
 import pytest
 
+from provision.agent.programs import stopping
 from provision.host.supervisord.supervision import supervisorctl
-from tests.netns import TestCluster, netns_cluster, poll
+from tests.end_to_end.support import (
+    admin,
+    applied,
+    shares_one_host,
+    stopped,
+    until,
+    wait_for_job,
+    write_texts,
+)
+from wc.driver.queueing.worker_scale import TOKEN
 
-pytestmark = pytest.mark.cluster
-ALWAYS = {"workers:worker-0"}
-EXTRA = {"extra-workers:worker-1", "extra-workers:worker-2"}
-WISH = """
-import sys, time
-from pathlib import Path
-from wc.core import config
-from wc.driver.queueing.worker_scale import WorkerScale
-scale = WorkerScale(config.load(Path(sys.argv[1])))
-while True:
-    scale.request_workers(int(sys.argv[2]))
-    time.sleep(0.2)
-"""
-TOKEN = "<!--XSUPERVISOR:BEGIN-->{}<!--XSUPERVISOR:END-->"
+pytestmark = [pytest.mark.cluster, shares_one_host]
 
-
-@pytest.fixture(scope="module")
-def one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """A host with one worker, and two more while they are needed."""
-    workers = {"per_host": 1, "max_per_host": 3, "lease_seconds": 2}
-    with netns_cluster(tmp_path_factory.mktemp("extra"), hosts=1, workers=workers) as found:
-        found.fab("provision")
-        poll(lambda: found.all_run("h1"))
-        yield found
+PERMANENT = "workers:worker-0"
+FIRST_EXTRA, SECOND_EXTRA = "extra-workers:worker-1", "extra-workers:worker-2"
+ALL_WORKERS = {PERMANENT, FIRST_EXTRA, SECOND_EXTRA}
 
 
-@contextmanager
-def request_workers(cluster: TestCluster, count: int) -> Iterator[None]:
-    """Repeated meanwhile, by the driver that runs now."""
-    folder, user = cluster.folder("h1"), cluster.inventory.worker_user
-    command = [f"{folder}/env/bin/python", "-c", WISH, f"{folder}/etc/wc.json", str(count)]
-    with open(f"/proc/{cluster.programs('h1')['driver']}/fd/1", "wb") as output:
-        process = subprocess.Popen(
-            command, stdout=output, cwd="/", user=user, group=user, extra_groups=[]
-        )
-    try:
-        yield
-    finally:
-        process.kill()
-        process.wait()
-
-
-def workers(cluster: TestCluster) -> dict[str, int]:
-    """Process ids of the workers that run, by name."""
+def workers(cluster):
+    """Return the PID of each running worker, by name."""
     return {name: pid for name, pid in cluster.programs("h1").items() if "worker-" in name}
 
 
-def shown(cluster: TestCluster) -> dict[str, dict[str, Any]]:
-    """What `fab status` shows of the host's processes."""
-    return {p["name"]: p for p in cluster.json("status")["hosts"]["h1"]["processes"]}
+def print_as(cluster, program, text):
+    """Write to a program's standard output, which supervisord reads."""
+    Path(f"/proc/{cluster.programs('h1')[program]}/fd/1").write_text(text)
 
 
-def changed(cluster: TestCluster) -> int:
-    return int(cluster.json("provision")["hosts"]["h1"]["changed"])
+@contextmanager
+def requesting(cluster, count):
+    """Request workers on the driver's behalf, and keep renewing the request during the block."""
+    stop = Event()
+
+    def renew():
+        while not stop.wait(0.5):
+            with suppress(KeyError, OSError):  # the driver is restarting
+                print_as(cluster, "driver", TOKEN.format(count))
+
+    (thread := Thread(target=renew)).start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
 
 
-def log(cluster: TestCluster, program: str) -> str:
+def status_of_processes(cluster):
+    return {one["name"]: one for one in cluster.call("status")["hosts"]["h1"]["processes"]}
+
+
+def provision(cluster, **settings):
+    """Provision with these [workers] settings, and return the number of changes."""
+    cluster.edit(lambda document: document["workers"].update(settings))
+    return cluster.json("provision")["hosts"]["h1"]["changed"]
+
+
+def log(cluster, program):
     return (cluster.folder("h1") / f"log/{program}.log").read_text()
 
 
-def test_they_count_while_the_driver_asks_for_them(one: TestCluster, folder: Path) -> None:
-    # Given nobody who asks for more workers. Expect none, and nothing amiss
-    assert changed(one) == 0
-    assert "worker-1" not in shown(one)
-    assert "is not running" in one.fab("kill-worker", "--worker", "1", code=1).stderr
-    # If the driver asks for more than there may be
-    with request_workers(one, 9):
-        poll(lambda: workers(one).keys() == ALWAYS | EXTRA)
-        before = workers(one)
-        # Expect those that may be
-        assert {shown(one)[name]["restarts"] for name in ("worker-1", "worker-2")} == {0}
-        # ... that they can be broken as others can
-        one.fab("kill-worker", "--worker", "2")
-        poll(lambda: workers(one).get("extra-workers:worker-2", 0) not in (0, *before.values()))
-        assert ": ready" in one.fab("logs", "--host", "h1", "--process", "worker-2").stdout
-        # ... and that they do a job alone, while the worker that always runs is stopped
-        one.fab("pause-worker", "--worker", "0", "--for", "600")
-        for number in range(9):
-            (folder / f"{number}.txt").write_text("one two two\n" * 1000)
-        answer = one.json("start-job", "--input", f"{folder}/*", "--name", "extra")
-        assert dict(answer["words"]) == {"one": 9000, "two": 18000}
-        one.fab("resume-worker")
-    # If nobody asks any more. Expect them to be stopped, and nothing amiss again
-    poll(lambda: workers(one).keys() == ALWAYS)
-    poll(lambda: "stopped: worker-2" in log(one, "supervisord"))
-    assert "worker-1" not in shown(one)
-    assert one.json("verify", "--job", "extra")["verdict"] == "valid"
+def test_a_stream_that_falls_behind_gets_an_extra_worker_until_it_ends(one_host, folder):
+    until(lambda: workers(one_host).keys() == {PERMANENT})
+    assert "is not running" in one_host.fab("kill-worker", "--worker", "1", code=1).stderr
+    options = ("--rate", "5", "--loop", "--policy", "scale", "--in-flight", "4", "--no-wait")
+    client = admin(one_host, "h1")
+
+    # The permanent worker is suspended, so only an extra worker can commit a split.
+    with stopped([workers(one_host)[PERMANENT]]):
+        one_host.call("stream", "--input", write_texts(folder, a="a b"), "--name=scaled", *options)
+        until(lambda: applied(client, "scaled", "h1"))
+        one_host.call("end-stream", "--job", "scaled")
+    wait_for_job(one_host, "scaled")
+    assert one_host.call("verify", "--job", "scaled")["verdict"] == "valid"
+
+    until(lambda: "stopped: worker-1" in log(one_host, "supervisord"))
+    until(lambda: "worker-1" not in status_of_processes(one_host))
 
 
-def test_nobody_else_can_ask(one: TestCluster) -> None:
-    """Given a worker that prints a wish, and a program whose output supervisord looks through as it
-    does the driver's. Expect neither to get workers, and the driver to get what it asks for."""
-    poll(lambda: workers(one).keys() == ALWAYS)
-    asked = TOKEN.format("workers 3")
-    Path(f"/proc/{workers(one)['workers:worker-0']}/fd/1").write_text(f"{asked}\n")
-    poll(lambda: asked in log(one, "worker-0"))
-    programs = one.folder("h1") / "etc/programs.conf"
-    with programs.open("a") as file:
+def test_only_the_driver_can_request_workers(one_host):
+    until(lambda: workers(one_host).keys() == {PERMANENT})
+    request = TOKEN.format(3)
+
+    # supervisord does not forward a worker's output to the scaler.
+    print_as(one_host, PERMANENT, f"{request}\n")
+    until(lambda: request in log(one_host, "worker-0"))
+
+    # The scaler ignores other programs, even if supervisord forwards their output.
+    with (one_host.folder("h1") / "etc/programs.conf").open("a") as file:
         file.write(
-            f"\n[program:foreign]\ncommand = sh -c 'printf \"{asked}\"; exec sleep 1000'\n"
+            f"\n[program:foreign]\ncommand = sh -c 'printf \"{request}\"; exec sleep 1000'\n"
             "stdout_capture_maxbytes = 1KB\nstdout_logfile = NONE\nstderr_logfile = NONE\n"
         )
-    one.connector("h1").run(f"{supervisorctl(str(one.folder('h1')))} update")
-    poll(lambda: "ignored a message from foreign: 'workers 3'" in log(one, "scaler"))
-    driver = Path(f"/proc/{one.programs('h1')['driver']}/fd/1")
-    driver.write_text(TOKEN.format("workers 3; reboot"))
-    poll(lambda: "ignored a message from driver: 'workers 3; reboot'" in log(one, "scaler"))
-    with request_workers(one, 2):
-        poll(lambda: "extra-workers:worker-1" in workers(one))
-        assert workers(one).keys() == ALWAYS | {"extra-workers:worker-1"}
-    assert changed(one) > 0
-    assert "foreign" not in one.programs("h1")
+    one_host.connector("h1").run(f"{supervisorctl(str(one_host.folder('h1')))} update")
+    until(lambda: "ignored a message from foreign: 'workers 3'" in log(one_host, "scaler"))
+
+    # It also ignores malformed requests from the driver.
+    print_as(one_host, "driver", TOKEN.format("3; reboot"))
+    until(lambda: "ignored a message from driver: 'workers 3; reboot'" in log(one_host, "scaler"))
+
+    with requesting(one_host, 2):
+        until(lambda: FIRST_EXTRA in workers(one_host))
+        assert workers(one_host).keys() == {PERMANENT, FIRST_EXTRA}
+    assert provision(one_host) > 0
+    assert "foreign" not in one_host.programs("h1")
 
 
-def test_a_fault_keeps_one_down_although_the_driver_asks_for_it(one: TestCluster) -> None:
-    first, second = sorted(EXTRA)
-    with request_workers(one, 3):
-        for fault in ("stop", "kill"):
-            poll(lambda: workers(one).keys() == ALWAYS | EXTRA)
-            one.fab(fault, "--worker", "1", "--for", "600")
-            # When the second worker is back, the scaler has had its chance to start the first.
-            one.connector("h1").run(f"{supervisorctl(str(one.folder('h1')))} stop {second}")
-            poll(lambda: second in workers(one))
-            assert first not in workers(one)
-            assert len(one.json("start", "--worker", "1")["healed"]) == 1
+def test_requests_are_capped_at_max_per_host(one_host):
+    with requesting(one_host, 9):
+        until(lambda: workers(one_host).keys() == ALL_WORKERS)
+        processes = status_of_processes(one_host)
+    assert processes["worker-1"]["restarts"] == processes["worker-2"]["restarts"] == 0
+    assert ": ready" in log(one_host, "worker-1")
 
 
-def test_a_running_cluster_gets_them_and_loses_them(one: TestCluster) -> None:
-    """Given a cluster without extra workers, as one of before. If the inventory allows them, and
-    then no more, while they run. Expect what has nothing to do with them to run on."""
-    others = ("redis", "commands")
+@pytest.mark.parametrize("fault", ["stop", "kill"])
+def test_the_scaler_does_not_restart_a_worker_that_a_fault_keeps_down(one_host, fault):
+    with requesting(one_host, 3):
+        until(lambda: workers(one_host).keys() == ALL_WORKERS)
+        one_host.call(fault, "--worker", "1", "--for", "600")
+        # Once the scaler has restarted worker 2, it has had its chance to restart worker 1.
+        old = workers(one_host)[SECOND_EXTRA]
+        stopping.request_stop(str(one_host.folder("h1")), "worker-2")
+        until(lambda: workers(one_host).get(SECOND_EXTRA, old) != old)
+        assert FIRST_EXTRA not in workers(one_host)
+        assert len(one_host.call("start", "--worker", "1")["healed"]) == 1
 
-    def allow(most: int) -> dict[str, int]:
-        one.edit(lambda inventory: inventory["workers"].update(max_per_host=most))
-        assert changed(one) > 0
-        poll(lambda: one.programs("h1").keys() >= {*others, "driver", *ALWAYS})
-        return one.programs("h1")
 
-    without = allow(1)
-    assert "scaler" not in without
-    allowed = allow(3)
-    assert allowed.keys() == without.keys() | {"scaler"}
-    with request_workers(one, 3):
-        poll(lambda: workers(one).keys() == ALWAYS | EXTRA)
-        # If wc.json changes, expect none to go on with the old one
-        before = workers(one)
-        one.edit(lambda inventory: inventory["workers"].update(lease_seconds=3))
-        assert changed(one) > 0
-        assert changed(one) == 0  # as extra workers are left alone
-        assert not set(before.values()) & set(workers(one).values())
-    # The driver is another one now, too
-    with request_workers(one, 3):
-        poll(lambda: workers(one).keys() == ALWAYS | EXTRA)
-        # One of them is stopping already, and takes its time
-        name = next(iter(EXTRA))
-        os.kill(workers(one)[name], signal.SIGSTOP)
-        stopping = subprocess.Popen([*supervisorctl(str(one.folder("h1"))).split(), "stop", name])
-        poll(lambda: name not in workers(one))
-        after = allow(1)
-    stopping.wait()
-    assert after.keys() == without.keys()
-    for program in others:
-        assert without[program] == allowed[program] == after[program]
+def test_provisioning_reconfigures_extra_workers_without_restarting_redis(one_host):
+    before = one_host.programs("h1")
+    with requesting(one_host, 2):
+        # No worker may keep running with the old settings.
+        until(lambda: FIRST_EXTRA in workers(one_host))
+        outdated = set(workers(one_host).values())
+        assert provision(one_host, lease_seconds=3) > 0
+        assert outdated.isdisjoint(workers(one_host).values())
+
+        # Running extra workers do not count as a change.
+        until(lambda: FIRST_EXTRA in workers(one_host))
+        assert provision(one_host) == 0
+
+        # They can be disabled even while one of them is slow to stop.
+        os.kill(workers(one_host)[FIRST_EXTRA], signal.SIGSTOP)
+        stopping.request_stop(str(one_host.folder("h1")), "worker-1")
+        assert provision(one_host, max_per_host=1) > 0
+    until(lambda: one_host.programs("h1").keys() == {"redis", "commands", "driver", PERMANENT})
+
+    assert provision(one_host, max_per_host=3, lease_seconds=2) > 0
+    until(lambda: one_host.all_run("h1"))
+    after = one_host.programs("h1")
+    assert "scaler" in after
+    assert (after["redis"], after["commands"]) == (before["redis"], before["commands"])

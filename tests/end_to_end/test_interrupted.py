@@ -1,107 +1,112 @@
-"""A controller that goes away, at any moment: the same command again completes the job, exactly."""
-
-from __future__ import annotations
+"""If `fab start-job` is interrupted at any point, running it again completes the job."""
 
 import json
 import os
 import signal
 import subprocess
-from collections.abc import Callable
 
 import pytest
 
-from tests.end_to_end.conftest import Corpus
+from faultline.wc_client.hosts import JobHosts
 from tests.end_to_end.support import (
     JOB_SECONDS,
-    admin,
-    answer_of,
-    applied,
     count_of,
+    ended,
+    in_background,
     job_files,
-    questions,
-    same,
+    running_commands,
+    shares_cluster,
+    shares_one_host,
     start,
-    stopped,
     until,
-    workers,
+    write_texts,
 )
-from tests.netns import CHECKOUT, TestCluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
+pytestmark = pytest.mark.cluster
 
-
-def prepared(cluster: TestCluster, job: str) -> None:
-    """Some origin has the job on disk, none has begun it."""
-    until(lambda: job_files(cluster, job, "spec.pending") or job_files(cluster, job, "spec.json"))
+COUNTS = {"the": 3, "cat": 1, "dog": 1, "end": 1}
 
 
-def counting(cluster: TestCluster, job: str) -> None:
-    """Some splits are counted."""
-    client = admin(cluster, "h1")
-    until(lambda: applied(client, job, "h1"))
+class ControllerDied(BaseException):
+    """Like SIGKILL, this bypasses the command's error handling."""
 
 
-def followed(cluster: TestCluster, job: str) -> None:
-    """All origins have begun."""
-    until(lambda: len(job_files(cluster, job, "spec.json")) == len(cluster.inventory.hosts))
+@pytest.fixture
+def files(folder):
+    """A glob of three files, so that each host gets one."""
+    return write_texts(folder, a="the cat", b="the dog", c="the end")
 
 
+@shares_cluster
 @pytest.mark.parametrize(
-    ("sent", "moment"),
-    [
-        (signal.SIGKILL, prepared),
-        (signal.SIGKILL, counting),
-        (signal.SIGINT, followed),
-    ],
-    ids=lambda value: getattr(value, "__name__", None) or value.name,
+    ("dies_before", "started_hosts"),
+    [("--activate", 0), ("activate", 1)],
+    ids=["before any host has started", "after the first host has started"],
 )
-def test_interrupted_and_run_again(
-    cluster: TestCluster,
-    bible: Corpus,
-    sent: signal.Signals,
-    moment: Callable[[TestCluster, str], None],
-) -> None:
-    job = f"{sent.name}-{moment.__name__}"
-    given = ("--input", bible.glob, "--name", job)
-    # Workers stand still, where the job must not end before the signal comes
-    with stopped(workers(cluster) if moment is followed else []):
-        process = start(cluster, *given)
-        moment(cluster, job)
-        os.killpg(process.pid, sent)
-        out, err = process.communicate(timeout=JOB_SECONDS)
-    # What Ctrl-C prints while fab itself is imported, none of our lines having run, is Python's
-    assert "Traceback" not in err or f"{CHECKOUT}/fabfile.py" not in err
-    if moment is followed:
-        assert process.returncode == 130
-        assert f"{job} is still running" in out
-        assert f"fab start-job --name {job}" in out
-    # Expect no question of the first one to be left running, and the second to complete the job
-    until(lambda: not questions(cluster))
-    again = answer_of(start(cluster, *given, "--json", "--top", "all"))
-    assert again["complete"]
-    assert same(count_of(again), bible.counts)
+def test_a_half_submitted_job_is_completed_by_the_same_command(
+    cluster, files, monkeypatch, dies_before, started_hosts
+):
+    name, ask = f"started-on-{started_hosts}", JobHosts.ask
+
+    def ask_or_die(self, host, *words, **options):
+        if dies_before in words:
+            raise ControllerDied
+        return ask(self, host, *words, **options)
+
+    command = ("start-job", "--input", files, "--name", name)
+    with monkeypatch.context() as patch:
+        patch.setattr(JobHosts, "ask", ask_or_die)
+        with pytest.raises(ControllerDied):
+            cluster.call(*command)
+    assert len(job_files(cluster, name, "spec.json")) == started_hosts
+    assert len(job_files(cluster, name, "spec.pending")) == 2
+
+    answer = cluster.call(*command)
+    assert answer["complete"]
+    assert count_of(answer) == COUNTS
 
 
-def test_two_that_start_the_same_job_at_once(cluster: TestCluster, bible: Corpus) -> None:
-    """Expect one job: whoever is refused for being late attaches when run again."""
-    given = ("--input", bible.glob, "--name", "twice", "--json", "--top", "all")
-    both = [start(cluster, *given) for _ in range(2)]
-    for process in both:
-        out, err = process.communicate(timeout=JOB_SECONDS)
-        assert process.returncode == 0 or "already started" in err, f"{out}\n{err}"
-    assert same(count_of(answer_of(start(cluster, *given))), bible.counts)
+@shares_one_host
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda one: one.name)
+def test_a_job_keeps_running_if_the_command_following_it_is_killed(one_host, files, number):
+    name = number.name
+    with one_host.hold("h1", "before-commit"):
+        process = start(one_host, "--input", files, "--name", name)
+        assert f"job {name}: started\n" in process.stdout  # reads up to that line
+        until(lambda: running_commands(one_host, "h1"))
+        os.killpg(process.pid, number)
+        out, err = ended(process, 130 if number == signal.SIGINT else -number)
+        until(lambda: not running_commands(one_host, "h1"))
+    assert "Traceback" not in err
+    if number == signal.SIGINT:
+        assert f"{name} is still running" in out
+        assert f"fab start-job --name {name}" in out
+
+    answer = one_host.call("start-job", "--input", files, "--name", name)
+    assert answer["complete"]
+    assert count_of(answer) == COUNTS
 
 
-def test_watching_the_status_ends_with_the_command(cluster: TestCluster, bible: Corpus) -> None:
-    """Expect one JSON object after another, and Ctrl-C to be no error."""
-    command = cluster.command("status", "--watch", "--every", "0.1", "--json")
+@shares_cluster
+def test_starting_the_same_job_twice_at_once_counts_it_once(cluster, files):
+    """The slower command may be refused, but it attaches to the job when it is run again."""
+    command = ("start-job", "--input", files, "--name", "twice")
+    for result in [in_background(cluster, *command, code=(0, 2)) for _ in range(2)]:
+        if "error" in (answer := result()):
+            assert "already started" in answer["error"]["message"]
+            answer = cluster.call(*command)
+        assert (answer["job"], count_of(answer)) == ("twice", COUNTS)
+
+
+@shares_one_host
+def test_status_watch_prints_json_lines_until_ctrl_c(one_host):
+    command = one_host.command("status", "--watch", "--every", "0.1", "--json")
     with subprocess.Popen(
-        command, cwd=CHECKOUT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        command, cwd=one_host.checkout, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
-        assert process.stdout is not None
         try:
             for _ in range(2):
-                assert json.loads(process.stdout.readline())["cluster"] == cluster.name
+                assert json.loads(process.stdout.readline())["cluster"] == one_host.name
             process.send_signal(signal.SIGINT)
             _, err = process.communicate(timeout=JOB_SECONDS)
         finally:

@@ -1,4 +1,4 @@
-"""Many files, large files: time and memory. The largest only with FAULTLINE_LARGE=1."""
+"""Jobs with many files or large files. The largest run only with FAULTLINE_LARGE=1."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from tests.end_to_end.support import (
     count_of,
     host_names,
     same,
+    shares_cluster,
+    shares_one_host,
     start,
     stopped,
     until,
@@ -29,17 +31,19 @@ from tests.netns import TestCluster
 from wc.backends.redis.keys import JobKeys
 from wc.driver.queueing.outbox import BACKLOG_FILES, ENQUEUE_FILES
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
+pytestmark = pytest.mark.cluster
+
 MB = 1_000_000
-MANY = 75_000
-#: A page and an inode for each of them.
+MANY_FILES = 75_000
+#: In a tmpfs, each of those files takes a page and an inode.
 MEMORY_NEEDED = 1000 * MB
+#: The most memory that a worker may use, however large its input is.
 WORKER_MB = 150
 
 
 @pytest.fixture
 def quick_folder(public: Path) -> Iterator[Path]:
-    """A folder in memory where there is room for many files, else on disk."""
+    """A folder for many files. It is in memory if there is enough room, and on disk otherwise."""
     memory = Path("/dev/shm")
     roomy = memory.is_dir() and shutil.disk_usage(memory).free > MEMORY_NEEDED
     path = Path(tempfile.mkdtemp(prefix="faultline-", dir=memory if roomy else public))
@@ -49,11 +53,12 @@ def quick_folder(public: Path) -> Iterator[Path]:
 
 
 @large
-def test_many_small_files(cluster: TestCluster, quick_folder: Path) -> None:
-    """Given 75,000 files of about 100 bytes, and workers that stand still. Expect as many enqueued
-    as may wait, in seconds; then, when the workers go on, exact counts in few splits."""
+@shares_cluster
+def test_many_small_files_share_splits_and_are_enqueued_gradually(
+    cluster: TestCluster, quick_folder: Path
+) -> None:
     expected: Counter[str] = Counter()
-    for number in range(MANY):
+    for number in range(MANY_FILES):
         if number % 1000 == 0:
             part = quick_folder / f"{number // 1000:03}"
             part.mkdir()
@@ -63,11 +68,12 @@ def test_many_small_files(cluster: TestCluster, quick_folder: Path) -> None:
     clients = {host: admin(cluster, host) for host in host_names(cluster)}
 
     def enqueued() -> dict[str, int]:
-        """Files: as many share each split as may."""
+        """Return how many files each host has enqueued, assuming that every split is full."""
         key = JobKeys("many").manifest
         highs = {host: int(c.hget(key, f"{host}/high") or 0) for host, c in clients.items()}
         return {host: FILES_PER_SPLIT * high for host, high in highs.items()}
 
+    # While the workers are suspended, the drivers fill their queues up to the backlog limit.
     with stopped(workers(cluster)):
         process = start(
             cluster,
@@ -89,14 +95,13 @@ def test_many_small_files(cluster: TestCluster, quick_folder: Path) -> None:
     rate = len(clients) * BACKLOG_FILES / seconds
     print(f"enqueued {rate:,.0f} files/s; then counted in {time.monotonic() - begun:.1f} s")
     assert answer["complete"]
-    assert (
-        0 <= answer["total"] - MANY // FILES_PER_SPLIT <= len(clients)
-    )  # of each host one is not full
+    # Each host's last split may not be full.
+    assert 0 <= answer["total"] - MANY_FILES // FILES_PER_SPLIT <= len(clients)
     assert same(count_of(answer), expected)
 
 
 def count_large(cluster: TestCluster, bible: Corpus, folder: Path, files: int, size: int) -> None:
-    """Count files of about `size` bytes; expect exact counts and small workers. Prints figures."""
+    """Count files of about ``size`` bytes each, and check the counts and the workers' memory."""
     whole = b"".join(file.read_bytes() for file in bible.files)
     copies = size // len(whole)
     for number in range(files):
@@ -107,12 +112,12 @@ def count_large(cluster: TestCluster, bible: Corpus, folder: Path, files: int, s
         f"{host} {name}": pid
         for host in host_names(cluster)
         for name, pid in cluster.programs(host).items()
+        if not name.startswith("extra-workers:")  # they may stop at any moment
     }
     for pid in programs.values():
-        Path(f"/proc/{pid}/clear_refs").write_text("5")  # forget the peak so far
+        Path(f"/proc/{pid}/clear_refs").write_text("5")  # reset the peak memory use
     begun = time.monotonic()
-    given = ("--input", f"{folder}/*.txt", "--name", f"large-{files}-{size // MB}")
-    answer = answer_of(start(cluster, *given, "--json", "--top", "all"))
+    answer = cluster.call("start-job", "--input", f"{folder}/*.txt", "--top", "all")
     seconds = time.monotonic() - begun
     peaks = {name: peak(pid) for name, pid in programs.items()}
     total = files * copies * len(whole)
@@ -124,21 +129,22 @@ def count_large(cluster: TestCluster, bible: Corpus, folder: Path, files: int, s
 
 
 def peak(pid: int) -> float:
-    """The largest resident size, MB."""
+    """Return a process's peak resident memory, in MB."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(round(int(li.split()[1]) * 1024 / MB, 1) for li in lines if li.startswith("VmHWM"))
 
 
-def test_a_large_file_in_little_memory(cluster: TestCluster, bible: Corpus, folder: Path) -> None:
-    count_large(cluster, bible, folder, files=1, size=200 * MB)
+@shares_one_host
+def test_a_large_file_is_counted_in_little_memory(one_host, bible, folder):
+    count_large(one_host, bible, folder, files=1, size=200 * MB)
 
 
 @large
+@shares_cluster
 @pytest.mark.parametrize(("files", "size"), [(35, 10 * MB), (1, 600 * MB)])
-def test_larger(cluster: TestCluster, bible: Corpus, folder: Path, files: int, size: int) -> None:
-    """Given a corpus of 300 MB, or one file of 600 MB."""
+def test_hundreds_of_megabytes_are_counted_in_little_memory(cluster, bible, folder, files, size):
     needed = 2 * files * size
     free = shutil.disk_usage(folder).free
     if free < needed:
-        pytest.skip(f"needs {needed // MB} MB below {folder}, free are {free // MB} MB")
+        pytest.skip(f"needs {needed // MB} MB in {folder}, but only {free // MB} MB are free")
     count_large(cluster, bible, folder, files, size)

@@ -1,34 +1,41 @@
-"""The main job with its faults, by commands alone: for any user, on any Linux."""
+"""The README's six commands, from an empty machine to a verified result.
 
-from __future__ import annotations
-
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
+This test runs in the default tier, so it must work for any user and on any Linux.
+"""
 
 import psutil
 import pytest
 
-import faultline
 from provision.connect import placement
 from provision.connect.factory import capabilities
+from tests.end_to_end.support import holding, host_names, job_files, wait_for_fork_servers
 from tests.machine import skip
-from tests.netns import TestCluster, poll, unique_name, write_inventory
+from tests.netns import poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.main]
+
+#: A few commits that were sent just as the partition began may still arrive after it has healed.
+LATE_COMMITS = 6
 
 
 @pytest.fixture(
     params=[pytest.param(kind, marks=pytest.mark.xdist_group(kind)) for kind in placement.KINDS]
 )
-def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestCluster]:
-    """The best kind is made by "auto"."""
-    reason = placement.namespace_problem()
-    if reason and request.param == placement.NETNS:
-        skip(f"needs network namespaces: {reason}")
-    is_best = bool(reason) or request.param == placement.NETNS
-    settings = {"name": unique_name(), "connection": "auto" if is_best else request.param}
-    document = {"cluster": settings, "workers": {"per_host": 1, "lease_seconds": 2}}
+def lab(request, tmp_path):
+    """An unprovisioned cluster of each kind.
+
+    The kind that "auto" selects on this machine has three hosts, as in the README. The other kind
+    has two, to save time.
+    """
+    problem = placement.namespace_problem()
+    if problem and request.param == placement.NETNS:
+        skip(f"needs network namespaces: {problem}")
+    is_default = bool(problem) or request.param == placement.NETNS
+    settings = {"connection": "auto"} if is_default else {"connection": request.param, "hosts": 2}
+    document = {
+        "cluster": {"name": unique_name(), **settings},
+        "workers": {"per_host": 1, "lease_seconds": 2},
+    }
     cluster = write_inventory(tmp_path / "inventory.toml", document)
     assert cluster.inventory.cluster.connection == request.param
     try:
@@ -37,53 +44,92 @@ def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestCluster]
         cluster.fab("destroy", "--yes")
 
 
-def test_counts_stay_exact_under_faults(lab: TestCluster) -> None:
-    has_firewall = capabilities(lab.inventory).has_firewall
+def test_the_six_commands_keep_the_counts_exact(lab):
+    provision(lab)
 
-    def fab(*words: str) -> dict[str, Any]:
-        """A busy machine may make a replica look away for a moment."""
-        return faultline.Cluster(lab.path).run(*words, codes=(0, 1))
+    assert "sample text" in lab.fab("start-job").stdout
+    assert lab.call("start-job", "--no-wait") == {"job": "sample-1", "attached": True}
+    assert lab.json("slow-worker", "--cpu", "50", "--for", "600")["measured"][0]["limit"] == 50
+    partition_until_the_replicas_diverge(lab)
+    # Hold the workers, so that nothing changes during the repair and the job stays unfinished.
+    with holding(lab, "before-commit") as holds:
+        for held in holds:
+            held.wait()
+        heal_and_repair(lab)
+        lab.call("end-stream")
+        inject_short_faults(lab)
 
-    assert "fab provision" in lab.fab("kill-worker", code=2 if has_firewall else 1).stderr
-    # Given hosts, which a second run does not change
-    assert ("Hosts are plain processes on 127." in lab.fab("provision").stdout) != has_firewall
-    lab.fab("wait-ready")
-    assert not any(host["changed"] for host in lab.json("provision")["hosts"].values())
-    # If a job meets a straggler and a cut; expect each side to miss what the other counts
-    lab.fab("start-job")
-    assert lab.json("slow-worker", "--cpu", "50")["measured"][0]["limit"] == 50
-    cut = lab.json("partition", "--for", "600")
-    assert cut["firewall"] == has_firewall
-    assert not cut["reachability"]["h1"]["h3"]
-    assert not cut["reachability"]["h3"]["h2"]
+    def repair_until_finished():
+        lab.call("read-repair", code=(0, 1))
+        return len(job_files(lab, "sample-1", "outcome.json")) == len(host_names(lab))
 
-    def least_missing() -> int:
-        missing = fab("status")["job"]["missing"]
-        return min(missing.get(host, 0) for host in ("h1", "h2", "h3"))
-
-    poll(lambda: least_missing() > 6)  # more than can be under way
-    assert lab.json("heal")["needs_repair"]
-    assert fab("read-repair")["copied"] > 0
-    # If processes stand still and die, and a cut ends by its deadline
-    lab.fab("partition", "--one-way", "h1:h2", "--for", "2", "--unmeasured")
-    lab.fab("pause-worker", "--host", "h2", "--for", "3")
-    lab.fab("kill-worker", "--host", "h3")
-    lab.fab("kill-redis", "--host", "h1")
-    lab.fab("restore-worker")
-    lab.fab("wait-ready")
-    poll(lambda: not fab("status")["faults"])
-    poll(lambda: "error" not in faultline.Cluster(lab.path).run("end-stream", codes=(0, 1, 2)))
-    # Expect every count to be right
-    poll(lambda: fab("read-repair")["converged"] and fab("status")["job"]["ended"])
+    poll(repair_until_finished)
     assert lab.json("verify")["verdict"] == "valid"
-    # If the cluster is destroyed; expect no process and no file of it
+    assert '"read-repair"' in (lab.inventory.runs.folder / "latest/events.jsonl").read_text()
+    summary = lab.call("start-job", "--name", "sample-1")
+    assert sum(worker["splits"] for worker in summary["workers"]) >= summary["splits"]
+    assert {row["process"] for row in summary["repairs"]} == {"read-repair"}
+    assert summary["workers"][0]["faults"][0] == "limited to 50% of one core"
+
+    # A finished sample job looks unfinished if a replica loses it, but must not be attached to.
+    lab.call("wipe-redis", "--host", "h1", "--yes")
+    assert lab.call("start-job", "--no-wait")["job"] == "sample-2"
+
     lab.fab("destroy", "--yes")
     assert not processes_of(lab)
     assert not lab.folder("h1").parent.exists()
 
 
-def processes_of(cluster: TestCluster) -> list[str]:
-    """Return the command lines that name the cluster's folder, or the address of its Redis."""
+def provision(lab):
+    has_firewall = capabilities(lab.inventory).has_firewall
+    assert "fab provision" in lab.fab("kill-worker", code=2 if has_firewall else 1).stderr
+    assert ("Hosts are plain processes on 127." in lab.fab("provision").stdout) != has_firewall
+    lab.fab("wait-ready")
+    wait_for_fork_servers(lab)
+    assert not any(host["changed"] for host in lab.json("provision")["hosts"].values())
+
+
+def partition_until_the_replicas_diverge(lab):
+    *others, isolated = hosts = host_names(lab)
+    partition = lab.json("partition", "--for", "600")
+    assert partition["firewall"] == capabilities(lab.inventory).has_firewall
+    for host in others:
+        assert not partition["reachability"][host][isolated]
+        assert not partition["reachability"][isolated][host]
+
+    def have_diverged():
+        status = lab.call("status", code=(0, 1))
+        assert status["workers"][0]["faults"][0] == "limited to 50% of one core"
+        missing = status["job"]["missing"]
+        return all(missing.get(host, 0) > LATE_COMMITS for host in hosts)
+
+    poll(have_diverged)
+
+
+def heal_and_repair(lab):
+    isolated = host_names(lab)[-1]
+    assert lab.json("heal")["needs_repair"]
+    repair = lab.json("read-repair")
+    assert repair["copied"] > 0
+    before, after = repair["before"]["sample-1"], repair["after"]["sample-1"]
+    assert before["h1"]["digest"] != before[isolated]["digest"]
+    assert after["h1"]["digest"] == after[isolated]["digest"]
+    assert after[isolated]["count"] > before[isolated]["count"] > 0
+
+
+def inject_short_faults(lab):
+    """Inject the other common faults, and wait until they have healed automatically."""
+    lab.call("partition", "--one-way", "h1:h2", "--for", "2", "--unmeasured")
+    lab.call("pause-worker", "--host", "h1", "--for", "3")
+    lab.call("kill-worker", "--host", "h2")
+    lab.call("kill-redis", "--host", "h1")
+    lab.call("restore-worker")
+    lab.call("wait-ready")
+    poll(lambda: not lab.call("status", code=(0, 1))["faults"])
+
+
+def processes_of(cluster):
+    """Return the command lines that mention the cluster's folder or the address of its Redis."""
     marks = [f"/{cluster.name}/"]
     if cluster.inventory.cluster.subnet.is_loopback:
         marks += [f"{host.address}:" for host in cluster.inventory.hosts]

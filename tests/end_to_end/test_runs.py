@@ -1,147 +1,161 @@
-"""What jobs leave on the machine where they were started, and the timelines drawn from it."""
-
-from __future__ import annotations
+"""The runs that jobs record on the controller, and the timelines that are drawn from them."""
 
 import json
-from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
-import toml
 
+from faultline.api import COMMANDS
 from faultline.jobs.progress.recording import csv_text
+from faultline.observe.timeline import html, png
 from faultline.runs.seconds import rows_since, seconds
-from tests.end_to_end.conftest import Corpus
-from tests.end_to_end.support import answer_of, job_files, start, stopped, until, workers
-from tests.netns import TestCluster
+from tests.end_to_end.support import (
+    in_background,
+    job_files,
+    shares_cluster,
+    shares_one_host,
+    until,
+    wait_for_job,
+    write_texts,
+)
 from tests.runs import streams
+from wc.core.files import json_lines
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
-
-
-def changed(known: TestCluster, folder: Path, **tables: dict[str, Any]) -> TestCluster:
-    """The same inventory in another file, with some tables changed."""
-    path = folder / "inventory.toml"
-    path.write_text(toml.dumps(toml.loads(known.path.read_text()) | tables))
-    return replace(known, path=path)
+pytestmark = pytest.mark.cluster
 
 
-def test_a_run_has_what_happened(cluster: TestCluster, bible: Corpus, tmp_path: Path) -> None:
-    """Given a slow worker, and another that is killed in the middle of a job. Expect the job's run
-    to have both and its figures, then its verdict, and a timeline drawn without any host."""
-    cluster.fab("slow-worker", "--host", "h1", "--cpu", "50", "--for", "600")
-    with stopped(workers(cluster)):
-        job = start(cluster, "--input", bible.glob, "--name", "eventful", "--json")
-        until(lambda: len(job_files(cluster, "eventful", "spec.json")) == 3)
-        cluster.fab("kill-worker", "--host", "h2", "--worker", "1")
-    answer = answer_of(job)
-    cluster.fab("restore-worker")
+def timeline(cluster, **options):
+    """Run `fab timeline` in this process, to avoid importing matplotlib each time."""
+    return COMMANDS["timeline"].reply(str(cluster.path), options).answer
+
+
+@pytest.fixture
+def no_drawing(monkeypatch):
+    monkeypatch.setattr(png, "draw", lambda _: b"")
+    monkeypatch.setattr(html, "draw", lambda _: "")
+
+
+def facts(run):
+    return json.loads(Path(run, "run.json").read_text())
+
+
+@shares_one_host
+def test_a_run_records_the_jobs_faults_and_verdict(one_host, folder):
+    one_host.call("slow-worker", "--cpu", "50", "--for", "600", "--unmeasured")
+    with one_host.hold("h1", "before-commit") as held:
+        files = write_texts(folder, a="a", b="b")
+        result = in_background(one_host, "start-job", "--input", files, "--name", "eventful")
+        held.wait()
+        one_host.call("kill-worker", "--worker", "0")
+    answer = result()
+    one_host.call("restore-worker")
+
     path = Path(answer["run"])
-    run = json.loads((path / "run.json").read_text())
+    run = facts(path)
     assert (run["name"], run["kind"], run["ended"]) == ("eventful", "job", True)
     assert run["inputs"] == run["figures"]["splits"] == answer["splits"]
-    assert list(run["hosts"]) == ["h1", "h2", "h3"]
-    assert run["missing"] == {}
-    events = [json.loads(line) for line in (path / "events.jsonl").read_text().splitlines()]
-    faults = {event["kind"]: event for event in events}
-    slow, killed = faults["slow-worker"], faults["kill-worker"]
-    assert slow["at"] < run["start"] < killed["at"] < run["end"] == slow["until"]
-    assert (killed["host"], killed["text"]) == ("h2", "worker-1 killed by SIGKILL")
-    assert killed["until"] is None
-    # If it is verified, expect the verdict with the run, which is listed
-    assert cluster.json("verify", "--job", "eventful")["verdict"] == "valid"
+    assert (list(run["hosts"]), run["missing"]) == (["h1"], {})
+    events = {event["kind"]: event for event in json_lines.read(path / "events.jsonl")}
+    slow, kill = events["slow-worker"], events["kill-worker"]
+    assert slow["at"] < run["start"] < kill["at"] < run["end"] == slow["until"]
+    assert (kill["host"], kill["text"], kill["until"]) == ("h1", "worker-0 killed by SIGKILL", None)
+
+    one_host.call("verify", "--job", "eventful")
     assert json.loads((path / "verdict.json").read_text())["verdict"] == "valid"
-    listed = {one["run"]: one for one in cluster.json("runs")["runs"]}
+    listed = {one["run"]: one for one in one_host.call("runs")["runs"]}
     assert listed[path.name]["verdict"] == "valid"
-    assert path.name in cluster.fab("runs").stdout
-    # Given an inventory of hosts that are not there
-    table = {"name": "gone", "connection": "netns"}
-    alone = changed(cluster, tmp_path, cluster=table).json("timeline", "--run", path.name)
-    assert {Path(alone[kind]).parent for kind in ("png", "html")} == {path.resolve()}
-    assert Path(alone["png"]).read_bytes()[:4] == b"\x89PNG"
-    # If it is removed, expect nobody to find it
-    cluster.fab("runs", "--delete", path.name, code=2)
-    assert cluster.json("runs", "--delete", path.name, "--yes") == {"deleted": path.name}
+    assert path.name in one_host.fab("runs").stdout
+
+
+@shares_one_host
+def test_a_run_can_be_plotted_without_its_cluster_and_then_deleted(one_host, folder):
+    path = Path(one_host.call("start-job", "--input", write_texts(folder, a="a"))["run"])
+    destroyed = one_host.edited_copy(lambda document: document["cluster"].update(name="gone"))
+    plots = timeline(destroyed, run=path.name)
+    assert {Path(plots[kind]).parent for kind in ("png", "html")} == {path.resolve()}
+    assert Path(plots["png"]).read_bytes().startswith(b"\x89PNG")
+
+    one_host.fab("runs", "--delete", path.name, code=2)
+    assert one_host.call("runs", "--delete", path.name, "--yes") == {"deleted": path.name}
     assert not path.exists()
-    assert cluster.json("timeline", "--run", path.name, code=2)["error"]["kind"] == "run"
+    assert timeline(one_host, run=path.name)["error"]["kind"] == "run"
 
 
-def test_a_job_that_nobody_watched_is_recorded_later(cluster: TestCluster, bible: Corpus) -> None:
-    """Given a job that ended unwatched, and rows that its hosts have recorded. Expect its timeline
-    to be of these."""
-    name = "unseen"
-    cluster.fab("start-job", "--input", bible.glob, "--name", name, "--no-wait")
-    until(lambda: len(job_files(cluster, name, "outcome.json")) == 3)
-    assert name not in {run["name"] for run in cluster.json("runs")["runs"]}
-    created = json.loads(job_files(cluster, name, "spec.json")[0].read_text())["created"]
-    rows = {
-        host: [row | {"at": row["at"] - streams.START + created} for row in found]
-        for host, found in streams.stream().items()
+@shares_cluster
+@pytest.mark.usefixtures("no_drawing")
+def test_timeline_records_a_background_job_from_the_hosts_samples(cluster, folder):
+    cluster.call("start-job", "--input", write_texts(folder, a="a"), "--name=unseen", "--no-wait")
+    until(lambda: len(job_files(cluster, "unseen", "outcome.json")) == 3)
+    assert "unseen" not in {run["name"] for run in cluster.call("runs")["runs"]}
+
+    # Replace the hosts' samples with simulated ones, each ending in a half-written line.
+    created = json.loads(job_files(cluster, "unseen", "spec.json")[0].read_text())["created"]
+    samples = {
+        host: [row | {"at": row["at"] - streams.START + created} for row in rows]
+        for host, rows in streams.stream().items()
     }
-    for host, found in rows.items():
-        lines = "".join(f"{json.dumps(row)}\n" for row in found) + '{"at": 17'  # being written
-        (cluster.folder(host) / "jobs" / name / "samples.jsonl").write_text(lines)
-    answer = cluster.json("timeline", "--job", name)
+    for host, rows in samples.items():
+        lines = "".join(f"{json.dumps(row)}\n" for row in rows) + '{"at": 17'
+        (cluster.folder(host) / "jobs/unseen/samples.jsonl").write_text(lines)
+
+    answer = timeline(cluster, job="unseen")
     path = Path(answer["html"]).parent
-    expected = seconds({host: rows_since(found, created) for host, found in rows.items()})
+    assert answer["run"] == path.name
+    expected = seconds({host: rows_since(rows, created) for host, rows in samples.items()})
     assert (path / "samples.csv").read_text() == csv_text(expected)
     assert "redis-back" in (path / "events.jsonl").read_text()
-    assert answer["run"] == path.name
 
 
-def test_a_job_ends_well_where_no_run_can_be_written(
-    cluster: TestCluster, folder: Path, tmp_path: Path
-) -> None:
-    (folder / "a.txt").write_text("a b a")
-    (tmp_path / "taken").write_text("a file")
-    other = changed(cluster, tmp_path, runs={"folder": f"{tmp_path}/taken"})
-    done = other.fab("start-job", "--input", f"{folder}/a.txt", "--json")
+@shares_one_host
+def test_a_job_succeeds_even_if_its_run_cannot_be_written(one_host, folder, tmp_path):
+    (taken := tmp_path / "taken").write_text("a file")
+    cluster = one_host.edited_copy(lambda document: document["runs"].update(folder=str(taken)))
+    done = cluster.fab("start-job", "--input", write_texts(folder, a="a b a"), "--json")
     assert json.loads(done.stdout)["run"] is None
-    assert f"run was not recorded. {tmp_path}/taken" in done.stderr
+    assert f"run was not recorded. {taken}" in done.stderr
 
 
-def test_each_revision_is_a_run_with_its_own_figures(cluster: TestCluster, folder: Path) -> None:
-    for name in "abcd":
-        (folder / name).write_text(name)
-    first = Path(cluster.json("start-job", "--input", f"{folder}/*", "--name", "revised")["run"])
-    facts = (first / "run.json").read_text()
+@shares_one_host
+def test_each_revision_is_recorded_as_a_separate_run(one_host, folder):
+    files = write_texts(folder, a="a", b="b", c="c", d="d")
+    first = one_host.call("start-job", "--input", files, "--name", "revised")["run"]
+    original = facts(first)
 
-    def inputs(*command: str) -> int:
-        run = Path(cluster.json(*command)["run"])
-        return json.loads((run / "run.json").read_text())["inputs"]
+    retraction = one_host.call("retract", "--job", "revised", "--input", f"{folder}/a.txt")
+    assert facts(retraction["run"])["inputs"] == 1
+    (folder / "a.txt").unlink()
+    write_texts(folder, b="changed")
+    update = one_host.call("start-job", "--update", "--name", "revised")
+    assert facts(update["run"])["inputs"] == 2
 
-    assert inputs("retract", "--job", "revised", "--input", f"{folder}/a") == 1
-    (folder / "a").unlink()
-    (folder / "b").write_text("changed")
-    assert inputs("start-job", "--update", "--name", "revised") == 2
-    cluster.json("start-job", "--name", "revised")
-    assert (first / "run.json").read_text() == facts
+    one_host.call("start-job", "--name", "revised")
+    assert facts(first) == original
 
 
-def test_a_run_is_not_confused_with_a_later_version_of_its_job(
-    cluster: TestCluster, folder: Path
-) -> None:
-    """A job that is revised or replaced with --no-wait has no run of its own yet."""
-    for name in "abc":
-        (folder / name).write_text(name)
-    count = ("start-job", "--input", f"{folder}/*", "--name", "versions")
+@shares_one_host
+@pytest.mark.usefixtures("no_drawing")
+def test_a_run_is_not_confused_with_a_later_version_of_its_job(one_host, folder):
+    """A job that is revised or replaced with --no-wait has no recorded run yet."""
+    files = write_texts(folder, a="a", b="b", c="c")
+    start_job = ("start-job", "--input", files, "--name", "versions")
     retract = ("retract", "--job", "versions", "--input")
 
-    def gets_verdict(run: str) -> bool:
-        until(lambda: cluster.json("top", "--job", "versions")["complete"])
-        assert cluster.json("verify", "--job", "versions")["verdict"] == "valid"
+    def gets_the_verdict(run):
+        wait_for_job(one_host, one_host.call("top", "--job", "versions")["job"])
+        assert one_host.call("verify", "--job", "versions")["verdict"] == "valid"
         return Path(run, "verdict.json").exists()
 
-    first = cluster.json(*count)["run"]
-    second = cluster.json(*retract, f"{folder}/a")["run"]
-    cluster.fab(*retract, f"{folder}/b", "--no-wait")
-    assert not gets_verdict(second)
-    assert gets_verdict(cluster.json(*retract, f"{folder}/c")["run"])
-    cluster.fab(*count, "--replace", "--no-wait")
-    assert not gets_verdict(first)
-    earlier = [run["run"] for run in cluster.json("runs")["runs"]]
-    plotted = cluster.json("timeline", "--job", "versions")["run"]
+    first = one_host.call(*start_job)["run"]
+    second = one_host.call(*retract, f"{folder}/a.txt")["run"]
+    one_host.call(*retract, f"{folder}/b.txt", "--no-wait")
+    assert not gets_the_verdict(second)
+    assert gets_the_verdict(one_host.call(*retract, f"{folder}/c.txt")["run"])
+    one_host.call(*start_job, "--replace", "--no-wait")
+    assert not gets_the_verdict(first)
+
+    # The timeline records the new version, and still finds that run after the job is deleted.
+    earlier = [run["run"] for run in one_host.call("runs")["runs"]]
+    plotted = timeline(one_host, job="versions")["run"]
     assert plotted not in earlier
-    cluster.fab("delete-job", "--job", "versions")
-    assert cluster.json("timeline", "--job", "versions")["run"] == plotted
+    one_host.call("delete-job", "--job", "versions")
+    assert timeline(one_host, job="versions")["run"] == plotted

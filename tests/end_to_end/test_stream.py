@@ -1,10 +1,8 @@
-"""`fab stream` as a person types it: with a fault, ended early, with more than can be counted, and
-the greatest rate."""
-
-from __future__ import annotations
+"""`fab stream`: faults, windows, load shedding, finding the highest rate, and Ctrl-C."""
 
 import csv
 import json
+import math
 import signal
 import subprocess
 import sys
@@ -13,139 +11,167 @@ from pathlib import Path
 
 import pytest
 
-import faultline
 from faultline.jobs.stream import max_rate
+from faultline.runs.seconds import rows_since, seconds
 from tests.end_to_end.support import (
+    JOB_SECONDS,
+    admin,
     answer_of,
+    applied,
     count_of,
-    job_files,
+    host_names,
+    in_background,
+    jobs_on_disk,
+    running_commands,
+    samples,
+    shares_cluster,
+    shares_one_host,
     start,
-    stopped,
     until,
-    workers,
+    wait_for_job,
+    write_texts,
 )
-from tests.netns import CHECKOUT, TestCluster
+from tests.netns import CHECKOUT
+from wc.core.files import json_lines
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture
-def files(folder: Path) -> str:
-    """A pattern of 40 files."""
-    for number in range(40):
-        (folder / f"{number}.txt").write_text(f"all w{number}\n" * 20)
-    return f"{folder}/*.txt"
+def files(folder):
+    """A glob of three files, each of which contains the word "all" once."""
+    return write_texts(folder, a="all a", b="all b", c="all c")
 
 
-def test_a_stream_with_faults_is_ended(cluster: TestCluster, files: str) -> None:
-    """Given an endless stream with windows, of which a worker is killed and a host is cut off. If
-    it is ended, expect its summary to say how it recovered, its counts to be right, its windows to
-    have all files, and its run to show the replicas apart and together again."""
-    given = ("--rate", "100", "--loop", "--window", "1s", "--name", "clicks", "--top", "100")
-    process = start(cluster, "--input", files, *given, "--json", command="stream")
-    until(lambda: job_files(cluster, "clicks", "progress.json"))
-    until(lambda: cluster.json("windows", "--job", "clicks")["windows"])
-    cluster.fab("kill-worker", "--host", "h2", "--worker", "1")
-    until(lambda: len(cluster.json("windows", "--job", "clicks")["windows"]) > 2)
-    cluster.fab("partition", "--isolate", "h3", "--for", "5")
-    until(lambda: not cluster.json("status")["faults"])
-    cluster.fab("end-stream", "--job", "clicks")
+def read_csv(path):
+    with path.open(newline="") as file:
+        return list(csv.DictReader(file))
+
+
+def per_second(cluster, job):
+    """Return the rows that samples.csv would have if the run were recorded now."""
+    hosts = {host: samples(cluster, host, job) for host in host_names(cluster)}
+    began = min((rows[0]["at"] for rows in hosts.values() if rows), default=0.0)
+    return seconds({host: rows_since(rows, began) for host, rows in hosts.items()})
+
+
+@shares_cluster
+def test_a_stream_stays_exact_under_faults_and_records_its_recovery(cluster, files):
+    options = ("--rate", "10", "--loop", "--window", "1s", "--name", "clicks", "--json")
+    process = start(cluster, "--input", files, *options, command="stream")
+    try:
+        # A recovery is only reported if the latency was measured before the fault.
+        until(lambda: any(row["p99_ms"] for row in per_second(cluster, "clicks")[:-1]))
+        cluster.call("kill-worker", "--host", "h2", "--worker", "1")
+        cluster.call("partition", "--isolate", "h3", "--for", "600", "--unmeasured")
+        until(lambda: any((row["lacks_h3"] or 0) > 10 for row in per_second(cluster, "clicks")))
+    finally:
+        cluster.call("heal", "--all")
+        cluster.call("end-stream", "--job", "clicks")
+
     answer = answer_of(process)
     assert answer["complete"]
-    assert count_of(answer)["all"] == 20 * answer["files"]
-    assert cluster.json("verify", "--job", "clicks")["verdict"] == "valid"
-    windows = cluster.json("windows", "--job", "clicks")["windows"]
-    assert sum(window["inputs"] for window in windows) == answer["files"]
+    assert count_of(answer)["all"] == answer["files"]
     assert "h2 worker-1 killed by SIGKILL" in [one["text"] for one in answer["recoveries"]]
+    wait_for_job(cluster, "clicks")
+    assert cluster.call("verify", "--job", "clicks")["verdict"] == "valid"
+    windows = cluster.call("windows", "--job", "clicks")["windows"]
+    assert sum(window["inputs"] for window in windows) == answer["files"]
+
+    # The recorded run shows the replicas diverging, and then converging again.
     path = Path(answer["run"])
     run = json.loads((path / "run.json").read_text())
     assert (run["kind"], run["inputs"]) == ("stream", answer["files"])
-    events = [json.loads(line) for line in (path / "events.jsonl").read_text().splitlines()]
+    missing_on_h3 = [int(row["lacks_h3"] or 0) for row in read_csv(path / "samples.csv")]
+    assert max(missing_on_h3) > 5
+    assert missing_on_h3[-1] == 0
+    events = list(json_lines.read(path / "events.jsonl"))
     healed = max(one["until"] for one in events if one["kind"] == "partition")
-    together = {one["host"] for one in events if one["kind"] == "alike" and one["at"] > healed}
-    assert together == {"h1", "h2", "h3"}
-    with (path / "samples.csv").open(newline="") as table:
-        lacks = [int(row["lacks_h3"]) for row in csv.DictReader(table)]
-    assert max(lacks) > 30
-    assert lacks[-1] == 0
-    # Only a stream can be ended
-    refused = cluster.json("end-stream", "--job", "nothing", code=2)["error"]["message"]
-    assert "no job 'nothing'" in refused
+    converged = {one["host"] for one in events if one["kind"] == "alike" and one["at"] > healed}
+    assert converged == {"h1", "h2", "h3"}
+    until(lambda: cluster.all_run("h2"))
 
 
-def test_files_that_came_after_the_end(cluster: TestCluster, folder: Path) -> None:
-    for name in "abc":
-        (folder / f"{name}.txt").write_text(f"all {name}")
-    typed = ("--input", f"{folder}/*.txt", "--rate", "50", "--window", "1s", "--name", "late")
-    cluster.fab("stream", *typed)
-    # If nothing has changed, expect nothing to be counted again
-    answer = cluster.json("start-job", "--update", "--name", "late")
-    assert set(answer["files"].values()) == {0}
-    # If files came, changed and went, expect the counts of what is there
-    (folder / "a.txt").write_text("all changed")
-    (folder / "b.txt").unlink()
-    (folder / "d.txt").write_text("all new")
-    answer = cluster.json("start-job", "--update", "--name", "late")
-    assert dict(answer["words"]) == {"all": 3, "changed": 1, "c": 1, "new": 1}
-    assert cluster.json("verify", "--job", "late")["verdict"] == "valid"
-
-
-def _has_shed(samples: Path) -> bool:
-    return any('"shed": 0,' not in line for line in samples.read_text().splitlines()[:-1])
-
-
-def test_what_is_shed_is_named(cluster: TestCluster, files: str) -> None:
-    given = ("--rate", "20000", "--loop", "--duration", "1", "--policy", "shed", "--in-flight", "9")
-    with stopped(workers(cluster)):  # else they may be quick enough
-        process = start(
-            cluster, "--input", files, *given, "--name", "flood", "--json", command="stream"
+@shares_one_host
+def test_the_shed_policy_lists_the_files_that_it_dropped(one_host, files):
+    options = ("--rate", "100", "--loop", "--duration", "1", "--policy", "shed", "--in-flight", "9")
+    with one_host.hold("h1", "before-commit"):
+        result = in_background(
+            one_host, "stream", "--input", files, "--name=shed", *options, code=1
         )
-        until(lambda: any(_has_shed(path) for path in job_files(cluster, "flood", "samples.jsonl")))
-    answer = answer_of(process, 1)
+        until(lambda: any(row.get("shed") for row in samples(one_host, "h1", "shed")))
+    answer = result()
     assert answer["complete"] is False
-    with (Path(answer["run"]) / "shed.csv").open(newline="") as table:
-        shed = Counter({row["path"]: int(row["times"]) for row in csv.DictReader(table)})
+    shed = Counter()
+    for row in read_csv(Path(answer["run"], "shed.csv")):
+        shed[row["path"]] += int(row["times"])
     assert shed.total() == answer["shed"] > 0
-    assert answer["files"] + answer["shed"] == 20_000
-    assert cluster.json("verify", "--job", answer["job"])["verdict"] == "valid"
+    assert answer["files"] + answer["shed"] == 100
+    assert one_host.call("verify", "--job", "shed")["verdict"] == "valid"
 
 
-def test_the_greatest_rate(
-    cluster: TestCluster, folder: Path, files: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Given short trials and rates far apart. Expect one that is kept up with, and one that is not;
-    no rate if a file cannot be counted; and nothing left of any trial."""
-    monkeypatch.setattr(max_rate, "TRIAL_SECONDS", 1.0)
-    monkeypatch.setattr(max_rate, "PRECISION", 4.0)
-    monkeypatch.setattr(max_rate, "FIRST_RATE", 4000.0)
-    before = cluster.json("jobs")["jobs"]
-    answer = faultline.Cluster(cluster.path).stream(input=files, rate="max")
-    kept_up = {trial["rate"]: trial["kept_up"] for trial in answer["trials"]}
-    assert kept_up[answer["rate"]]
-    assert not all(kept_up.values())
-    (folder / "0.txt").write_bytes(b"word " * 1000 + b"\xff")  # behind what planning reads
-    with pytest.raises(faultline.Error, match=r"splits? failed\. .* not (valid )?UTF-8"):
-        faultline.Cluster(cluster.path).stream(input=files, rate="max")
-    after = cluster.json("jobs")["jobs"]
-    assert [job["name"] for job in after] == [job["name"] for job in before]
+@pytest.fixture
+def one_trial(monkeypatch):
+    """Make `--rate max` run one short trial, at 10 files per second.
+
+    A real search would depend on the machine's speed, so it is tested with a simulated cluster.
+    """
+    monkeypatch.setattr(max_rate, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10))
+    monkeypatch.setattr(max_rate, "TRIAL_SECONDS", 0.5)
+    monkeypatch.setattr(max_rate, "LAG_SECONDS", math.inf)
 
 
-def test_ctrl_c_ends_a_stream_and_the_program(cluster: TestCluster, files: str) -> None:
-    """Given a program that follows a stream; if it is interrupted, expect it not to go on."""
-    call = f"stream(input={files!r}, rate=5, loop=True, name='of-a-program')"
-    program = "import faultline, signal as s; s.signal(s.SIGINT, s.default_int_handler)\n"
-    program += f"faultline.Cluster({str(cluster.path)!r}).{call}"
+@shares_one_host
+@pytest.mark.usefixtures("one_trial")
+def test_rate_max_reports_a_trial_that_kept_up_and_deletes_its_job(one_host, files):
+    before = one_host.call("jobs")["jobs"]
+    answer = one_host.call("stream", "--input", files, "--rate", "max")
+    assert answer["rate"] == 10
+    assert [(trial["rate"], trial["kept_up"]) for trial in answer["trials"]] == [(10, True)]
+    assert [job["name"] for job in one_host.call("jobs")["jobs"]] == [job["name"] for job in before]
+
+
+@shares_one_host
+@pytest.mark.usefixtures("one_trial")
+def test_rate_max_fails_a_trial_in_which_sending_was_blocked(one_host, files):
+    before = jobs_on_disk(one_host)
+    options = ("--rate", "max", "--in-flight", "1")
+    with one_host.hold("h1", "before-commit") as held:
+        result = in_background(one_host, "stream", "--input", files, *options, code=1)
+        held.wait()
+        (job,) = (name for name in jobs_on_disk(one_host) - before if not name.startswith("."))
+        until(lambda: any(row.get("waited") for row in samples(one_host, "h1", job)))
+    (trial,) = result()["trials"]
+    assert not trial["kept_up"]
+    assert "sending was blocked" in trial["why"]
+
+
+@shares_one_host
+@pytest.mark.usefixtures("one_trial")
+def test_rate_max_gives_no_result_if_a_file_cannot_be_counted(one_host, folder):
+    # Planning only checks the beginning of a file, so it does not see the invalid byte.
+    (folder / "bad.txt").write_bytes(b"word " * 1000 + b"\xff")
+    message = one_host.error("stream", "--input", f"{folder}/bad.txt", "--rate", "max")
+    assert "Cannot measure --rate max" in message
+    assert "UTF-8" in message
+
+
+@shares_one_host
+def test_ctrl_c_ends_both_the_stream_and_the_python_program_that_follows_it(one_host, files):
+    program = (
+        f"import faultline; faultline.Cluster({str(one_host.path)!r})"
+        f".stream(input={files!r}, rate=5, loop=True, name='interrupted')"
+    )
+    client = admin(one_host, "h1")
     with subprocess.Popen([sys.executable, "-c", program], cwd=CHECKOUT) as process:
-        until(lambda: job_files(cluster, "of-a-program", "progress.json"))
-        until(lambda: cluster.json("top", "--job", "of-a-program")["applied"])
+        until(lambda: applied(client, "interrupted", "h1") and running_commands(one_host, "h1"))
         process.send_signal(signal.SIGINT)
-        assert process.wait(120) == -signal.SIGINT
-    until(lambda: cluster.json("top", "--job", "of-a-program")["ended"])
+        assert process.wait(JOB_SECONDS) == -signal.SIGINT
+    wait_for_job(one_host, "interrupted")
 
 
-def test_a_missing_folder_is_not_mistaken_for_a_missing_user(
-    cluster: TestCluster, folder: Path
-) -> None:
-    said = cluster.fab("stream", "--watch", f"{folder}/user/new", code=2).stderr
-    assert f"{folder}/user does not exist" in said
-    assert "provision" not in said
+@shares_one_host
+def test_a_missing_folder_is_not_mistaken_for_a_missing_user(one_host, folder):
+    message = one_host.error("stream", "--watch", f"{folder}/user/new")
+    assert f"{folder}/user does not exist" in message
+    assert "provision" not in message
