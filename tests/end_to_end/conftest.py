@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -61,6 +61,13 @@ def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Test
 def cluster(provisioned: tuple[TestCluster, str]) -> TestCluster:
     """A running netns cluster with three hosts and two workers per host."""
     return provisioned[0]
+
+
+@pytest.fixture
+def isolate_h3(cluster: TestCluster) -> Iterator[Callable[[], object]]:
+    """A function that cuts off h3 in `cluster`. The partition is healed after the test."""
+    yield lambda: cluster.call("partition", "--isolate", "h3", "--for", "600", "--unmeasured")
+    cluster.call("heal", "--all")
 
 
 @pytest.fixture(scope="package")

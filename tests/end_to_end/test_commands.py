@@ -76,7 +76,9 @@ def test_doctor_finds_no_errors_on_a_healthy_cluster(one_host):
 def test_logs_shows_the_end_of_one_programs_log(cluster):
     shown = cluster.fab("logs", "--host", "h2", "--process", "supervisord", "--lines", "5").stdout
     assert len(shown.splitlines()) == 5
-    assert "h2/worker-0" in cluster.fab("logs", "--host", "h2", "--process", "worker-0").stdout
+    until(lambda: "ready" in (cluster.folder("h2") / "log/worker-0.log").read_text())
+    options = ("--host", "h2", "--process", "worker-0", "--lines", "10000")
+    assert "h2/worker-0" in cluster.fab("logs", *options).stdout
 
 
 @shares_cluster

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.cluster, shares_cluster]
 PHRASES = ["it's  late", 'he said "no"', '\n7,"not a record",en\n', "a\tb", "=1+1", "ü 😀", "null"]
 
 
-def test_a_split_file_matches_pandas_despite_faults(cluster, folder):
+def test_a_split_file_matches_pandas_despite_faults(cluster, folder, isolate_h3):
     # The file has a title, tweets that look like records, and several splits of empty rows.
     rng, path = random.Random(7), folder / "tweets.csv"
     texts = [" ".join(rng.choices([*PHRASES, f"@{n}"], k=n % 20)) for n in range(3000)]
@@ -29,17 +29,15 @@ def test_a_split_file_matches_pandas_despite_faults(cluster, folder):
     # While h2's workers are suspended and h3 is cut off, h1 commits and then crashes.
     options = ("--tokenizer", "tweets-csv", "--column", "body", "--split-size", "8KiB")
     h2_workers = [pid for name, pid in cluster.programs("h2").items() if "worker" in name]
-    try:
-        with stopped(h2_workers), cluster.hold("h1", "after-commit") as held:
-            cluster.call("partition", "--isolate", "h3", "--for", "600", "--unmeasured")
-            cluster.call("start-job", "--input", str(path), *options, "--name", "csv", "--no-wait")
-            os.kill(held.wait()[0], signal.SIGKILL)
-            cluster.call("kill-redis", "--host", "h1")
-    finally:
-        cluster.call("heal", "--all")
-        until(lambda: cluster.all_run("h1"))
-
+    with stopped(h2_workers), cluster.hold("h1", "after-commit") as held:
+        isolate_h3()
+        cluster.call("start-job", "--input", str(path), *options, "--name", "csv", "--no-wait")
+        os.kill(held.wait()[0], signal.SIGKILL)
+        cluster.call("kill-redis", "--host", "h1")
+    cluster.call("heal")
     wait_for_job(cluster, "csv")
+    until(lambda: cluster.all_run("h1"))
+
     assert cluster.call("verify", "--job", "csv")["verdict"] == "valid"
     assert cluster.call("top", "--job", "csv", "--output", f"{folder}/words.tsv")["total"] > 30
     rows = pd.read_csv(folder / "words.tsv", sep="\t", keep_default_na=False)

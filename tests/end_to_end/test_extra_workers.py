@@ -119,9 +119,10 @@ def test_only_the_driver_can_request_workers(one_host):
 def test_requests_are_capped_at_max_per_host(one_host):
     with requesting(one_host, 9):
         until(lambda: workers(one_host).keys() == ALL_WORKERS)
+        until(lambda: ": ready" in log(one_host, "worker-2"))
         processes = status_of_processes(one_host)
     assert processes["worker-1"]["restarts"] == processes["worker-2"]["restarts"] == 0
-    assert ": ready" in log(one_host, "worker-1")
+    assert ": ready" in one_host.fab("logs", "--host", "h1", "--process", "worker-2").stdout
 
 
 @pytest.mark.parametrize("fault", ["stop", "kill"])

@@ -25,11 +25,19 @@ from wc.core import config
 pytestmark = [pytest.mark.cluster, shares_cluster]
 
 
-@pytest.fixture
-def isolate_h3(cluster):
-    """A function that cuts off h3 until the end of the test."""
-    yield lambda: cluster.call("partition", "--isolate", "h3", "--for", "600", "--unmeasured")
-    cluster.call("heal", "--all")
+def tcp_sockets(cluster, host):
+    """Return the kernel's table of the TCP sockets in a host's network namespace."""
+    return Path(f"/proc/{cluster.programs(host)['redis']}/net/tcp").read_text()
+
+
+def has_undelivered_requests(cluster, host):
+    """Return True if the host's kernel is still retransmitting a request to a Redis server."""
+    redis_port, connecting = f":{cluster.inventory.redis.port:04X}", "02"
+    rows = (line.split()[2:5] for line in tcp_sockets(cluster, host).splitlines()[1:])
+    return any(
+        peer.endswith(redis_port) and state != connecting and not queues.startswith("00000000:")
+        for peer, state, queues in rows
+    )
 
 
 def test_with_manual_repair_each_side_keeps_its_own_counts(cluster, folder, isolate_h3):
@@ -48,10 +56,13 @@ def test_with_manual_repair_each_side_keeps_its_own_counts(cluster, folder, isol
     assert counts == {"h1": 2, "h2": 2, "h3": 1}
     assert count_of(cluster.call("top", "--host", "h3"))["the"] == 1
 
-    # The status fits on one screen, and every command points to `fab read-repair`.
+    # The status fits on one screen, and points to `fab read-repair`.
     screen = on_terminal(cluster, "status").splitlines()
     assert len(screen) <= 22
     assert screen[1].startswith("  waiting for `fab read-repair`: h1 is missing")
+
+    # A commit that is still being retransmitted would arrive as soon as the partition heals.
+    until(lambda: not any(has_undelivered_requests(cluster, host) for host in clients))
     assert "Run `fab read-repair`" in cluster.fab("heal").stdout
     assert "waiting for `fab read-repair`" in cluster.call("verify", code=2)["reason"]
 
@@ -67,13 +78,12 @@ def test_a_write_that_timed_out_is_not_delivered_later(cluster, isolate_h3, monk
     client = replica.server(settings.replicas[2], "worker", settings.password("worker")).client
     with inside(cluster.inventory.namespace(cluster.inventory.host("h1"))):
         connection = client.connection_pool.get_connection()
-    # /proc/net/tcp shows the local port, followed by h3's address in hexadecimal.
+    # The table shows the local port, followed by h3's address in hexadecimal.
     entry = f":{connection._sock.getsockname()[1]:04X} 030012C6:"
-    h1_sockets = Path(f"/proc/{cluster.programs('h1')['redis']}/net/tcp")
-    assert entry in h1_sockets.read_text()
+    assert entry in tcp_sockets(cluster, "h1")
 
     isolate_h3()
     connection.send_command("HSET", "{late}:stats", "late", 1)
     with pytest.raises((redis.TimeoutError, redis.ConnectionError)):
         connection.read_response()
-    poll(lambda: entry not in h1_sockets.read_text(), 30)
+    poll(lambda: entry not in tcp_sockets(cluster, "h1"), 30)

@@ -116,6 +116,15 @@ def test_a_job_succeeds_even_if_its_run_cannot_be_written(one_host, folder, tmp_
 
 
 @shares_one_host
+def test_only_the_newest_runs_are_kept(one_host, folder, tmp_path):
+    runs = {"folder": str(tmp_path), "keep": 1}
+    cluster = one_host.edited_copy(lambda document: document.update(runs=runs))
+    files = write_texts(folder, a="a")
+    older, newer = (Path(cluster.call("start-job", "--input", files)["run"]) for _ in range(2))
+    assert (older.exists(), newer.exists()) == (False, True)
+
+
+@shares_one_host
 def test_each_revision_is_recorded_as_a_separate_run(one_host, folder):
     files = write_texts(folder, a="a", b="b", c="c", d="d")
     first = one_host.call("start-job", "--input", files, "--name", "revised")["run"]

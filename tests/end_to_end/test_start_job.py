@@ -83,7 +83,7 @@ def test_an_invalid_job_is_refused_and_leaves_nothing_behind(one_host, folder, c
 def test_a_recursive_glob_counts_compressed_empty_and_oddly_named_files(one_host, folder):
     texts = {
         "plain.txt": "a b a\n",
-        "one/zipped": "naïve café a\n" * 1000,
+        "one/zipped": "naïve café " + " ".join(map(str, range(10_000))),
         "one/two/two [members].gz": "b b\n",
         "one/two/three/empty.txt": "",
         "one/two/three/*.txt": "the end",

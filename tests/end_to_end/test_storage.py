@@ -8,6 +8,7 @@ import pytest
 from moto.core.models import DEFAULT_ACCOUNT_ID
 from moto.moto_server.werkzeug_app import create_backend_app
 from moto.s3.models import s3_backends
+from werkzeug import Response
 from werkzeug.serving import make_server
 
 from tests.end_to_end.conftest import S3_ADDRESS, S3_CREDENTIALS
@@ -24,14 +25,15 @@ class Bucket:
         self.backend = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
         self.backend.create_bucket("data", "us-east-1")
         self.moto = create_backend_app("s3")
-        #: How many of the next requests have their connection closed without a response.
-        self.requests_to_drop = 0
+        #: How the next requests fail: with an HTTP status, or with None to drop the connection.
+        self.failures = []
 
     def __call__(self, environ, start_response):
-        if self.requests_to_drop:
-            self.requests_to_drop -= 1
+        if not self.failures:
+            return self.moto(environ, start_response)
+        if (status := self.failures.pop(0)) is None:
             environ["werkzeug.socket"].shutdown(socket.SHUT_RDWR)
-        return self.moto(environ, start_response)
+        return Response(status=status)(environ, start_response)
 
     def put(self, key, content):
         self.backend.put_object("data", key, content)
@@ -52,15 +54,16 @@ def bucket(one_host):
     server.server_close()
 
 
-def test_a_job_survives_dropped_connections_and_notices_changed_objects(one_host, bucket):
+def test_a_job_survives_an_outage_and_notices_changed_objects(one_host, bucket):
     bucket.put("texts/a.txt", gzip.compress(b"the cat"))
     bucket.put("texts/b.txt", b"the dog\n" * 1000)
     options = ("--input", "s3://data/texts/*.txt", "--split-size", "4KiB", "--no-wait")
     with one_host.hold("h1", "after-claim"):
         one_host.call("start-job", "--name", "stored", *options)
-        bucket.requests_to_drop = 3
+        # The S3 client retries after a dropped connection. After a 400, the worker must retry.
+        bucket.failures = [None, None, 400]
     answer = one_host.call("start-job", "--name", "stored")
-    assert bucket.requests_to_drop == 0
+    assert not bucket.failures
     assert count_of(answer) == {"the": 1001, "dog": 1000, "cat": 1}
     assert one_host.call("verify", "--job", "stored")["verdict"] == "valid"
 

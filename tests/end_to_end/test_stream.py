@@ -21,6 +21,7 @@ from tests.end_to_end.support import (
     count_of,
     host_names,
     in_background,
+    job_files,
     jobs_on_disk,
     running_commands,
     samples,
@@ -55,18 +56,27 @@ def per_second(cluster, job):
     return seconds({host: rows_since(rows, began) for host, rows in hosts.items()})
 
 
+def has_recovered(cluster, job):
+    """Return True if no driver considers a replica unreachable, so none will finish without it."""
+    return not any(
+        json.loads(path.read_text()).get("troubles")
+        for path in job_files(cluster, job, "progress.json")
+    )
+
+
 @shares_cluster
-def test_a_stream_stays_exact_under_faults_and_records_its_recovery(cluster, files):
+def test_a_stream_stays_exact_under_faults_and_records_its_recovery(cluster, files, isolate_h3):
     options = ("--rate", "10", "--loop", "--window", "1s", "--name", "clicks", "--json")
     process = start(cluster, "--input", files, *options, command="stream")
     try:
         # A recovery is only reported if the latency was measured before the fault.
         until(lambda: any(row["p99_ms"] for row in per_second(cluster, "clicks")[:-1]))
         cluster.call("kill-worker", "--host", "h2", "--worker", "1")
-        cluster.call("partition", "--isolate", "h3", "--for", "600", "--unmeasured")
+        isolate_h3()
         until(lambda: any((row["lacks_h3"] or 0) > 10 for row in per_second(cluster, "clicks")))
-    finally:
         cluster.call("heal", "--all")
+        until(lambda: has_recovered(cluster, "clicks"))
+    finally:
         cluster.call("end-stream", "--job", "clicks")
 
     answer = answer_of(process)

@@ -31,7 +31,8 @@ def outage(cluster, public):
         until(lambda: (state := state_of(cluster, "stuck")) and state.applied == 2)
         yield state_file
     finally:
-        cluster.call("cancel-job", "--job", "stuck", code=(0, 2))
+        if "error" in cluster.call("cancel-job", "--job", "stuck", code=(0, 2)):
+            cluster.call("delete-job", "--job", "stuck")  # another host has already finished it
         cluster.call("start-redis", "--host", "h3")
         until(lambda: cluster.all_run("h3"))
         wait_for_job(cluster, "done")

@@ -70,6 +70,11 @@ def test_a_job_is_refused_if_it_would_skip_files_on_another_host(single, disk):
     assert "files that arrive on h2 would not be counted" in message
 
 
+def test_a_job_can_start_if_the_other_host_has_no_matching_files(single, disk):
+    glob = write(disk, "only-h1/a", h1="one")
+    assert single.call("start-job", "--input", glob, "--no-wait")["attached"] is False
+
+
 def test_identical_copies_count_once_but_an_update_refuses_a_new_file(cluster, single, disk):
     glob = write(disk, "copies/a", h1="one", h2="one")
     done = single.fab("start-job", "--input", glob, "--name", "copies", "--json")

@@ -130,6 +130,13 @@ def test_the_state_and_the_reasons_for_waiting(
     assert found.complete is (state == "complete")
 
 
+def test_with_manual_repair_differing_replicas_wait_for_read_repair() -> None:
+    h1, h2 = answer(manual_repair=True), answer(manual_repair=True, digest="other")
+    found = job_state("books", {"h1": h1, "h2": h2})
+    assert found.needs_repair
+    assert found.waits_for[0] == "`fab read-repair`: the replicas differ"
+
+
 def test_retracted_splits_are_left_out_of_the_totals() -> None:
     # One of three splits failed. Its file was retracted, and a new file became the fourth split.
     revised = {"revision": 1, "retracted": 1, "retracted_total": 1, "retracted_unapplied": 1}

@@ -6,6 +6,12 @@ from faultline.jobs.state.job_state import ask, job_state
 from faultline.replicas.read_repair import repair_replicas
 from faultline.wc_client import drift
 from tests.wc.support.texts import write_files
+from wc.backends.redis.keys import JobKeys
+from wc.backends.replica_set import ReplicaSet
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.stream import Stream
+from wc.replication.bases.compaction import compact
+from wc.replication.bases.delta_archive import Archive
 
 pytestmark = pytest.mark.cluster
 
@@ -71,3 +77,26 @@ def test_a_lost_hosts_splits_are_adopted_only_after_read_repair(stepped, control
     }
     assert "h1 driver adopted splits from h3" in drift.repair_texts(drift.repairs(outcomes))
     assert stepped.counts_of("job", ["h1", "h2"]) == [expected] * 2
+
+
+def test_a_stream_is_not_compacted_while_a_replica_is_unreachable(stepped, tmp_path):
+    """Read repair will need the counts of the individual splits to update that replica."""
+    write_files(tmp_path / "in", files=3, repeat=3)
+    stream = Stream(Schedule(stepped.now(), seconds=600.0, rate=3.0, loop=True))
+    stepped.submit("job", f"{tmp_path}/in/*.txt", stream=stream, manual_repair=True)
+    stepped.start()
+    stepped.wait_until(
+        lambda: all(status.origins["h1"].applied for status in stepped.statuses("job")),
+        "every replica has a split from h1",
+    )
+    stepped.node("h3").kill_redis()
+
+    def compact_h1(config):
+        replicas = ReplicaSet(config, "driver")
+        own, archive = replicas.by_name["h1"], Archive(config.jobs / "job")
+        results.append(compact(replicas, own, "job", ["h1"], archive, drops_when_full=True))
+
+    results = []
+    stepped.call("h1", compact_h1)
+    assert stepped.wait_until(lambda: results, "compaction returns") == [None]
+    assert stepped.client("h1").exists(JobKeys("job").deltas("h1"))
