@@ -20,7 +20,7 @@ FIRST = (
     "tests/docs/test_guide",
     "tests/end_to_end",
     "tests/experiments",
-    "tests/chaos",
+    "tests/faults",
     "tests/grader",
 )
 

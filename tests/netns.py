@@ -30,6 +30,7 @@ from provision.host import namespaces
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory, load
 from tests import forked
+from tests.environments import preinstall
 from tests.holding import Hold, hold
 from tests.machine import require_root
 
@@ -98,6 +99,8 @@ class TestCluster:
         """Run `fab`, and fail the test unless it exits with ``code``."""
         command = self.command(*arguments)
         if (self.checkout, self.program) == (CHECKOUT, (str(FAB),)):
+            if arguments == ("provision",) and self.inventory.cluster.connection == "netns":
+                preinstall(self)
             done = forked.run(command, CHECKOUT, FAB_SECONDS)
         else:
             done = subprocess.run(
