@@ -1,4 +1,4 @@
-"""A real browser for the pages that commands produce. It can only reach 127.0.0.1."""
+"""A real browser, limited to 127.0.0.1, for testing the pages that commands produce."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from selenium import webdriver
 from tests.machine import skip
 from tests.netns import CHECKOUT, TestCluster, poll
 
-#: Stop Chromium from using the network in the background.
+#: Options that stop Chromium from using the network in the background.
 OFFLINE = (
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     "--disable-background-networking",
@@ -25,7 +25,7 @@ OFFLINE = (
     "--disable-sync",
     "--no-first-run",
 )
-#: Skip the parts of Chromium that no test uses. They take most of its start-up time.
+#: Options that turn off unused parts of Chromium, which take most of its start-up time.
 MINIMAL = (
     "--disable-gpu",
     "--disable-software-rasterizer",

@@ -12,10 +12,10 @@ from provision import own_namespaces
 from tests import random_examples
 
 random_examples.configure()
-# The machine is busy, so give replicas longer to respond. Every process and host inherits this.
+# Give replicas longer to respond on a busy machine. All processes and hosts inherit the variable.
 os.environ.setdefault("FAULTLINE_TIMEOUT_SCALE", "2")
 
-#: The longest tests run first, so that no process is still busy when the others have finished.
+#: Path prefixes of the longest tests. They run first, so that all pytest processes end together.
 FIRST = (
     "tests/docs/test_guide",
     "tests/end_to_end",
@@ -26,10 +26,10 @@ FIRST = (
 
 
 def pytest_configure() -> None:
-    # Without root, a command would continue in a child process, which would be a second pytest.
+    # Without root, commands fork to enter a user namespace. In a test, that would duplicate pytest.
     own_namespaces.enter_unless_root = lambda *_: None
-    # Background jobs ignore SIGINT, and so would the processes that tests need to interrupt.
-    # Installing a handler gives those processes the default behavior again.
+    # If pytest runs in the background, it ignores SIGINT, and its child processes inherit that.
+    # Installing a handler restores their default behavior, so that tests can interrupt them.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 

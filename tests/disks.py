@@ -21,7 +21,7 @@ def devices(cluster: TestCluster) -> list[str]:
     """Return the backing files of the cluster's loop devices."""
     files = []
     for path in Path("/sys/block").glob("loop*/loop/backing_file"):
-        with suppress(OSError):  # another test has just freed it
+        with suppress(OSError):  # another test may have just detached the device
             files.append(path.read_text())
     return [file for file in files if f"/{cluster.name}/" in file]
 

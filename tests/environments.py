@@ -19,7 +19,8 @@ from provision.connect.placement import MARK
 from provision.host.operations import MACHINE_LOCK
 
 PYTHON = os.path.realpath(sys._base_executable)
-#: The lock keeps another cluster's `fab destroy` from removing the base directory in the meantime.
+#: A script that creates a cluster's directory. It runs under MACHINE_LOCK, so that another
+#: cluster's `fab destroy` cannot remove the base directory in the meantime.
 CREATE_FOLDER = """
 [ -d {base} ] || {{ mkdir -p {base} && touch {base}/{mark}; }}
 mkdir -p {cluster}/env && touch {cluster}/{mark}
@@ -34,7 +35,7 @@ def preinstall(cluster):
     """
     host = cluster.inventory.hosts[0]
     folder = Path(cluster.inventory.cluster_folder(host))
-    # Environments for other interpreters have different names.
+    # Hosts use the system's Python, so they cannot use an environment built for another one.
     if folder.exists() or not PYTHON.startswith("/usr/bin/"):
         return
     original = _installed_environment()

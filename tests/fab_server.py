@@ -19,7 +19,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 FAB = str(Path(sys.executable).with_name("fab"))
-#: The server imports whichever of these modules the checkout has.
+#: Modules that the server imports before it forks. It skips any that the checkout lacks.
 PRELOAD = """
     faultline.program faultline.counts.verify faultline.counts.words faultline.faults.heal
     faultline.faults.table faultline.jobs.list_and_delete faultline.jobs.mapreduce.running

@@ -1,4 +1,4 @@
-"""Imported once by the fork server in forked.py, so that its children have less to do."""
+"""Imports and caches that the fork server in forked.py loads once, so its children start faster."""
 
 import gc
 import sysconfig

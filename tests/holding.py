@@ -39,7 +39,7 @@ class Hold:
 
 @contextmanager
 def hold(folder: Path, point: str) -> Iterator[Hold]:
-    """Hold a point on the host whose directory is ``folder``, until the block ends.
+    """Pause processes at a hold point until the block ends. ``folder`` is the host's directory.
 
     Only the thread that reaches the point waits, so a worker keeps renewing its leases. To freeze
     the whole process, send it SIGSTOP once it has arrived.

@@ -15,5 +15,5 @@ large = pytest.mark.skipif(
 
 
 def each(every: int, values: Sequence[Any]) -> list[Any]:
-    """Return ``values`` for `parametrize`, with all but one in ``every`` marked as large."""
+    """Return ``values`` for `parametrize`. One in ``every`` always runs, and the rest are large."""
     return [v if n % every == 0 else pytest.param(v, marks=large) for n, v in enumerate(values)]

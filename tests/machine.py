@@ -17,7 +17,7 @@ from provision.connect import placement
 
 
 def skip(reason: str) -> NoReturn:
-    """Skip the test, or fail it if FAULTLINE_SKIP=no says that this machine should run them all."""
+    """Skip the test. With FAULTLINE_SKIP=no, which requires every test to run, fail it instead."""
     if os.environ.get("FAULTLINE_SKIP") == "no":
         pytest.fail(reason)
     pytest.skip(reason, allow_module_level=True)
@@ -48,7 +48,7 @@ def require_disks() -> None:
 
 
 def hdrh() -> ModuleType:
-    """Import HdrHistogram, our reference for percentiles. Skip the test or module without it."""
+    """Import HdrHistogram, our reference for percentiles. Skip the test if it is not installed."""
     if not find_spec("hdrh"):
         skip("needs hdrhistogram, which cannot be installed without a C compiler")
     return import_module("hdrh.histogram")

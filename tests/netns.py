@@ -40,7 +40,7 @@ FAB = Path(sys.executable).with_name("fab")
 FAB_SECONDS = 240
 SECONDS = 120.0
 
-#: An SSH proxy command. There is no route to the hosts, so it runs in the switch's namespace.
+#: A script for SSH's ProxyCommand. It runs in the switch's namespace, which can reach the hosts.
 RELAY = """
 import os, socket, sys, threading
 peer = socket.create_connection((sys.argv[1], int(sys.argv[2])))

@@ -18,6 +18,6 @@ def configure() -> None:
         suppress_health_check=[HealthCheck.too_slow],
     )
     settings.load_profile("faultline")
-    # Hypothesis mixes in constants from every project module that has been imported. A seed would
-    # then give different examples depending on which other tests had run.
+    # By default, Hypothesis draws constants from every imported project module. Turn that off, or
+    # a seed would give different examples depending on which other tests had run.
     providers._get_local_constants = lambda: providers._local_constants

@@ -14,14 +14,14 @@ from tests.docs.blocks import matches, shell_blocks
 from tests.fab_server import forking_fab
 from tests.netns import CHECKOUT, netns_cluster
 
-#: The guide comes last, because it destroys the cluster.
+#: The pages whose examples are run. guide.md comes last, because it destroys the cluster.
 PAGES = ("jobs.md", "guide.md")
 SECONDS = 600
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """An unprovisioned cluster like the default one, but quicker to take over lost work."""
+    """An unprovisioned cluster with short timeouts, so that lost work is taken over quickly."""
     tables = {"job": {"adopt_after": 3}, "workers": {"lease_seconds": 2}}
     with netns_cluster(tmp_path_factory.mktemp("guide"), **tables) as cluster:
         yield cluster
@@ -39,7 +39,7 @@ def public():
         yield Path(name)
 
 
-def test_output_may_differ_only_in_numbers_and_omitted_text():
+def test_output_matching_ignores_only_numbers_and_omitted_text():
     expected = "job big: started\n...\ndone, 42 splits in 1.5 s (2 MB/s)\n"
     assert matches("job big: started\ndone, 7 splits in 9 min (31.0 kB/s)", expected)
     assert not matches("job big: started done, 7 parts in 9 min (31.0 kB/s)", expected)
@@ -60,7 +60,7 @@ def test_the_quickstart_can_be_interrupted_and_run_again(cluster, public):
             start_new_session=True,
         )
 
-    # Terminate only the shell during provisioning. In the next run, press Ctrl-C during the job.
+    # The first run's shell gets SIGTERM during provisioning. The second run gets Ctrl-C in the job.
     for message, send, number in (
         ("create the namespace", os.kill, signal.SIGTERM),
         ("Counting", os.killpg, signal.SIGINT),
@@ -135,7 +135,7 @@ def test_the_examples_print_what_the_pages_show(cluster, public):
                 )
     assert not mismatches, "\n".join(mismatches)
 
-    # The pages end by cleaning up after themselves.
+    # The last examples remove everything that the earlier ones created.
     assert not list(public.glob("words*"))
     assert not namespaces.of_cluster(cluster.name)
     assert not cluster.folder("h1").parent.exists()

@@ -37,7 +37,7 @@ USER_FILES = {
     for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
 }
 LINK = re.compile(r"\]\(([^)\s]+)\)")
-#: A word like `inventory.toml` is a file, not a module.
+#: File extensions. A dotted name that ends in one, such as `inventory.toml`, is not a module.
 SUFFIXES = {"json", "toml", "log", "md", "py"}
 
 
@@ -62,7 +62,7 @@ def is_module(name: str) -> bool:
 
 
 def missing(text: str, document: Path) -> list[str]:
-    """Return the references in ``text`` that point to nothing."""
+    """Return the broken references in ``text``."""
     found = []
     for line in code(text):
         paths = (p.rstrip(".") for p in PATH.findall(line) if "NAME" not in p)
@@ -94,7 +94,7 @@ def test_a_document_has_no_broken_references(document: Path) -> None:
     assert missing(document.read_text(), document) == []
 
 
-def test_only_broken_references_are_reported() -> None:
+def test_the_reference_check_reports_only_broken_references() -> None:
     text = """
 Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.md#first-count),
 `wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,

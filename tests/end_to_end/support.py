@@ -41,7 +41,7 @@ shares_one_host = pytest.mark.xdist_group("one host")
 
 @contextmanager
 def inside(namespace: str) -> Iterator[None]:
-    """Move this thread into a network namespace. Sockets that it creates there stay there."""
+    """Run the block in a network namespace. Sockets created in the block keep that namespace."""
     libc = ctypes.CDLL(None, use_errno=True)
     with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{namespace}") as other:
         assert libc.setns(other.fileno(), CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
@@ -176,7 +176,7 @@ def wait_until_ready(cluster: TestCluster) -> None:
 
 
 def wait_for_fork_servers(cluster: TestCluster) -> None:
-    """Commands also work before a host's fork server is up, but they cost ten times as much."""
+    """Wait until every host's fork server is up. Without it, commands cost ten times as much."""
     sockets = [cluster.folder(host) / "jobs" / fork_client.NAME for host in host_names(cluster)]
     until(lambda: all(path.exists() for path in sockets))
 
@@ -229,7 +229,7 @@ def workers(cluster: TestCluster) -> list[int]:
 
 @contextmanager
 def holding(cluster: TestCluster, point: str) -> Iterator[list[Hold]]:
-    """Hold a point on every host. For example, "before-commit" keeps any job from finishing."""
+    """Pause processes at a hold point on every host. "before-commit" keeps jobs from finishing."""
     with ExitStack() as stack:
         yield [stack.enter_context(cluster.hold(host, point)) for host in host_names(cluster)]
 

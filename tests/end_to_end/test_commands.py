@@ -28,7 +28,7 @@ pytestmark = pytest.mark.cluster
 
 
 @shares_one_host
-def test_every_command_is_listed_and_has_help_with_an_example(capsys):
+def test_every_listed_command_has_an_example_in_its_help(capsys):
     listing = forked.run([str(FAB), "-l"], CHECKOUT, FAB_SECONDS).stdout
     names = re.findall(r"^  ([a-z][a-z-]*)  ", listing, re.MULTILINE)
     assert {"provision", "start-job", "top", "verify", "status", "logs", "doctor"} <= set(names)
@@ -47,8 +47,8 @@ def test_every_command_is_listed_and_has_help_with_an_example(capsys):
     [("-l", ""), ("top --help", "1"), ("runs", ""), ("runs", "1")],
     ids=["list, buffered", "help, unbuffered", "command, buffered", "command, unbuffered"],
 )
-def test_a_closed_pipe_ends_the_command_quietly(one_host, arguments, unbuffered):
-    """This happens with `fab ... | head`, once `head` has read enough."""
+def test_a_command_exits_quietly_if_its_output_pipe_is_closed(one_host, arguments, unbuffered):
+    """In `fab ... | head`, the pipe is closed as soon as `head` has read enough."""
     reader, writer = os.pipe()
     os.close(reader)
     done = subprocess.run(
@@ -73,7 +73,7 @@ def test_doctor_finds_no_errors_on_a_healthy_cluster(one_host):
 
 
 @shares_cluster
-def test_logs_shows_the_end_of_one_programs_log(cluster):
+def test_fab_logs_shows_the_last_lines_of_the_selected_log(cluster):
     shown = cluster.fab("logs", "--host", "h2", "--process", "supervisord", "--lines", "5").stdout
     assert len(shown.splitlines()) == 5
     until(lambda: "ready" in (cluster.folder("h2") / "log/worker-0.log").read_text())
@@ -113,7 +113,7 @@ def test_a_usage_error_says_what_is_wrong(cluster, command, message):
 @pytest.mark.parametrize(
     ("command", "kind"), [("verify --job unheard-of", "job"), ("top --limit ten", "usage")]
 )
-def test_with_json_an_error_is_printed_as_one_object(one_host, command, kind):
+def test_an_error_is_printed_as_one_object_in_json_mode(one_host, command, kind):
     done = one_host.fab(*command.split(), "--json", code=2)
     error = json.loads(done.stdout)["error"]
     assert error["kind"] == kind
@@ -121,7 +121,7 @@ def test_with_json_an_error_is_printed_as_one_object(one_host, command, kind):
 
 
 @shares_one_host
-def test_commands_suggest_provisioning_a_new_cluster(one_host):
+def test_commands_suggest_fab_provision_if_the_cluster_does_not_exist(one_host):
     new = one_host.edited_copy(lambda document: document["cluster"].update(name="unmade"))
     for command in ("start-job --input /etc/hostname", "top", "verify"):
         assert "fab provision" in new.error(*command.split())
@@ -129,14 +129,14 @@ def test_commands_suggest_provisioning_a_new_cluster(one_host):
 
 
 @shares_cluster
-def test_fabrics_hosts_option_limits_a_command_to_those_hosts(cluster):
+def test_the_hosts_option_limits_a_command_to_the_given_hosts(cluster):
     assert list(cluster.json("-H", "h3", "provision", "--check")["hosts"]) == ["h3"]
-    # An unset variable in a script must not select all hosts.
+    # An empty -H may come from an unset shell variable, so it must not select all hosts.
     assert "one or more host" in cluster.fab("provision", "--check", "-H", "", code=2).stderr
 
 
 @shares_one_host
-def test_redis_passwords_appear_only_in_their_own_files(one_host, folder):
+def test_redis_passwords_appear_only_in_the_secrets_directory(one_host, folder):
     root = one_host.folder("h1")
     secret_files = set((root / "etc/secrets").iterdir())
     assert {path.stat().st_mode & 0o777 for path in secret_files} == {0o600}

@@ -45,7 +45,7 @@ def follow_instructions(cluster, job):
     return done.stdout
 
 
-def test_the_printed_instructions_read_a_jobs_counts(cluster, folder):
+def test_connect_prints_working_commands_for_reading_the_counts(cluster, folder):
     cluster.call("start-job", "--input", write_texts(folder, a="one the the"), "--name", "read")
     output = follow_instructions(cluster, "read")
     assert "the\n2\none\n1\n2.0 {" in output

@@ -38,7 +38,7 @@ def published(cluster, host, job):
     return [(word.decode(), int(count)) for word, count in rows]
 
 
-def test_provision_shows_a_table_and_the_next_step_on_a_terminal(provisioned):
+def test_provision_prints_a_table_and_suggests_the_next_command(provisioned):
     _, output = provisioned
     assert re.search(r"^supervisord( +changed 1){3}", output, re.MULTILINE), output
     assert re.search(r"failed=0\n.*`fab start-job`.*\n\Z", output), output
@@ -103,7 +103,7 @@ def test_verify_compares_every_word_on_every_replica(cluster, bible, kjv):
     }
 
 
-def test_status_has_the_fields_that_scripts_rely_on(cluster, bible, top100):
+def test_status_returns_the_json_fields_that_scripts_rely_on(cluster, bible, top100):
     hosts = host_names(cluster)
     until(lambda: all(admin(cluster, host).exists(REPAIR) for host in hosts))
     answer = cluster.call("status", "--job", "top100")
@@ -135,7 +135,9 @@ def test_status_prints_the_job_the_replicas_and_every_process(cluster, kjv):
     assert shown.count("RUNNING") == 6 * len(host_names(cluster))
 
 
-def test_publish_limits_the_sorted_sets_but_not_the_counts(cluster, bible, ranking, top100):
+def test_the_publish_option_limits_the_sorted_sets_but_not_the_result(
+    cluster, bible, ranking, top100
+):
     assert same(count_of(top100), bible.counts)
     for host in host_names(cluster):
         assert published(cluster, host, "top100") == ranking[:PUBLISHED]
@@ -155,7 +157,7 @@ def test_top_and_count_find_words_that_are_not_published(cluster, ranking, top10
     assert [tuple(row) for row in answer["words"]] == list(expected.items())
 
 
-def test_a_limited_sorted_set_is_verified_and_restored(cluster, bible, ranking, top100):
+def test_tampering_with_the_published_top_words_is_detected(cluster, bible, ranking, top100):
     (last_word, last_count), (next_word, next_count) = ranking[PUBLISHED - 1 : PUBLISHED + 1]
     client, key = admin(cluster, "h2"), JobKeys("top100").counts
 

@@ -1,4 +1,4 @@
-"""Count one CSV file in many splits while the cluster fails, and export the result."""
+"""Count one CSV file in many splits while faults are injected, and export the result."""
 
 import os
 import random
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.cluster, shares_cluster]
 PHRASES = ["it's  late", 'he said "no"', '\n7,"not a record",en\n', "a\tb", "=1+1", "ü 😀", "null"]
 
 
-def test_a_split_file_matches_pandas_despite_faults(cluster, folder, isolate_h3):
+def test_the_counts_of_a_csv_file_match_pandas_despite_faults(cluster, folder, isolate_h3):
     # The file has a title, tweets that look like records, and several splits of empty rows.
     rng, path = random.Random(7), folder / "tweets.csv"
     texts = [" ".join(rng.choices([*PHRASES, f"@{n}"], k=n % 20)) for n in range(3000)]

@@ -23,13 +23,13 @@ from tests.disks import give_disks
 from tests.end_to_end.support import admin
 from tests.netns import netns_cluster, poll, write_inventory
 
-#: `checkpoint_seconds` must have no effect here.
+#: The [redis] settings to test. With durability = "none", `checkpoint_seconds` must be ignored.
 NONE = {"durability": "none", "checkpoint_seconds": 1}
 RARE_CHECKPOINTS = {"durability": "checkpoint", "checkpoint_seconds": 3600}
 FREQUENT_CHECKPOINTS = {"durability": "checkpoint", "checkpoint_seconds": 1}
 AOF = {"durability": "aof", "aof_fsync": "always"}
 COUNTS = [["three", 3], ["two", 2], ["one", 1]]
-#: A delay per key that keeps a background save from ever finishing.
+#: How long Redis pauses after saving each key, so that a background save never finishes.
 KEY_MICROSECONDS = 600_000_000
 
 
@@ -71,12 +71,12 @@ def redis_pid(cluster):
 
 @contextmanager
 def failing_checkpoints(cluster):
-    """Put a directory where Redis wants to save its checkpoint."""
+    """Make checkpoints fail during the block, by putting a directory in place of dump.rdb."""
     dump = cluster.folder("h1") / "redis/dump.rdb"
 
     def is_blocked():
         dump.unlink(missing_ok=True)
-        with suppress(FileExistsError):  # Redis has just saved another checkpoint
+        with suppress(FileExistsError):  # Redis may have just saved another checkpoint
             dump.mkdir()
         return dump.is_dir()
 
@@ -111,7 +111,9 @@ def damage_append_only_file(cluster, change):
         pytest.param(AOF, {b"saved", b"later", b"last"}, id="aof"),
     ],
 )
-def test_a_crash_loses_only_the_documented_writes(cluster, settings, kept, fault):
+def test_a_crash_loses_only_the_writes_that_the_durability_setting_allows(
+    cluster, settings, kept, fault
+):
     configure(cluster, settings)
     key, redis = f"{settings['durability']}:{fault}", admin(cluster, "h1")
     redis.sadd(key, "saved")
@@ -169,7 +171,7 @@ def test_durability_can_change_while_redis_is_stopped(cluster):
 
 
 @pytest.mark.cluster
-def test_checkpoint_writes_a_file_that_only_redis_can_read(cluster):
+def test_a_checkpoint_file_is_readable_only_by_its_owner(cluster):
     configure(cluster, AOF)
     answer = cluster.json("checkpoint", "--host", "h1")
     dump = (cluster.folder("h1") / "redis/dump.rdb").stat()
@@ -179,7 +181,7 @@ def test_checkpoint_writes_a_file_that_only_redis_can_read(cluster):
 
 
 @pytest.mark.cluster
-def test_a_failed_checkpoint_quotes_the_error_from_redis(cluster):
+def test_fab_checkpoint_shows_the_redis_error_if_saving_fails(cluster):
     configure(cluster, AOF)
     with failing_checkpoints(cluster):
         output = cluster.fab("checkpoint", code=1).stdout
@@ -206,7 +208,7 @@ def test_redis_starts_after_a_torn_write_to_the_append_only_file(cluster, zeros)
 
 @pytest.mark.cluster
 def test_provision_moves_a_corrupt_append_only_file_aside(cluster):
-    """This loses the shared job, so it must be the last test that uses the cluster."""
+    """This test destroys the shared job, so it must be the last one that uses the cluster."""
     configure(cluster, AOF)
     data, log = cluster.folder("h1") / "redis", cluster.folder("h1") / "log/redis.log"
     admin(cluster, "h1").incr("changes")
@@ -219,8 +221,8 @@ def test_provision_moves_a_corrupt_append_only_file_aside(cluster):
     assert redis_pid(cluster)
 
 
-def test_a_host_that_gets_its_redis_back_is_configured_before_its_data_is_converted(tmp_path):
-    """In "single" mode, h2's wc.json does not list a local Redis, which the conversion needs."""
+def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
+    """h2 is leaving "single" mode, so its wc.json lacks the local Redis needed for conversion."""
     document = {"cluster": {"name": "lab", "connection": "netns", "hosts": 2}}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
     site = Site(inventory, inventory.host("h2"), Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))

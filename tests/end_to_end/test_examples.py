@@ -17,9 +17,9 @@ from tests.netns import CHECKOUT, unique_name
 from tests.testing.user_pytest import PYTEST_COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server", "postgresql")]
-#: Users have copied the examples of this release, which predates `cluster.clients()`.
+#: The commit of a release that predates `cluster.clients()`. Users have copied its examples.
 RELEASED = "0c88351"
-#: Lowers the default of 50 iterations per second, because the clients use most of the CPU time.
+#: A conftest.py that slows the clients from 50 iterations per second to 10, to save CPU time.
 CONFTEST = """
 import functools, faultline
 
@@ -105,7 +105,7 @@ def test_a_sentinel_failover_loses_writes(tmp_path):
         pytest.param("queue", "test_no_job_is_lost[default]", "jobs lost ", id="queue"),
     ],
 )
-def test_only_the_unsafe_variant_fails(example, unsafe_test, finding, tmp_path):
+def test_only_the_unsafe_variant_of_an_example_fails(example, unsafe_test, finding, tmp_path):
     output = run_example(example, tmp_path)
     assert f"FAILED test_{example}.py::{unsafe_test}" in output
     assert f"\ninvalid: {finding}" in output

@@ -12,7 +12,7 @@ from wc.core.word_groups import GROUP_WORDS
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 
-#: Hosts send words in groups. These fill two groups, each of which is larger than a pipe's buffer.
+#: Enough words to fill two of the groups that a host sends. Each group overflows a pipe's buffer.
 WORDS = [f"{number:0100}" for number in reversed(range(2 * GROUP_WORDS))]
 LINES = ["word\tcount", "=1+1\t2", *(f"{word}\t1" for word in WORDS)]
 EXPORT = ("top", "--job", "exported", "--output")
@@ -24,14 +24,14 @@ def exported_job(one_host, public):
     one_host.call("start-job", "--input", str(path), "--name", "exported", "--publish", "10")
 
 
-def test_all_words_are_written_in_order(one_host, tmp_path):
+def test_an_export_writes_all_words_by_descending_count(one_host, tmp_path):
     path = tmp_path / "words.tsv"
     answer = one_host.call(*EXPORT, str(path), "--host", "h1", "--repair")
     assert {"host": "h1", "rows": len(LINES) - 1, "complete": True}.items() <= answer.items()
     assert path.read_text().splitlines() == LINES
 
 
-def test_a_hyphen_writes_to_standard_output(one_host):
+def test_an_export_goes_to_standard_output_if_the_path_is_a_hyphen(one_host):
     assert one_host.fab(*EXPORT, "-", "--limit", "11").stdout.splitlines() == LINES[:12]
 
 
@@ -49,11 +49,11 @@ def test_the_file_extension_selects_the_format(one_host, tmp_path):
         (["-", "--each"], "--host"),
     ],
 )
-def test_bad_options_are_refused_before_looking_for_the_job(one_host, options, message):
+def test_invalid_export_options_are_refused_before_the_job_is_looked_up(one_host, options, message):
     assert message in one_host.fab("top", "--job", "none", "--output", *options, code=2).stderr
 
 
-def test_a_failed_write_keeps_the_old_file(one_host, tmp_path):
+def test_a_failed_export_leaves_the_existing_file_unchanged(one_host, tmp_path):
     (path := tmp_path / "words.tsv").write_text("old")
     command = ["prlimit", "--fsize=500000", *one_host.command(*EXPORT, str(path))]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

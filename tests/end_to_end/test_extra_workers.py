@@ -70,7 +70,7 @@ def log(cluster, program):
     return (cluster.folder("h1") / f"log/{program}.log").read_text()
 
 
-def test_a_stream_that_falls_behind_gets_an_extra_worker_until_it_ends(one_host, folder):
+def test_a_stream_gets_a_temporary_extra_worker_if_it_falls_behind(one_host, folder):
     until(lambda: workers(one_host).keys() == {PERMANENT})
     assert "is not running" in one_host.fab("kill-worker", "--worker", "1", code=1).stderr
     options = ("--rate", "5", "--loop", "--policy", "scale", "--in-flight", "4", "--no-wait")
@@ -105,7 +105,7 @@ def test_only_the_driver_can_request_workers(one_host):
     one_host.connector("h1").run(f"{supervisorctl(str(one_host.folder('h1')))} update")
     until(lambda: "ignored a message from foreign: 'workers 3'" in log(one_host, "scaler"))
 
-    # It also ignores malformed requests from the driver.
+    # The scaler ignores malformed requests, even if they come from the driver.
     print_as(one_host, "driver", TOKEN.format("3; reboot"))
     until(lambda: "ignored a message from driver: 'workers 3; reboot'" in log(one_host, "scaler"))
 
@@ -116,7 +116,7 @@ def test_only_the_driver_can_request_workers(one_host):
     assert "foreign" not in one_host.programs("h1")
 
 
-def test_requests_are_capped_at_max_per_host(one_host):
+def test_the_number_of_workers_is_capped_at_max_per_host(one_host):
     with requesting(one_host, 9):
         until(lambda: workers(one_host).keys() == ALL_WORKERS)
         until(lambda: ": ready" in log(one_host, "worker-2"))
@@ -126,7 +126,7 @@ def test_requests_are_capped_at_max_per_host(one_host):
 
 
 @pytest.mark.parametrize("fault", ["stop", "kill"])
-def test_the_scaler_does_not_restart_a_worker_that_a_fault_keeps_down(one_host, fault):
+def test_the_scaler_does_not_restart_a_worker_during_a_stop_or_kill_fault(one_host, fault):
     with requesting(one_host, 3):
         until(lambda: workers(one_host).keys() == ALL_WORKERS)
         one_host.call(fault, "--worker", "1", "--for", "600")
@@ -147,11 +147,11 @@ def test_provisioning_reconfigures_extra_workers_without_restarting_redis(one_ho
         assert provision(one_host, lease_seconds=3) > 0
         assert outdated.isdisjoint(workers(one_host).values())
 
-        # Running extra workers do not count as a change.
+        # An extra worker that is running does not make `provision` report a change.
         until(lambda: FIRST_EXTRA in workers(one_host))
         assert provision(one_host) == 0
 
-        # They can be disabled even while one of them is slow to stop.
+        # Extra workers can be disabled even while one of them is slow to stop.
         os.kill(workers(one_host)[FIRST_EXTRA], signal.SIGSTOP)
         stopping.request_stop(str(one_host.folder("h1")), "worker-1")
         assert provision(one_host, max_per_host=1) > 0

@@ -28,7 +28,7 @@ COUNTS = {"the": 3, "cat": 1, "dog": 1, "end": 1}
 
 
 class ControllerDied(BaseException):
-    """Like SIGKILL, this bypasses the command's error handling."""
+    """Simulates SIGKILL. As a BaseException, it bypasses the command's error handling."""
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def files(folder):
     [("--activate", 0), ("activate", 1)],
     ids=["before any host has started", "after the first host has started"],
 )
-def test_a_half_submitted_job_is_completed_by_the_same_command(
+def test_repeating_start_job_completes_a_half_submitted_job(
     cluster, files, monkeypatch, dies_before, started_hosts
 ):
     name, ask = f"started-on-{started_hosts}", JobHosts.ask
@@ -88,7 +88,7 @@ def test_a_job_keeps_running_if_the_command_following_it_is_killed(one_host, fil
 
 
 @shares_cluster
-def test_starting_the_same_job_twice_at_once_counts_it_once(cluster, files):
+def test_a_job_is_counted_once_if_two_commands_start_it_concurrently(cluster, files):
     """The slower command may be refused, but it attaches to the job when it is run again."""
     command = ("start-job", "--input", files, "--name", "twice")
     for result in [in_background(cluster, *command, code=(0, 2)) for _ in range(2)]:

@@ -29,7 +29,7 @@ def listed(cluster):
 
 
 @shares_cluster
-def test_a_job_is_listed_until_it_is_deleted_from_every_host(cluster, files):
+def test_delete_job_removes_a_job_from_the_list_and_from_every_host(cluster, files):
     cluster.call("start-job", "--input", files, "--name", "shelf")
     assert cluster.call("delete-job", "--job", "shelf", "--dry-run")["deleted"] == []
     job = listed(cluster)["shelf"]
@@ -59,7 +59,7 @@ def test_the_name_of_a_deleted_job_can_be_reused(one_host, files):
 
 
 @shares_one_host
-def test_unnamed_jobs_that_start_together_get_different_names(one_host, files):
+def test_unnamed_jobs_get_different_names_if_they_start_concurrently(one_host, files):
     results = [in_background(one_host, "start-job", "--input", files) for _ in range(2)]
     assert len({result()["job"] for result in results}) == 2
 
@@ -78,7 +78,7 @@ def test_commands_default_to_the_latest_job(one_host, files):
 
 
 @shares_one_host
-def test_old_jobs_are_deleted_by_age_or_by_number(one_host, files):
+def test_delete_job_can_select_jobs_with_older_than_or_all_but(one_host, files):
     older, newer = (one_host.call("start-job", "--input", files)["job"] for _ in range(2))
     assert one_host.call("delete-job", "--older-than", "7d")["jobs"] == []
     assert older in one_host.call("delete-job", "--all-but", "1")["deleted"]
@@ -99,8 +99,8 @@ def test_a_running_job_can_be_cancelled_but_not_deleted(one_host, files):
 
 
 @shares_one_host
-def test_map_reduce_does_not_take_over_an_existing_directory(one_host, files, folder):
-    """A job named "git" would keep its intermediate files in `.git`, and delete them afterwards."""
+def test_map_reduce_refuses_to_use_an_unrelated_directory_for_its_files(one_host, files, folder):
+    """If it were allowed, a job named "git" would use `.git` as scratch space and delete it."""
     (folder / ".git").mkdir()
     refused = one_host.fab(
         "map-reduce", "--engine", "cluster", "--app", "wordcount", "--input", files,

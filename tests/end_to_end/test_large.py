@@ -35,7 +35,7 @@ pytestmark = pytest.mark.cluster
 
 MB = 1_000_000
 MANY_FILES = 75_000
-#: In a tmpfs, each of those files takes a page and an inode.
+#: The free space that MANY_FILES files need in a tmpfs, where each takes a page and an inode.
 MEMORY_NEEDED = 1000 * MB
 #: The most memory that a worker may use, however large its input is.
 WORKER_MB = 150
@@ -54,7 +54,7 @@ def quick_folder(public: Path) -> Iterator[Path]:
 
 @large
 @shares_cluster
-def test_many_small_files_share_splits_and_are_enqueued_gradually(
+def test_many_small_files_are_enqueued_gradually_in_shared_splits(
     cluster: TestCluster, quick_folder: Path
 ) -> None:
     expected: Counter[str] = Counter()

@@ -14,7 +14,7 @@ from tests.netns import poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.main]
 
-#: A few commits that were sent just as the partition began may still arrive after it has healed.
+#: How many commits, sent just as the partition began, may still arrive after it has healed.
 LATE_COMMITS = 6
 
 
@@ -44,7 +44,7 @@ def lab(request, tmp_path):
         cluster.fab("destroy", "--yes")
 
 
-def test_the_six_commands_keep_the_counts_exact(lab):
+def test_the_six_commands_in_the_readme_produce_exact_counts(lab):
     provision(lab)
 
     assert "sample text" in lab.fab("start-job").stdout
@@ -71,7 +71,7 @@ def test_the_six_commands_keep_the_counts_exact(lab):
     assert {row["process"] for row in summary["repairs"]} == {"read-repair"}
     assert summary["workers"][0]["faults"][0] == "limited to 50% of one core"
 
-    # A finished sample job looks unfinished if a replica loses it, but must not be attached to.
+    # The wipe makes the finished job look unfinished, but `start-job` must start a new one.
     lab.call("wipe-redis", "--host", "h1", "--yes")
     assert lab.call("start-job", "--no-wait")["job"] == "sample-2"
 
@@ -118,7 +118,7 @@ def heal_and_repair(lab):
 
 
 def inject_short_faults(lab):
-    """Inject the other common faults, and wait until they have healed automatically."""
+    """Inject a partition and several process faults, and wait until all of them have healed."""
     lab.call("partition", "--one-way", "h1:h2", "--for", "2", "--unmeasured")
     lab.call("pause-worker", "--host", "h1", "--for", "3")
     lab.call("kill-worker", "--host", "h2")

@@ -69,7 +69,7 @@ def unwrapped(text: str) -> str:
 
 
 @pytest.mark.usefixtures("wheels")
-def test_a_job_with_files_and_packages_can_be_resumed_and_verified(
+def test_a_job_can_be_resumed_with_its_uploaded_files_and_packages(
     cluster: TestCluster, folder: Path, tmp_path: Path
 ) -> None:
     tmp_path.chmod(0o700)  # so that the worker can only use the uploaded copy of the app
@@ -84,7 +84,7 @@ def test_a_job_with_files_and_packages_can_be_resumed_and_verified(
         out, _ = ended(process, 130)
     assert "the same command with --name mr" in unwrapped(out)
 
-    # The job cannot be resumed while one of the app's files is different.
+    # The job cannot be resumed if one of the app's files has changed.
     original = data.read_text()
     data.write_text("10,1\n")
     assert "its files" in error_of(cluster, given, 2)
@@ -141,7 +141,7 @@ def test_a_task_that_hangs_times_out(cluster: TestCluster, folder: Path) -> None
     assert "--task-timeout" in done.stdout
 
 
-def test_input_options_and_warnings_work_as_on_other_engines(
+def test_the_cluster_engine_applies_input_options_and_reports_warnings(
     cluster: TestCluster, folder: Path
 ) -> None:
     """The app is given by a relative path, and reads an undeclared file that is next to it."""
@@ -175,7 +175,9 @@ def test_skipping_every_record_is_an_error(cluster: TestCluster, folder: Path) -
     assert "nothing to reduce" in error_of(cluster, job(folder, "--skip-bad-records", "1"), 1)
 
 
-def test_a_combiner_that_changes_the_result_is_rejected(cluster: TestCluster, folder: Path) -> None:
+def test_a_combiner_is_rejected_if_it_changes_the_result(
+    cluster: TestCluster, folder: Path
+) -> None:
     source = """
 def map(place, line): yield "mean", int(line)
 def reduce(key, numbers): yield sum(numbers) / len(numbers)
@@ -247,7 +249,7 @@ def map(place, fields):
     assert parts(output) == one_part(b"a\\tb\t1\n")
 
 
-def test_a_job_without_records_has_an_empty_output_that_can_be_verified(
+def test_a_job_writes_a_valid_empty_output_if_its_input_has_no_records(
     cluster: TestCluster, folder: Path
 ) -> None:
     project.run(folder, MAP + REDUCE, text="", output="first")
@@ -256,7 +258,7 @@ def test_a_job_without_records_has_an_empty_output_that_can_be_verified(
     assert parts(folder / "out") == one_part(b"")
     assert cluster.json("verify", "--job", name)["verdict"] == "valid"
 
-    # `verify` cannot check the map job on its own, and it notices a damaged part.
+    # `verify` refuses to check only the map phase. For the whole job, it detects a damaged part.
     assert "only ran the map" in cluster.fab("verify", "--job", f"{name}-map", code=2).stdout
     (folder / "out/part-00000").write_bytes(b"damaged")
     assert "part-00000" in cluster.fab("verify", "--job", name, code=1).stdout
@@ -265,7 +267,9 @@ def test_a_job_without_records_has_an_empty_output_that_can_be_verified(
 
 
 @pytest.mark.usefixtures("wheels")
-def test_a_local_engine_installs_the_apps_packages(cluster: TestCluster, tmp_path: Path) -> None:
+def test_a_local_engine_installs_the_packages_that_the_app_requires(
+    cluster: TestCluster, tmp_path: Path
+) -> None:
     app = shipped_app.create(tmp_path / "app", tmp_path)
     given = ("--engine", "processes", "--app", str(app), "--input", f"{tmp_path}/*.txt")
     cluster.json("map-reduce", *given, *shipped_app.OPTIONS, "--output", f"{tmp_path}/out")

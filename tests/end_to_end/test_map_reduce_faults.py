@@ -17,8 +17,8 @@ from tests.wc.mapreduce import project
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
 
-#: A task that finds the file hold-map or hold-reduce appends its worker's PID to the file, and
-#: waits until the file is deleted.
+#: An app whose tasks can be paused. If the file hold-map or hold-reduce exists, a task of that
+#: phase appends its worker's PID to the file, and waits until the file is deleted.
 APP = """
 import multiprocessing, os, time
 
@@ -50,7 +50,9 @@ def kill_a_busy_worker(hold_file: Path) -> None:
     os.kill(int(hold_file.read_text().split()[0]), signal.SIGKILL)
 
 
-def test_faults_in_both_phases_do_not_change_the_output(cluster: TestCluster, folder: Path) -> None:
+def test_the_output_is_unchanged_by_faults_in_the_map_and_reduce_phases(
+    cluster: TestCluster, folder: Path
+) -> None:
     files = {f"{first}.txt": "\n".join(map(str, range(first, 300, 3))) for first in range(3)}
     project.write(folder, files)
     more = ("--reduces", "2", "--arg", f"folder={folder}")

@@ -1,4 +1,4 @@
-"""`fab merge-counters`, and the scripts that wrap it and `fab read-repair`."""
+"""`fab merge-counters`, and the wrappers scripts/merge_counters and scripts/read_repair."""
 
 import json
 import subprocess
@@ -19,7 +19,7 @@ from tests.netns import CHECKOUT
 
 pytestmark = [pytest.mark.cluster, shares_cluster]
 
-#: The job is started as "merged", but is stored with a suffix because that name was used before.
+#: The stored name of the job "merged". It has a suffix because a deleted job had the same name.
 JOB = "merged.2"
 SPLITS, COUNTS = 3, {"the": 3, "cat": 1, "dog": 1, "end": 1}
 
@@ -32,7 +32,7 @@ def script(cluster, name, *arguments):
 
 @pytest.fixture(scope="module", autouse=True)
 def state_file(cluster, public):
-    """Finish a job, and export it from h1. It is the only job, so that wiping Redis is cheap."""
+    """A state file exported from h1. All other jobs are deleted, so that wiping Redis is cheap."""
     (folder := public / "merged").mkdir(mode=0o755)
     files = write_texts(folder, a="the cat", b="the dog", c="the end")
     start_job = ("start-job", "--input", files, "--name", "merged")
@@ -77,7 +77,7 @@ def test_a_state_file_restores_a_job_that_every_replica_has_lost(cluster, state_
     check = cluster.call("read-repair", "--check", "--job", JOB, code=1)
     assert (check["missing"], check["converged"]) == (SPLITS, False)
 
-    # Merge those two into the third.
+    # Merge the restored replicas, h2 and h3, into h1.
     shown = cluster.fab("merge-counters", "--from", "h2,h3", "--to", "h1", "--job", JOB).stdout
     assert "h2 and h3 is now also on h1" in shown
     assert "h2, h3 and h1 are identical" in shown
@@ -94,13 +94,15 @@ def test_the_read_repair_script_copies_from_one_replica_to_another(cluster):
     assert "replicas are identical" in cluster.fab("read-repair", "--job", JOB).stdout
 
 
-def test_a_reused_name_refers_to_the_newer_job(cluster, state_file):
+def test_merge_counters_resolves_a_reused_name_to_the_newer_job(cluster, state_file):
     merge = ("merge-counters", "--job", "merged", "--to", "h2")
     assert cluster.call(*merge, "--from", "h1")["jobs"] == [JOB]
     assert cluster.call(*merge, "--import", str(state_file))["targets"]["h2"]["jobs"] == [JOB]
 
 
-def test_every_target_reports_a_corrupt_state_file(cluster, state_file, tmp_path):
+def test_importing_a_corrupt_state_file_reports_an_error_for_each_replica(
+    cluster, state_file, tmp_path
+):
     data = bytearray(state_file.read_bytes())
     data[data.index(b"FLD") + 20] ^= 0xFF  # a byte in the first split's counts
     (path := tmp_path / "corrupt.sqlite").write_bytes(data)
@@ -117,14 +119,14 @@ def test_a_truncated_state_file_is_refused(cluster, state_file, tmp_path):
     assert "state file" in answer["targets"]["h3"]["error"]
 
 
-def test_an_unknown_job_is_refused(cluster, tmp_path):
+def test_merge_counters_refuses_an_unknown_job(cluster, tmp_path):
     merge = ("merge-counters", "--job", "nope")
     assert "nope" in cluster.error(*merge, "--from", "h1", "--to", "h2")
     assert "nope" in cluster.error(*merge, "--export", "h1", "--file", f"{tmp_path}/state.sqlite")
     assert not list(tmp_path.iterdir())
 
 
-def test_export_does_not_replace_a_device(cluster, tmp_path):
+def test_export_refuses_to_overwrite_a_device_file(cluster, tmp_path):
     subprocess.run(["mknod", tmp_path / "null", "c", "1", "3"], check=True)
     message = cluster.error("merge-counters", "--export", "h1", "--file", f"{tmp_path}/null")
     assert "Specify a regular file" in message

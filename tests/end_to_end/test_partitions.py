@@ -40,7 +40,9 @@ def has_undelivered_requests(cluster, host):
     )
 
 
-def test_with_manual_repair_each_side_keeps_its_own_counts(cluster, folder, isolate_h3):
+def test_each_side_of_a_partition_keeps_its_own_counts_until_manual_repair(
+    cluster, folder, isolate_h3
+):
     files = write_texts(folder, a="the cat", b="the dog", c="the end")
     isolate_h3()
     with_input = cluster.edited_copy(lambda document: document.update(job={"input": files}))
@@ -71,14 +73,14 @@ def test_with_manual_repair_each_side_keeps_its_own_counts(cluster, folder, isol
     assert count_of(cluster.call("top", "--host", "h3"))["the"] == 3
 
 
-def test_a_write_that_timed_out_is_not_delivered_later(cluster, isolate_h3, monkeypatch):
+def test_a_write_is_not_retransmitted_after_it_times_out(cluster, isolate_h3, monkeypatch):
     """By default, the kernel would keep retransmitting the write for several minutes."""
     monkeypatch.setenv("FAULTLINE_TIMEOUT_SCALE", "1")
     settings = config.load(cluster.folder("h1") / "etc/wc.json")
     client = replica.server(settings.replicas[2], "worker", settings.password("worker")).client
     with inside(cluster.inventory.namespace(cluster.inventory.host("h1"))):
         connection = client.connection_pool.get_connection()
-    # The table shows the local port, followed by h3's address in hexadecimal.
+    # The kernel's socket table shows the local port, followed by h3's address in hexadecimal.
     entry = f":{connection._sock.getsockname()[1]:04X} 030012C6:"
     assert entry in tcp_sockets(cluster, "h1")
 

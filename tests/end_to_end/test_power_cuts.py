@@ -22,13 +22,13 @@ HOSTS = ("h1", "h2")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Two hosts with their own disks. They compact at once, and take checkpoints only on demand."""
+    """Two hosts with their own disks, immediate compaction, and checkpoints only on demand."""
     with netns_cluster(
         tmp_path_factory.mktemp("power"),
         len(HOSTS),
         workers={"per_host": 1, "lease_seconds": 2},
         redis={"checkpoint_seconds": 3600, "compact_after": 0},
-        repair={"interval_seconds": 0},  # the drivers also repair
+        repair={"interval_seconds": 0},  # the drivers repair the replicas without this daemon
     ) as cluster:
         give_disks(cluster, "128MiB")
         cluster.fab("provision")
@@ -79,7 +79,7 @@ def cut_power(cluster, hosts):
 
 
 def assert_exact(cluster, job, files):
-    """Wait until the replicas have caught up, and check the counts. They may never be invalid."""
+    """Wait until `verify` passes, and check the counts. Any "invalid" verdict fails the test."""
 
     def is_valid():
         done = run(cluster, "verify", "--job", job, "--json")
@@ -92,7 +92,7 @@ def assert_exact(cluster, job, files):
 
 @pytest.mark.parametrize("hosts", [("h1",), HOSTS], ids=["one host", "all hosts"])
 def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts):
-    """Two jobs run side by side, so that each cut hits two phases."""
+    """Two jobs run side by side, so that each power cut interrupts two different phases."""
     old, new = f"old-{len(hosts)}", f"new-{len(hosts)}"
 
     with ThreadPoolExecutor(1) as pool, ExitStack() as holds:

@@ -49,7 +49,8 @@ def test_a_raft_cluster_survives_a_killed_leader_and_a_wiped_node(tmp_path, bibl
 
 
 @pytest.mark.needs("tcpdump")
-def test_tls_hides_raft_traffic_and_can_be_switched_without_losing_data(tmp_path, folder, raft):
+def test_raft_traffic_is_encrypted_while_tls_is_turned_on(tmp_path, folder, raft):
+    """Turning TLS on or off during a job must not lose any counts."""
     with netns_cluster(tmp_path, redis=raft, workers={"per_host": 1}) as cluster:
         cluster.fab("provision")
         with tls.eavesdrop(cluster) as seen:

@@ -99,7 +99,7 @@ def test_a_job_cannot_set_its_own_write_quorum(cluster, folder):
     assert "write_quorum" in refused.stderr
 
 
-def test_the_primary_cannot_be_killed_repeatedly(cluster):
+def test_kill_redis_refuses_to_combine_the_primary_and_every_options(cluster):
     assert "--every" in cluster.fab("kill-redis", "--primary", "--every", "2", code=2).stderr
 
 
@@ -109,7 +109,7 @@ def test_a_job_waits_for_the_failover_after_the_primary_is_killed(cluster, folde
     assert cluster.json("verify")["verdict"] == "valid"
 
 
-def test_commands_accept_a_primary_that_is_not_the_first_host(cluster):
+def test_commands_work_when_the_primary_is_not_on_the_first_host(cluster):
     if await_primary(cluster) == "h1":
         fail_over(cluster)
     primary = await_primary(cluster)
@@ -134,7 +134,7 @@ def test_an_isolated_primary_is_replaced_and_rejoins_as_a_replica(cluster, folde
 
 
 def interrupt_the_switch_to_tls(cluster, replica):
-    """Start turning TLS on, but let the change reach only the host ``replica``."""
+    """Start turning TLS on, and interrupt `provision` when only the host ``replica`` has TLS."""
     tls.set_tls(cluster, True)
     obstacles = [cluster.folder(host) / "etc/tls" for host in HOSTS if host != replica]
     for path in obstacles:
@@ -149,7 +149,8 @@ def interrupt_the_switch_to_tls(cluster, replica):
 
 
 @pytest.mark.needs("tcpdump")
-def test_an_interrupted_switch_to_tls_can_be_completed_and_encrypts_failovers(cluster, folder):
+def test_an_interrupted_switch_to_tls_can_be_completed(cluster, folder):
+    """Once the switch is complete, all traffic must be encrypted, even during a failover."""
     # A replica that switches early must stay down, or it could be promoted with stale data.
     replica = "h2" if await_primary(cluster) == "h3" else "h3"
     interrupt_the_switch_to_tls(cluster, replica)

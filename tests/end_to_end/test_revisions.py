@@ -10,7 +10,7 @@ pytestmark = pytest.mark.cluster
 
 
 @shares_cluster
-def test_a_job_with_several_globs_is_retracted_from_and_updated(cluster, folder):
+def test_retract_and_update_work_on_a_job_with_several_globs(cluster, folder):
     write_texts(folder, a="a a", b="b b", c="c c", d="d d")
     inputs = ("--input", f"{folder}/{{a,b}}.txt", "--input", f"{folder}/[bc].*")
     answer = cluster.call("start-job", *inputs, "--name", "several")
@@ -32,8 +32,8 @@ def test_a_job_with_several_globs_is_retracted_from_and_updated(cluster, folder)
 
 
 @shares_one_host
-def test_more_paths_than_fit_on_a_command_line(one_host, folder):
-    # Read as a glob, the first name would match the file that ends in "1".
+def test_a_job_accepts_more_paths_than_fit_on_a_command_line(one_host, folder):
+    # If the name that ends in "[1]" were read as a glob, it would match the one that ends in "1".
     paths = [folder / f"{'long-' * 40}{name}" for name in ("[1]", *range(700))]
     for path in paths:
         path.write_text("word")
@@ -48,7 +48,7 @@ def test_more_paths_than_fit_on_a_command_line(one_host, folder):
 
 
 @shares_one_host
-def test_a_file_replaced_by_one_of_the_same_size_and_mtime_is_updated(one_host, folder):
+def test_an_update_recounts_a_replaced_file_even_if_its_size_and_mtime_match(one_host, folder):
     file, replacement = folder / "a.txt", folder / "other"
     file.write_text("red apples")
     replacement.write_text("big lemons")
@@ -58,7 +58,7 @@ def test_a_file_replaced_by_one_of_the_same_size_and_mtime_is_updated(one_host, 
     one_host.call(*start_job)
     replacement.replace(file)
 
-    # A harmless `chmod` would look the same, so the counts are not declared wrong or outdated.
+    # The replacement is indistinguishable from a harmless `chmod`, so the verdict is "unknown".
     verdict = one_host.call("verify", "--job", "fruit", code=2)
     assert verdict["verdict"] == "unknown"
     assert f"{file} may have changed" in verdict["reason"]
@@ -70,7 +70,7 @@ def test_a_file_replaced_by_one_of_the_same_size_and_mtime_is_updated(one_host, 
 
 
 @shares_one_host
-def test_an_update_reads_new_files_with_the_jobs_csv_options(one_host, folder):
+def test_an_update_reads_new_files_with_the_original_csv_options(one_host, folder):
     # This is Excel's "Unicode text" format (tab-separated UTF-16), with a title and an empty row.
     table = "Survey\t\r\ntext\tRéponse\r\nx\tcafé café\r\n\t\r\n"
     first, second = folder / "a.tsv", folder / "b.tsv"

@@ -40,7 +40,7 @@ def facts(run):
 
 
 @shares_one_host
-def test_a_run_records_the_jobs_faults_and_verdict(one_host, folder):
+def test_a_run_records_the_faults_and_the_verdict_of_its_job(one_host, folder):
     one_host.call("slow-worker", "--cpu", "50", "--for", "600", "--unmeasured")
     with one_host.hold("h1", "before-commit") as held:
         files = write_texts(folder, a="a", b="b")
@@ -68,7 +68,7 @@ def test_a_run_records_the_jobs_faults_and_verdict(one_host, folder):
 
 
 @shares_one_host
-def test_a_run_can_be_plotted_without_its_cluster_and_then_deleted(one_host, folder):
+def test_a_run_can_be_plotted_even_if_its_cluster_is_gone(one_host, folder):
     path = Path(one_host.call("start-job", "--input", write_texts(folder, a="a"))["run"])
     destroyed = one_host.edited_copy(lambda document: document["cluster"].update(name="gone"))
     plots = timeline(destroyed, run=path.name)
@@ -83,7 +83,7 @@ def test_a_run_can_be_plotted_without_its_cluster_and_then_deleted(one_host, fol
 
 @shares_cluster
 @pytest.mark.usefixtures("no_drawing")
-def test_timeline_records_a_background_job_from_the_hosts_samples(cluster, folder):
+def test_timeline_builds_a_run_from_host_samples_if_none_was_recorded(cluster, folder):
     cluster.call("start-job", "--input", write_texts(folder, a="a"), "--name=unseen", "--no-wait")
     until(lambda: len(job_files(cluster, "unseen", "outcome.json")) == 3)
     assert "unseen" not in {run["name"] for run in cluster.call("runs")["runs"]}
@@ -162,7 +162,7 @@ def test_a_run_is_not_confused_with_a_later_version_of_its_job(one_host, folder)
     one_host.call(*start_job, "--replace", "--no-wait")
     assert not gets_the_verdict(first)
 
-    # The timeline records the new version, and still finds that run after the job is deleted.
+    # `fab timeline` records a run for the new version, and finds it even after the job is deleted.
     earlier = [run["run"] for run in one_host.call("runs")["runs"]]
     plotted = timeline(one_host, job="versions")["run"]
     assert plotted not in earlier

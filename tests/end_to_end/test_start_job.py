@@ -18,7 +18,7 @@ from wc.backends.redis import keys
 pytestmark = [pytest.mark.cluster, shares_one_host]
 
 OPEN = "--input {folder}/open.txt"
-#: The arguments of `start-job`, and a part of the error message.
+#: Invalid uses of `start-job`. Each has the arguments and a part of the expected error message.
 INVALID = {
     "no match": ("--input {folder}/*.none", "No files match {folder}/*.none"),
     "directory": ("--input {folder}", "{folder} is a directory. Use a glob"),
@@ -115,7 +115,7 @@ def known(one_host, public):
     return inputs
 
 
-def test_repeating_the_command_attaches_to_the_job(one_host, known):
+def test_repeating_start_job_attaches_to_the_existing_job(one_host, known):
     shown = one_host.fab("start-job", "--name", "known", *known).stdout
     assert "job known: attached" in shown
     assert "already finished, so nothing was counted" in shown
@@ -128,7 +128,7 @@ def test_an_existing_job_ignores_split_size_but_refuses_another_tokenizer(one_ho
     assert "whitespace" in one_host.error(*command, "--tokenizer", "letters")
 
 
-def test_a_name_cannot_be_reused_with_different_settings(one_host, known, public):
+def test_a_job_name_cannot_be_reused_with_different_settings(one_host, known, public):
     folder = public / "known"
     for options, original in (
         (known[:2], f"(input '{folder}/a.txt {folder}/b.txt {folder}/b.*')"),
@@ -142,7 +142,8 @@ def test_a_name_cannot_be_reused_with_different_settings(one_host, known, public
     assert count_of(one_host.call("top", "--job", "known")) == {"a": 2, "b": 1, "c": 1}
 
 
-def test_attaching_fails_if_the_files_have_changed_until_the_job_is_replaced(one_host, folder):
+def test_attaching_to_a_job_fails_if_its_files_have_changed(one_host, folder):
+    """Attaching works again once `--replace` has recounted the files."""
     command = ("start-job", "--name", "stale", "--input", write_texts(folder, a="a b a"))
     one_host.call(*command)
     write_texts(folder, a="a new one")
@@ -157,7 +158,7 @@ def test_attaching_fails_if_the_files_have_changed_until_the_job_is_replaced(one
     assert one_host.call(*command)["words"] == replaced["words"]
 
 
-def test_no_wait_returns_while_the_job_is_still_running(one_host, folder):
+def test_start_job_returns_before_the_job_finishes_with_no_wait(one_host, folder):
     files = write_texts(folder, a="a b a")
     with one_host.hold("h1", "before-commit") as held:
         answer = one_host.call("start-job", "--input", files, "--name", "unwatched", "--no-wait")
@@ -172,7 +173,7 @@ def test_no_wait_returns_while_the_job_is_still_running(one_host, folder):
     assert count_of(follower()) == {"a": 2, "b": 1}
 
 
-def test_a_file_with_invalid_bytes_fails_but_the_other_files_are_counted(one_host, folder):
+def test_a_job_counts_its_other_files_if_one_has_invalid_utf8(one_host, folder):
     (folder / "good.txt").write_text("good words")
     # Planning only checks the beginning of a file, so it does not see the invalid byte.
     (folder / "bad.txt").write_bytes(b"some text, then " * 1000 + b"\xff")
@@ -195,7 +196,7 @@ def test_a_file_with_invalid_bytes_fails_but_the_other_files_are_counted(one_hos
     )
 
 
-def test_a_file_that_changes_during_the_job_fails(one_host, folder):
+def test_a_job_is_incomplete_if_a_file_changes_after_planning(one_host, folder):
     files = write_texts(folder, grows="a b c", stays="a b c")
     with one_host.hold("h1", "after-claim"):
         one_host.call("start-job", "--input", files, "--name", "grown", "--no-wait")

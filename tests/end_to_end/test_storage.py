@@ -25,7 +25,7 @@ class Bucket:
         self.backend = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
         self.backend.create_bucket("data", "us-east-1")
         self.moto = create_backend_app("s3")
-        #: How the next requests fail: with an HTTP status, or with None to drop the connection.
+        #: Failures for the next requests. Each is an HTTP status, or None to drop the connection.
         self.failures = []
 
     def __call__(self, environ, start_response):
@@ -54,7 +54,8 @@ def bucket(one_host):
     server.server_close()
 
 
-def test_a_job_survives_an_outage_and_notices_changed_objects(one_host, bucket):
+def test_a_job_survives_an_outage_of_the_object_store(one_host, bucket):
+    """After the job, `verify` and `--update` must notice that an object has changed."""
     bucket.put("texts/a.txt", gzip.compress(b"the cat"))
     bucket.put("texts/b.txt", b"the dog\n" * 1000)
     options = ("--input", "s3://data/texts/*.txt", "--split-size", "4KiB", "--no-wait")
@@ -112,7 +113,8 @@ def test_storage_errors_are_reported_with_the_url(one_host, bucket, url, reason)
     assert "StorageError" not in message
 
 
-def test_the_credentials_file_must_be_private_and_is_never_shown(one_host, tmp_path):
+def test_provision_keeps_the_storage_credentials_private(one_host, tmp_path):
+    """`provision` refuses a world-readable credentials file, and never prints the secrets."""
     (path := tmp_path / "credentials").write_text("AWS_SECRET_ACCESS_KEY=another-secret\n")
     cluster = one_host.edited_copy(lambda document: document["job"].update(credentials=str(path)))
     path.chmod(0o644)

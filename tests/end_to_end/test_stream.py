@@ -57,7 +57,7 @@ def per_second(cluster, job):
 
 
 def has_recovered(cluster, job):
-    """Return True if no driver considers a replica unreachable, so none will finish without it."""
+    """Return True if no driver reports a problem, so the job will finish on every replica."""
     return not any(
         json.loads(path.read_text()).get("troubles")
         for path in job_files(cluster, job, "progress.json")
@@ -65,7 +65,7 @@ def has_recovered(cluster, job):
 
 
 @shares_cluster
-def test_a_stream_stays_exact_under_faults_and_records_its_recovery(cluster, files, isolate_h3):
+def test_a_stream_is_counted_exactly_despite_faults(cluster, files, isolate_h3):
     options = ("--rate", "10", "--loop", "--window", "1s", "--name", "clicks", "--json")
     process = start(cluster, "--input", files, *options, command="stream")
     try:
@@ -124,7 +124,7 @@ def test_the_shed_policy_lists_the_files_that_it_dropped(one_host, files):
 def one_trial(monkeypatch):
     """Make `--rate max` run one short trial, at 10 files per second.
 
-    A real search would depend on the machine's speed, so it is tested with a simulated cluster.
+    A real search depends on the machine's speed, so tests/jobs/stream/ tests it by simulation.
     """
     monkeypatch.setattr(max_rate, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10))
     monkeypatch.setattr(max_rate, "TRIAL_SECONDS", 0.5)
@@ -133,7 +133,8 @@ def one_trial(monkeypatch):
 
 @shares_one_host
 @pytest.mark.usefixtures("one_trial")
-def test_rate_max_reports_a_trial_that_kept_up_and_deletes_its_job(one_host, files):
+def test_rate_max_reports_the_rate_of_a_successful_trial(one_host, files):
+    """The job that ran the trial must be deleted afterwards."""
     before = one_host.call("jobs")["jobs"]
     answer = one_host.call("stream", "--input", files, "--rate", "max")
     assert answer["rate"] == 10
@@ -143,7 +144,7 @@ def test_rate_max_reports_a_trial_that_kept_up_and_deletes_its_job(one_host, fil
 
 @shares_one_host
 @pytest.mark.usefixtures("one_trial")
-def test_rate_max_fails_a_trial_in_which_sending_was_blocked(one_host, files):
+def test_a_rate_max_trial_fails_if_sending_is_blocked(one_host, files):
     before = jobs_on_disk(one_host)
     options = ("--rate", "max", "--in-flight", "1")
     with one_host.hold("h1", "before-commit") as held:
@@ -181,7 +182,7 @@ def test_ctrl_c_ends_both_the_stream_and_the_python_program_that_follows_it(one_
 
 
 @shares_one_host
-def test_a_missing_folder_is_not_mistaken_for_a_missing_user(one_host, folder):
+def test_a_missing_folder_named_user_is_not_reported_as_a_missing_account(one_host, folder):
     message = one_host.error("stream", "--watch", f"{folder}/user/new")
     assert f"{folder}/user does not exist" in message
     assert "provision" not in message

@@ -9,7 +9,8 @@ from tests.netns import netns_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("tcpdump")]
 
 
-def test_tls_hides_the_traffic_and_can_be_switched_without_losing_data(tmp_path, folder):
+def test_traffic_is_encrypted_while_tls_is_turned_on(tmp_path, folder):
+    """Turning TLS on or off during a job must not lose any counts."""
     with netns_cluster(
         tmp_path,
         2,

@@ -38,20 +38,20 @@ def outage(cluster, public):
         wait_for_job(cluster, "done")
 
 
-def test_jobs_lists_the_jobs_without_the_hosts_files(cluster):
+def test_fab_jobs_warns_that_it_omits_the_files_of_an_unreachable_host(cluster):
     answer = cluster.call("jobs", code=1)
     assert list(answer["unreachable"]) == ["h3"]
     assert next(job for job in answer["jobs"] if job["name"] == "done")["without"] == ["h3"]
     assert "h3 is unreachable, so its files" in cluster.fab("jobs", code=1).stdout
 
 
-def test_top_and_count_use_another_replica(cluster):
+def test_top_and_count_work_while_one_replica_is_unreachable(cluster):
     answer = cluster.call("top", "--job", "done")
     assert (list(answer["unreachable"]), answer["complete"]) == (["h3"], True)
     assert "h3 is unreachable" in cluster.fab("count", "--words", "two", "--job", "done").stdout
 
 
-def test_status_reports_the_error_and_everything_else(cluster):
+def test_status_shows_the_job_and_processes_even_if_a_replica_is_unreachable(cluster):
     status = cluster.call("status", "--job", "done", code=1)
     assert status["converged"] is False
     assert status["replicas"]["h3"]["reachable"] is False
@@ -61,14 +61,14 @@ def test_status_reports_the_error_and_everything_else(cluster):
     assert states["redis"] == "STOPPED"
 
 
-def test_verify_passes_only_if_the_host_is_excluded(cluster):
+def test_verify_passes_only_if_the_unreachable_host_is_excluded(cluster):
     verdict = cluster.call("verify", "--job", "done", code=2)
     assert verdict["verdict"] == "unknown"
     assert "`fab verify --without h3`" in verdict["reason"]
     assert cluster.call("verify", "--job", "done", "--without", "h3")["verdict"] == "valid"
 
 
-def test_read_repair_does_not_claim_that_the_replicas_differ(cluster):
+def test_read_repair_does_not_report_an_unreachable_replica_as_different(cluster):
     shown = cluster.fab("read-repair", "--check", "--job", "done", code=1).stdout
     assert "h3 is unreachable" in shown
     assert "differ" not in shown
@@ -80,7 +80,7 @@ def test_merging_into_the_unreachable_replica_fails(cluster, outage):
     assert "error" in cluster.call(*merge, "--import", outage, code=2)["targets"]["h3"]
 
 
-def test_a_job_with_manual_repair_needs_read_repair_to_reassign_the_hosts_splits(cluster):
+def test_read_repair_reassigns_the_splits_of_an_unreachable_host_in_manual_mode(cluster):
     assert "`fab read-repair`" in cluster.fab("status", "--job", "stuck", code=1).stdout
     shown = cluster.fab("read-repair", "--job", "stuck", code=1).stdout
     assert "adopt the splits assigned to h3" in shown

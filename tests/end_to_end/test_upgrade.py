@@ -129,7 +129,7 @@ def stopped_during_an_update(old, folder, texts):
         with stopped(pids):
             old.fab("start-job", "--update", "--name", "unfinished", "--no-wait")
             last = stack.enter_context((folder / "last.txt").open())
-            fcntl.fcntl(last, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, would kill us
+            fcntl.fcntl(last, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, kills pytest
             fcntl.fcntl(last, fcntl.F_SETLEASE, fcntl.F_WRLCK)
         poll(lambda: fcntl.fcntl(last, fcntl.F_GETLEASE) != fcntl.F_WRLCK)
         poll(lambda: splits_applied() > before)
@@ -140,7 +140,7 @@ def stopped_during_an_update(old, folder, texts):
 
 
 def queue_more_tweets(old, folder):
-    """Leave two files for the new workers. One ends with an empty row, which old jobs count."""
+    """Queue two files for the upgraded workers. One ends in an empty row, which old jobs count."""
     (folder / "1.csv").write_bytes(TWEETS)
     (folder / "2.csv.gz").write_bytes(gzip.compress(TWEETS + b",\n"))
     old.fab("start-job", "--update", "--name", "tweets", "--no-wait")
@@ -150,45 +150,45 @@ def worker_code(tree):
     return {file.read_bytes() for file in tree.glob("wc/**/*.py")}
 
 
-def test_an_old_fault_is_still_active_and_can_be_healed(upgrade):
+def test_an_old_fault_can_be_healed_after_the_upgrade(upgrade):
     cluster = upgrade.cluster
     assert len(cluster.json("status")["faults"]) == len(HOSTS)
     cluster.fab("restore-worker", "--all")
     assert not cluster.json("status")["faults"]
 
 
-def test_the_unfinished_job_runs_to_completion(upgrade):
+def test_an_unfinished_job_completes_after_the_upgrade(upgrade):
     answer = upgrade.cluster.json("start-job", "--name", "unfinished", "--top", "all")
     upgrade.assert_counted("unfinished", answer)
 
 
-def test_the_finished_job_keeps_its_counts(upgrade):
+def test_a_finished_job_keeps_its_counts_after_the_upgrade(upgrade):
     top = upgrade.cluster.json("top", "--job", "finished", "--limit", "0")
     upgrade.assert_counted("finished", top)
-    # Old versions did not record that the published set is complete, which matters for a miss.
+    # A missing word must count as 0, although old versions did not mark the sorted set as complete.
     answer = upgrade.cluster.json("count", "--job", "finished", "--words", "the no-such-word")
     assert answer["words"] == [["the", count_of(top)["the"]], ["no-such-word", 0]]
 
 
-def test_status_shows_every_old_job(upgrade):
+def test_status_shows_every_job_that_the_old_version_started(upgrade):
     for job in JOBS:
         assert upgrade.cluster.json("status", "--job", job)["job"]["name"] == job
 
 
-def test_the_finished_job_can_be_updated(upgrade):
+def test_a_finished_job_can_be_updated_after_the_upgrade(upgrade):
     (upgrade.inputs / "finished/1.txt").write_text("a completely different text")
     answer = upgrade.cluster.json("start-job", "--update", "--name", "finished", "--top", "all")
     upgrade.assert_counted("finished", answer)
 
 
-def test_the_failed_split_is_remembered_and_can_be_fixed(upgrade):
+def test_a_failed_split_can_be_fixed_after_the_upgrade(upgrade):
     assert b"0.txt" in b" ".join(admin(upgrade.cluster, "h1").hvals(JobKeys("failed").dead))
     (upgrade.inputs / "failed/0.txt").write_text("valid UTF-8")
     answer = upgrade.cluster.json("start-job", "--update", "--name", "failed", "--top", "all")
     upgrade.assert_counted("failed", answer)
 
 
-def test_the_csv_job_keeps_its_original_rules(upgrade):
+def test_a_csv_job_keeps_its_original_parsing_rules_after_the_upgrade(upgrade):
     cluster, words = upgrade.cluster, csv_truth.words(TWEETS)
     skips_empty_rows = (upgrade.old_tree / "wc/text/csv_empty_rows.py").exists()
     empty_row = [] if skips_empty_rows else ["nan"]
@@ -209,7 +209,7 @@ def test_one_run_of_provision_installs_the_new_version_completely(upgrade):
 
 
 def test_destroy_removes_everything_that_the_old_version_created(upgrade):
-    """This destroys the shared cluster, so it must be the last test."""
+    """This test destroys the shared cluster, so it must run last."""
     cluster = upgrade.cluster
     cluster.fab("destroy", "--yes")
     assert not namespaces.of_cluster(cluster.name)

@@ -20,7 +20,7 @@ TABLES = {
     "repair": {"interval_seconds": 0},
 }
 UNTIL_HEALED = ("--for", "3600")
-#: Long enough to outlast an upgrade. If it does not, the test checks less but still passes.
+#: A duration for faults that expire after the upgrade. If they expire sooner, the test checks less.
 EXPIRING = ("--for", "20")
 
 
@@ -54,7 +54,7 @@ def test_old_faults_can_be_healed_before_and_after_the_upgrade(tmp_path):
 
         # Replace an old fault with a new one, whose record the old timers have to tolerate.
         new.fab("slow-worker", "--cpu", "40", "--unmeasured", *UNTIL_HEALED)
-        # `provision` has healed the stop, and the old timers heal the two faults that expire.
+        # `provision` has healed the `stop` fault, and the old timers heal the two expiring faults.
         poll(lambda: h2_worker.sound and len(records(new)) == 4)
         poll(lambda: new.all_run("h1"))
         new.fab("heal", "--only", partition)

@@ -74,7 +74,7 @@ def test_half_finished_jobs_survive_an_upgrade(folder, tmp_path):
         interrupt("map", "map-map", 1)
         interrupt("reduce", "reduce", 2)
         poll(lambda: old.all_run("h1"))
-        for worker in ("worker-0", "worker-1", "worker-2"):  # or `provision` waits for their tasks
+        for worker in ("worker-0", "worker-1", "worker-2"):  # `provision` waits for busy workers
             old.fab("kill", "--process", worker, "--for", "3600")
         interrupt("bundled", "bundled-map", 0)
 

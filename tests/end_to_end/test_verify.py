@@ -57,7 +57,7 @@ def find_split(cluster, client, word):
     )
 
 
-def test_wrong_and_invented_published_counts_are_listed(cluster, h2):
+def test_verify_lists_wrong_counts_and_extra_words_in_the_sorted_set(cluster, h2):
     with restored(h2, KEYS.counts):
         h2.zadd(KEYS.counts, {"the": 5, "unicorn": 7})
         shown = cluster.fab(*VERIFY, code=1).stdout
@@ -67,7 +67,7 @@ def test_wrong_and_invented_published_counts_are_listed(cluster, h2):
     assert "h2 (published): expected 0 for 'unicorn', found 7" in shown
 
 
-def test_a_wrong_number_of_distinct_words_is_detected(cluster, h2):
+def test_verify_detects_a_wrong_number_of_distinct_words(cluster, h2):
     with restored(h2, KEYS.extent):
         h2.hincrby(KEYS.extent, "distinct", 1)
         verdict = cluster.call(*VERIFY, code=1)
@@ -75,7 +75,7 @@ def test_a_wrong_number_of_distinct_words_is_detected(cluster, h2):
     assert verdict["differences"] == [["h2", "extent", "distinct", 6, 7]]
 
 
-def test_a_wrong_count_in_one_split_is_detected(cluster, h2):
+def test_verify_detects_a_wrong_count_in_one_split(cluster, h2):
     key, field, packed = find_split(cluster, h2, b"dog")
     with restored(h2, key):
         h2.hset(key, field, delta.pack(dict(delta.unpack(packed)) | {"dog": 5}))
@@ -105,7 +105,7 @@ def test_a_corrupt_split_makes_the_verdict_unknown(cluster, h2):
     ids=["edited", "touched", "deleted"],
 )
 def test_a_changed_input_file_makes_the_verdict_unknown(cluster, inputs, change, reason):
-    """The verdict is not "invalid", because the counts may have been right at the time."""
+    """The verdict is not "invalid", because the counts may have been right before the change."""
     path = inputs / "dog.txt"
     text, original = path.read_text(), path.stat()
     change(path)

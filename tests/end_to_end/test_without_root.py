@@ -20,8 +20,8 @@ from tests.netns import CHECKOUT, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-#: Runs the script $1 as the user $0. The checkout's parent directories may be private, so they are
-#: replaced by empty ones, which lets the user read the virtual environment at its usual path.
+#: A wrapper that runs the script $1 as the user $0. The checkout's parent directories may be
+#: private, so it replaces them with empty ones. The user can then read the virtual environment.
 RUN_AS_USER = f"""
 set -e
 mount --bind {CHECKOUT} /mnt
@@ -31,9 +31,9 @@ mount --move /mnt {CHECKOUT}
 index_settings=$(env | grep -oE '^(PIP|SSL|REQUESTS)_[A-Z_]+' | paste -sd,)
 exec "${{@:2}}" su -w "$index_settings" - "$0" -c "$1"
 """
-#: A command prefix. The kernel refuses to create user namespaces inside a chroot.
+#: A prefix that runs a command in a chroot, where the kernel refuses to create user namespaces.
 IN_CHROOT = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
-#: The clone's directory has a non-ASCII name, and the user has no locale.
+#: The name of the clone's directory. It tests non-ASCII paths for a user who has no locale.
 CLONE = "répertoire"
 SMALL_CLUSTER = """
 [cluster]
@@ -46,7 +46,7 @@ per_host = 1
 [repair]
 interval_seconds = 0
 """
-#: A cluster whose program prints its user and host name, and listens on a privileged port.
+#: An inventory whose program prints its user and host name, and listens on a privileged port.
 WHO = """
 [cluster]
 name = "who"
@@ -100,7 +100,7 @@ def copy_caches(home):
     if sys.pycache_prefix:
         for library in (sysconfig.get_path("stdlib"), sys.prefix):
             copy(f"{sys.pycache_prefix}{library}", Path(f"{home}/.bytecode{library}"))
-        # Python also sees the environment through the link in the clone.
+        # Python also imports through the clone's .venv link, so that path needs bytecode too.
         (clone := Path(f"{home}/.bytecode{home}/{CLONE}")).mkdir(parents=True)
         (clone / ".venv").symlink_to(f"{home}/.bytecode{sys.prefix}")
 
@@ -154,7 +154,7 @@ def test_the_readme_commands_work_without_root(student):
     assert "valid: sample-1" in printed
     assert "runs/sample-1-" in printed
 
-    # Faults and commands that the README does not demonstrate.
+    # Try some faults and commands that the README does not demonstrate.
     student.run(".venv/bin/fab kill-worker --host h3 kill-redis --host h1 wait-ready")
     assert "198.18.0.1/24" in student.run(".venv/bin/fab exec --host h1 'ip address'")
     assert "round-trip" in student.run(".venv/bin/fab partition --delay 50ms --for 10m")
@@ -191,7 +191,7 @@ def test_grading_requires_root(student):
     assert "\nsudo " in printed
 
 
-def test_forcing_namespaces_where_they_are_blocked_suggests_alternatives(student):
+def test_the_error_suggests_alternatives_if_required_namespaces_are_blocked(student):
     inventory = 'sed \'/^connection/s/"auto"/"netns"/\' inventory.toml >own.toml'
     status = f"{inventory}; .venv/bin/fab status --inventory own.toml"
     printed = student.run(status, code=2, prefix=IN_CHROOT)
@@ -200,7 +200,7 @@ def test_forcing_namespaces_where_they_are_blocked_suggests_alternatives(student
     assert "\nsudo " in printed
 
 
-def test_hosts_are_plain_processes_where_namespaces_are_blocked(student):
+def test_hosts_run_as_plain_processes_if_namespaces_are_blocked(student):
     (student.home / CLONE / "small.toml").write_text(SMALL_CLUSTER)
     small = "export FAULTLINE_INVENTORY=small.toml;"
     slow = ".venv/bin/fab slow-worker --cpu 50 --unmeasured restore-worker"
@@ -218,7 +218,7 @@ def test_hosts_are_plain_processes_where_namespaces_are_blocked(student):
 
 @pytest.mark.needs("postgresql")
 def test_the_postgres_example_finds_stale_reads_without_root(student):
-    """This is the hardest case: the client library is written in C, and PostgreSQL refuses root."""
+    """This example is the hardest: its client uses C, and PostgreSQL refuses to run as root."""
     script = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
     printed = student.run(script, code=1)
     assert re.search(r"\ninvalid: .* not linearizable", printed), printed

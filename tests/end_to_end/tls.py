@@ -18,7 +18,7 @@ def on_h1(cluster, *command):
 
 @contextmanager
 def eavesdrop(cluster):
-    """Capture h1's packets. Yields a set that lists the readable secrets once the block ends."""
+    """Capture h1's packets. After the block, the yielded set names the secrets sent unencrypted."""
     path, seen = cluster.path.with_suffix(".pcap"), set()
     command = on_h1(cluster, "tcpdump", "-ni", "any", "--immediate-mode", "-B", "65536", "-Uw-")
     with (
@@ -65,7 +65,7 @@ def count_once(cluster, folder, job):
 def switch_during_a_job(cluster, folder, tls):
     """Turn TLS on or off while `fab start-job` is waiting for a job, and check the job's result."""
     job = "on" if tls else "off"
-    cluster.fab("stop", "--process=worker-0", "--all", "--for=600")  # `provision` starts them again
+    cluster.fab("stop", "--process=worker-0", "--all", "--for=600")  # `provision` restarts workers
     running = start(cluster, "--input", str(write_input(folder, job)), "--name", job, "--json")
     poll(lambda: len(job_files(cluster, job, "spec.json")) == len(cluster.inventory.origins))
     set_tls(cluster, tls)

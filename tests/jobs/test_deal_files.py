@@ -31,9 +31,7 @@ def rows(sizes: list[int]) -> list[Row]:
 
 
 @given(size_lists, origin_names)
-def test_each_file_goes_to_exactly_one_host_and_the_order_is_kept(
-    sizes: list[int], origins: list[str]
-) -> None:
+def test_each_file_is_assigned_to_exactly_one_host(sizes: list[int], origins: list[str]) -> None:
     shares = assign_files(rows(sizes), origins)
     assert list(shares) == origins
     assert sorted(row for share in shares.values() for row in share) == rows(sizes)
@@ -41,7 +39,7 @@ def test_each_file_goes_to_exactly_one_host_and_the_order_is_kept(
 
 
 @given(st.lists(st.integers(0, 1000), min_size=1, max_size=6), st.integers(1, 3))
-def test_the_largest_share_is_close_to_optimal(sizes: list[int], count: int) -> None:
+def test_the_load_on_the_busiest_host_is_close_to_optimal(sizes: list[int], count: int) -> None:
     """Check Graham's bound for longest-first scheduling against a brute-force search."""
     origins = [f"h{i}" for i in range(count)]
     most = max(
@@ -57,7 +55,7 @@ def test_the_largest_share_is_close_to_optimal(sizes: list[int], count: int) -> 
     assert 3 * count * most <= (4 * count - 1) * best
 
 
-def test_empty_files_are_spread_evenly() -> None:
+def test_empty_files_are_spread_evenly_across_the_hosts() -> None:
     shares = assign_files(rows([0] * 9), ["h1", "h2", "h3"])
     assert [len(share) for share in shares.values()] == [3, 3, 3]
 

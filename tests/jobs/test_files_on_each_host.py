@@ -1,4 +1,4 @@
-"""Jobs on SSH hosts that have different files never skip or repeat any of them silently."""
+"""When SSH hosts have different files, a job never silently skips a file or counts it twice."""
 
 from __future__ import annotations
 
@@ -75,20 +75,20 @@ def test_a_job_can_start_if_the_other_host_has_no_matching_files(single, disk):
     assert single.call("start-job", "--input", glob, "--no-wait")["attached"] is False
 
 
-def test_identical_copies_count_once_but_an_update_refuses_a_new_file(cluster, single, disk):
+def test_a_file_is_counted_once_if_both_hosts_have_identical_copies(cluster, single, disk):
     glob = write(disk, "copies/a", h1="one", h2="one")
     done = single.fab("start-job", "--input", glob, "--name", "copies", "--json")
     assert "count once" in done.stderr
     assert json.loads(done.stdout)["words"] == [["one", 1]]
 
-    # The job still only uses h1, even after the inventory has switched to "crdt".
+    # The job keeps using only h1 under a "crdt" inventory, so an update refuses a new file on h2.
     write(disk, "copies/b", h2="two")
     message = cluster.error("start-job", "--update", "--name", "copies")
     assert "copies/b on h2 is not on h1" in message
     assert "Start a new job" in message
 
 
-def test_shared_files_are_compared_on_the_hosts_that_respond(single, disk):
+def test_shared_files_are_compared_only_on_reachable_hosts(single, disk):
     start_job = ("start-job", "--input", write(disk, "shared/a", h1="one", h2="two"))
     shared = single.edited_copy(lambda document: document.update(job={"shared_files": True}))
     assert "shared/a on h2 differs" in shared.error(*start_job)
@@ -100,7 +100,7 @@ def test_shared_files_are_compared_on_the_hosts_that_respond(single, disk):
     assert "Cannot tell whether h2 has files" in unshared.error(*start_job)
 
 
-def test_a_url_is_counted_once(cluster):
+def test_a_url_is_counted_once_rather_than_once_per_host(cluster):
     sshd = cluster.path.with_name("h1.pid").read_text().strip()
     with inside(Path(f"/proc/{sshd}/ns/net")):
         server = ThreadingHTTPServer(("198.18.0.1", 8000), Handler)
@@ -123,7 +123,9 @@ def without_h2(cluster):
     [("missing", {"h2": "two"}), ("different", {"h1": "one", "h2": "two"})],
     ids=["h1 has no such file", "h1 has a different file"],
 )
-def test_verify_explains_that_a_removed_hosts_files_are_gone(cluster, without_h2, disk, job, texts):
+def test_verify_explains_that_files_on_a_removed_host_cannot_be_recounted(
+    cluster, without_h2, disk, job, texts
+):
     cluster.call("start-job", "--input", write(disk, f"{job}/a", **texts), "--name", job)
     reason = without_h2.call("verify", "--job", job, code=2)["reason"]
     assert "files on h2 cannot be recounted" in reason

@@ -13,7 +13,7 @@ from provision.reporting.result import Listener
 
 
 @pytest.mark.parametrize("last", [{"digest": "end"}, {}], ids=["current host", "older host"])
-def test_stale_counts_are_skipped_with_a_single_warning(
+def test_start_job_warns_once_and_retries_while_the_counts_are_stale(
     monkeypatch: pytest.MonkeyPatch, last: dict[str, str]
 ) -> None:
     # The replica is empty at first, then half restored, then complete. Older hosts send no digest.
@@ -28,7 +28,7 @@ def test_stale_counts_are_skipped_with_a_single_warning(
     assert "h1 to republish" in warning
 
 
-def test_a_host_that_was_unreachable_when_the_job_finished_is_asked_last() -> None:
+def test_a_host_is_queried_last_if_it_was_unreachable_when_the_job_finished() -> None:
     cluster: Any = SimpleNamespace(
         inventory=SimpleNamespace(replicas=[SimpleNamespace(name=name) for name in ("h1", "h2")]),
         first=lambda _, hosts: {"host": hosts[0].name, "words": []},

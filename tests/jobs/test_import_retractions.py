@@ -14,7 +14,9 @@ from wc.backends.redis.keys import JobKeys
 pytestmark = pytest.mark.cluster
 
 
-def test_an_import_uses_the_archives_of_other_hosts(stepped, controller, tmp_path, monkeypatch):
+def test_importing_retractions_uses_the_archives_of_other_hosts(
+    stepped, controller, tmp_path, monkeypatch
+):
     """After compaction, only the archive on a split's own host has the counts to subtract."""
     keys, path = JobKeys("job"), tmp_path / "state.sqlite"
     clients = {node.name: stepped.client(node.name) for node in stepped.nodes}

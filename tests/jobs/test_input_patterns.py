@@ -33,7 +33,7 @@ def test_braces_are_expanded_and_duplicates_removed(typed: list[str], expected: 
 def test_wildcards_in_the_working_or_home_directory_are_literal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    # Read as a glob, the name of the working and home directory would match lab2.
+    # `here` is both the working and the home directory. As a glob, its name would match lab2.
     here = tmp_path / name
     for path in (
         "lab2/a1",
@@ -56,7 +56,8 @@ def test_wildcards_in_the_working_or_home_directory_are_literal(
     ]:
         [file] = expand_all(joined([typed]).split("\n"), Reading())
         assert expected.samefile(file.path.removeprefix("file://")), typed
-    # Older versions did not escape the directory. Such a job is the same unless it matched lab2.
+    # Older versions stored the directory unescaped. An exact file name is the same input in
+    # both forms. A glob is not, if its unescaped form would match files in lab2.
     assert is_same(f"{here}/a[1]", joined(["a[1]"]))
     assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 

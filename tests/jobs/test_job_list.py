@@ -3,5 +3,5 @@
 from faultline.jobs.state.job_list import Listing, require_state
 
 
-def test_a_job_that_no_replica_lists_yet_can_be_cancelled() -> None:
+def test_a_job_can_be_cancelled_before_any_replica_lists_it() -> None:
     require_state(Listing([], {}, {}), "new", running=True)

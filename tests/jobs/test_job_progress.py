@@ -18,7 +18,7 @@ DONE = {"phase": "done", "outcome": {"complete": True, "away": [], "dead": {}}}
 
 
 class Hosts:
-    """A fake cluster in which each host sends one update. Hosts without one are unreachable."""
+    """A fake cluster. Each host in ``updates`` sends one update, and the rest are unreachable."""
 
     def __init__(self, updates: dict[str, dict[str, Any]]) -> None:
         self._updates = updates
@@ -33,7 +33,7 @@ class Hosts:
         yield self._updates[host.name]
 
 
-def test_a_host_that_fails_after_the_job_finished_is_reported_as_lost(
+def test_a_host_is_reported_as_lost_if_it_fails_after_the_job_finished(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(job_progress, "LAST_SECONDS", 0.2)
@@ -43,7 +43,7 @@ def test_a_host_that_fails_after_the_job_finished_is_reported_as_lost(
     assert progress.away == progress.lost_contact == ["h3"]
 
 
-def test_a_host_is_not_waited_for_if_the_job_finished_without_it() -> None:
+def test_a_host_is_not_reported_as_lost_if_the_job_finished_without_it() -> None:
     away = {"phase": "done", "outcome": DONE["outcome"] | {"away": ["h3"]}}
     hosts: Any = Hosts({"h1": away, "h2": away})
     progress = job_progress.follow(hosts, SPEC, lambda _: None)

@@ -103,7 +103,7 @@ def test_the_progress_line_names_unreachable_hosts() -> None:
     assert progress_bar.line(progress).endswith("h1 is unreachable: timed out")
 
 
-def test_an_error_with_several_lines_is_shown_on_one_line() -> None:
+def test_a_multiline_error_is_shown_on_one_line() -> None:
     progress = Progress({"h1": update("unreachable", error="no banner\nconnection closed")})
     assert progress_bar.line(progress).endswith("no banner; connection closed")
 
@@ -123,7 +123,7 @@ def outcome(**changes: Any) -> dict[str, Any]:
 SPEC = JobSpec("books", "/in/*", "whitespace", "strict", 1, 1, ("h1",), True, 100.0)
 
 
-def test_summary_of_a_complete_job() -> None:
+def test_the_summary_of_a_complete_job_is_one_line() -> None:
     progress = Progress(
         {
             "h1": update("done", outcome=outcome()),
@@ -135,7 +135,7 @@ def test_summary_of_a_complete_job() -> None:
     ]
 
 
-def test_summary_of_a_job_that_took_long_to_publish() -> None:
+def test_the_summary_shows_the_counting_time_if_publishing_was_slow() -> None:
     ends = {"h1": outcome(counted=101.0), "h2": outcome(counted=102.0, ended=106.0)}
     progress = Progress({name: update("done", outcome=found) for name, found in ends.items()})
     assert summary_lines(SPEC, progress) == [
@@ -145,7 +145,7 @@ def test_summary_of_a_job_that_took_long_to_publish() -> None:
 
 
 def republished(first: dict[str, Any], **changes: Any) -> dict[str, Any]:
-    """An update from a host that finished the job again at 9,000 s, after the ``first`` time."""
+    """Return an update from a host that republished at 9,000 s. ``first`` has its earlier times."""
     return update("done", outcome=outcome(counted=8999.0, ended=9000.0, first=first, **changes))
 
 
@@ -182,7 +182,9 @@ def test_a_revised_job_reports_the_duration_of_its_last_update() -> None:
 
 
 @pytest.mark.parametrize(("words", "more"), [(2000, []), (100, ["top 100 "])])
-def test_summary_of_a_job_says_how_many_words_are_published(words: int, more: list[str]) -> None:
+def test_the_summary_says_how_many_words_are_published_if_some_are_not(
+    words: int, more: list[str]
+) -> None:
     ended = outcome(published={"words": words, "distinct": 2000, "limit": words})
     lines = summary_lines(SPEC, Progress({"h1": update("done", outcome=ended)}))
     assert len(lines) == 1 + len(more)
@@ -299,7 +301,7 @@ def test_an_unknown_verdict_gives_the_reason() -> None:
     assert line.endswith("h2: gone")
 
 
-def test_the_table_ignores_markup_escapes_control_codes_and_shortens_long_words() -> None:
+def test_the_word_table_safely_shows_markup_control_codes_and_long_words() -> None:
     out = StringIO()
     Console(file=out, width=100).print(word_table([("[red]", 3), ("a\x1b[2J", 2), ("x" * 999, 1)]))
     text = out.getvalue()

@@ -18,12 +18,12 @@ from wc.cli.file_commands import ANSWERS
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 
-#: "peers" is also a key in the request, so a host with that name could confuse the parser.
+#: Host names. "peers" is also a key in the JSON request, so it could confuse the parser.
 HOSTS = ("h1", "peers", "h3")
 
 
 @pytest.mark.parametrize("shared", [True, False])
-def test_a_host_stores_the_other_hosts_file_lists_only_if_files_are_shared(
+def test_a_host_stores_the_file_lists_of_its_peers_only_if_files_are_shared(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
 ) -> None:
     # The file names contain pieces of JSON that resemble the request itself.
@@ -58,7 +58,7 @@ def test_batches_are_smaller_when_files_share_splits(files: int, batch: int) -> 
     assert specifying.specify(inventory, request, shares).batch == batch
 
 
-def test_no_other_host_is_prepared_while_an_unreachable_host_may_have_the_job(
+def test_submission_stops_if_an_unreachable_host_may_already_have_the_job(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """h1 may already have started a job with this name, which must not be overwritten."""
@@ -89,7 +89,7 @@ def test_no_other_host_is_prepared_while_an_unreachable_host_may_have_the_job(
         ("netns", "auto", 1100, True),
     ],
 )
-def test_counts_are_compressed_when_bandwidth_or_memory_matters(
+def test_counts_are_compressed_if_the_input_is_large_for_the_network_or_memory(
     connection, max_memory, megabytes, compressed
 ):
     inventory = SimpleNamespace(

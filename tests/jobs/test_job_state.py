@@ -110,7 +110,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             "incomplete",
             [],
         ),
-        # A stream that dropped files.
+        # The job is a stream that shed some of its files.
         (answer(outcome={"shed": 3}), answer(), "incomplete", []),
         # An update was interrupted after it had started on h1 only.
         (
@@ -121,7 +121,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
         ),
     ],
 )  # fmt: skip
-def test_the_state_and_the_reasons_for_waiting(
+def test_host_responses_determine_the_job_state_and_the_reasons_for_waiting(
     h1: Any, h2: Any, state: str, waits_for: list[str]
 ) -> None:
     found = job_state("books", {"h1": h1, "h2": h2})
@@ -130,7 +130,7 @@ def test_the_state_and_the_reasons_for_waiting(
     assert found.complete is (state == "complete")
 
 
-def test_with_manual_repair_differing_replicas_wait_for_read_repair() -> None:
+def test_a_job_with_manual_repair_waits_for_read_repair_if_replicas_differ() -> None:
     h1, h2 = answer(manual_repair=True), answer(manual_repair=True, digest="other")
     found = job_state("books", {"h1": h1, "h2": h2})
     assert found.needs_repair
@@ -144,7 +144,7 @@ def test_retracted_splits_are_left_out_of_the_totals() -> None:
     found = job_state("books", {"h1": answer(h1=h1, h2=origin(0, 0, revision=1))})
     assert found is not None
     assert (found.state, found.applied, found.total) == ("complete", 3, 3)
-    # The totals are the same if the split had been counted, and h2 lacks its retraction.
+    # The totals do not change if the retracted split was counted and h2 lacks the retraction.
     applied = h1 | {"applied": 4, "retracted_unapplied": 0}
     late = applied | {"retracted": 0}
     states = {
@@ -176,7 +176,7 @@ def test_an_unknown_job_has_no_state() -> None:
     assert job_state("other", {"h1": answer()}) is None
 
 
-def test_a_problem_that_several_hosts_report_is_listed_once() -> None:
+def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
     troubles = {"replica h1": "OOM", "replica h2": "WRONGTYPE", "h1/worker-0": "1 of 2 replicas"}
     troubles["origin h3"] = troubles["replica h3"] = "away"
     counting = answer(published=False, ended=False, h1=origin(4, 3), troubles=troubles)
@@ -195,7 +195,7 @@ def test_a_problem_that_several_hosts_report_is_listed_once() -> None:
     assert ended.waits_for == ()
 
 
-def test_a_problem_that_only_other_hosts_see_names_those_hosts() -> None:
+def test_a_problem_lists_its_observers_unless_the_affected_host_reports_it() -> None:
     """h3 is cut off and reports nothing, whereas h2 knows that its Redis is out of memory."""
     merged = merge_wait_reasons(
         {

@@ -31,7 +31,7 @@ def written(file_format, pairs):
 
 @pytest.mark.parametrize("new_tally", [kernel.new_tally, python_kernel.Tally])
 @pytest.mark.parametrize("limit", [0, 1, 5000, 10**6])
-def test_groups_are_in_the_same_order_as_top(new_tally, limit):
+def test_tally_groups_lists_words_in_the_same_order_as_tally_top(new_tally, limit):
     # These words have many ties and long common prefixes, and some differ only in trailing NULs.
     urls = [f"https://example.com/{number * number % 30011}" for number in range(16000)]
     tally = new_tally()
@@ -69,7 +69,7 @@ def test_a_long_table_has_one_line_per_word():
     assert len(lines) == 2003
 
 
-def test_replicas_that_differ_are_shown_side_by_side():
+def test_the_counts_of_differing_replicas_are_shown_side_by_side():
     counts = {"h1": {"a": 2, "b": 2, "c": 0}, "h2": {"a": 1000, "b": 1, "c": 1}}
     replicas = {host: {"applied": 3, "words": list(one.items())} for host, one in counts.items()}
     assert list(each_replica.lines(replicas))[2:] == [
@@ -93,7 +93,7 @@ def test_a_truncated_stream_is_an_error_even_with_exit_code_0(hosts, monkeypatch
         ask_top(hosts, "job", 0, hosts.inventory.hosts)
 
 
-def test_an_older_host_still_lists_all_words(hosts, monkeypatch):
+def test_top_lists_all_words_even_if_the_host_lacks_the_groups_option(hosts, monkeypatch):
     def refuse(*_):
         raise CommandFailed("h1", ShellResult("top", 2, "", "unrecognized arguments: --groups"))
 

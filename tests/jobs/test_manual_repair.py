@@ -15,7 +15,7 @@ from wc.replication.bases.delta_archive import Archive
 
 pytestmark = pytest.mark.cluster
 
-#: In simulated seconds. This is more than enough for a job with automatic repair to recover.
+#: A wait, in simulated seconds, that is more than enough for automatic repair to recover a job.
 LONG_WAIT = 12
 
 
@@ -63,7 +63,9 @@ def test_splits_are_recounted_if_their_only_copy_is_lost(stepped, controller, ex
     assert stepped.counts("job") == [expected] * 3
 
 
-def test_a_lost_hosts_splits_are_adopted_only_after_read_repair(stepped, controller, expected):
+def test_the_splits_of_a_lost_host_are_adopted_only_after_read_repair(
+    stepped, controller, expected
+):
     stepped.node("h3").kill_redis()
     stepped.run(LONG_WAIT, tick=1.0)
     waiting = state(controller)
@@ -80,7 +82,7 @@ def test_a_lost_hosts_splits_are_adopted_only_after_read_repair(stepped, control
 
 
 def test_a_stream_is_not_compacted_while_a_replica_is_unreachable(stepped, tmp_path):
-    """Read repair will need the counts of the individual splits to update that replica."""
+    """Read repair will need the counts of individual splits to update the unreachable replica."""
     write_files(tmp_path / "in", files=3, repeat=3)
     stream = Stream(Schedule(stepped.now(), seconds=600.0, rate=3.0, loop=True))
     stepped.submit("job", f"{tmp_path}/in/*.txt", stream=stream, manual_repair=True)

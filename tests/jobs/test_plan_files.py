@@ -21,7 +21,7 @@ INVENTORY = load(CHECKOUT / "inventory.toml")
 
 
 def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    # h1 keeps planning until three messages have appeared. h2 is too old to report its progress.
+    # h1 keeps planning until three messages appear. h2 runs a version that cannot report progress.
     for name in ("FIRST_SECONDS", "REPORT_SECONDS"):
         monkeypatch.setattr(plan_files, name, 0.0)
     seen = itertools.chain([None, 1000, 2000], itertools.repeat(None))
@@ -57,7 +57,7 @@ def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> 
     ]
 
 
-def test_a_disabled_garbage_collector_stays_disabled() -> None:
+def test_planning_does_not_enable_a_disabled_garbage_collector() -> None:
     cluster = SimpleNamespace(first=lambda *_: {"host": "h1", "files": []})
     cluster.inventory = INVENTORY
     gc.disable()

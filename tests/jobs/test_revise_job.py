@@ -50,7 +50,7 @@ def retract(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> re
     return revisions.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
 
 
-def test_the_counts_may_come_from_the_archives_of_different_hosts(
+def test_a_retraction_can_combine_the_archives_of_several_hosts(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     hosts = Hosts({"h2": [2], "h3": [1]})
@@ -69,7 +69,7 @@ def test_a_retraction_is_refused_if_a_split_is_in_no_archive(
     assert "activate" not in hosts.asked
 
 
-def test_a_retraction_is_refused_if_the_job_has_no_counts_per_split(
+def test_a_retraction_is_refused_if_the_job_does_not_store_per_split_counts(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     hosts = Hosts({"h2": [2], "h3": [1]})

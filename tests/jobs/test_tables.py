@@ -14,7 +14,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_long_faults_wrap_within_their_column(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_fault_descriptions_wrap_within_their_column(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     faults = ["set to crash once at between-commits", "stopped by SIGSTOP"]
     worker: Any = dict.fromkeys(("splits", "speed", "cpu", "memory"))
@@ -27,6 +27,6 @@ def test_long_faults_wrap_within_their_column(monkeypatch: pytest.MonkeyPatch) -
     assert len(workers.lines([worker], io.StringIO())) == 2
 
 
-def test_a_job_without_words_prints_no_table() -> None:
+def test_a_message_replaces_the_table_if_the_job_has_no_words() -> None:
     (message,) = top_words.table([])
     assert "No words" in str(message)

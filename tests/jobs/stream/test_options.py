@@ -11,7 +11,7 @@ from provision.reporting.exit_codes import UsageError
 from wc.jobs.manifests.schedule import Schedule
 
 
-def test_rate_and_ramp_become_a_schedule() -> None:
+def test_the_rate_and_ramp_options_are_parsed_into_a_schedule() -> None:
     steady = stream_options(rate="20", loop=True).schedule
     assert (steady.rate, steady.seconds) == (20, 600)
     ramp = stream_options(ramp="20:200:1m", window="10s", policy="shed")
@@ -42,7 +42,7 @@ def test_a_poisson_schedule_gets_a_random_seed_unless_one_is_given() -> None:
         ({"rate": "fast"}, "--rate must be 'max' or a number between 0.001 and 1000000"),
     ],
 )
-def test_invalid_options_are_refused(typed: dict[str, Any], reason: str) -> None:
+def test_invalid_stream_options_are_refused(typed: dict[str, Any], reason: str) -> None:
     with pytest.raises(UsageError) as refused:
         stream_options(**typed)
     assert reason in str(refused.value)

@@ -39,7 +39,7 @@ def test_a_missing_folder_is_refused_before_the_stream_is_submitted() -> None:
         starting.start(cluster, request(watch="/new"))
 
 
-def test_a_taken_name_is_refused_with_the_command_that_frees_it(
+def test_the_error_suggests_delete_job_if_the_stream_name_is_taken(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The existing job is stored as clicks.2, because a deleted job had the same name."""
@@ -50,7 +50,7 @@ def test_a_taken_name_is_refused_with_the_command_that_frees_it(
 
 
 @pytest.mark.parametrize("files", [1, 2, 3, 7])
-def test_hosts_without_files_do_not_lower_the_rate(files: int) -> None:
+def test_a_stream_keeps_its_full_rate_if_some_hosts_have_no_files(files: int) -> None:
     shares = {host: range(files)[index::3] for index, host in enumerate(sorted(HOSTS))}
     schedule = starting.at_full_rate(Stream(Schedule(0.0, 10.0, 50.0, loop=True)), shares).schedule
     sent = sum(

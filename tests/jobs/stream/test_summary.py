@@ -69,14 +69,14 @@ def test_the_sending_time_is_not_rounded_up_to_the_next_sample(seconds: float) -
     assert summary.seconds_due(spec, rows) == pytest.approx(6.0)
 
 
-def test_a_stream_without_measurements_still_has_a_summary() -> None:
+def test_a_stream_has_a_summary_even_if_nothing_was_measured() -> None:
     rows = {"h1": rows_since([], 0.0)}
     found = summary.figures(SPEC, Progress(), RunData(0.0, rows, {}, {}))
     assert (found["files"], found["rate"], found["latency"]["p99_ms"]) == (0, 0.0, None)
     assert "latency p50 -" in summary.lines("clicks", found, Progress())[1]
 
 
-def test_the_live_view_is_readable_at_80_columns() -> None:
+def test_the_live_view_fits_in_80_columns() -> None:
     view, rows = StreamView(SPEC), streams.stream()
     for second in (59, 60):
         origins = {host: {"sample": found[second]} for host, found in rows.items()}
@@ -96,7 +96,7 @@ def test_the_live_view_is_readable_at_80_columns() -> None:
     ]
 
 
-def test_without_a_terminal_progress_is_printed_one_line_at_a_time(monkeypatch) -> None:
+def test_progress_is_printed_line_by_line_if_the_output_is_not_a_terminal(monkeypatch) -> None:
     monkeypatch.setattr("faultline.jobs.stream.view.LINE_SECONDS", 0.0)
     out, rows = io.StringIO(), streams.stream()["h1"]
     with reporter(None, SPEC, out) as report:
