@@ -1,8 +1,8 @@
 """A fake cgroup v2 file system, for machines that only have cgroup v1.
 
-It enforces the kernel's rules about order: a parent must enable a controller before its children
-use it, only leaf groups may contain processes, and children are removed first. It does not limit
-CPU time.
+It enforces the kernel's rules: a parent must enable a controller before its children can use it,
+only leaf groups may contain processes, and children must be removed before their parent. It does
+not limit CPU time.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from tests.machine import require_root, skip
 from tests.netns import poll, unique_name
 
 CHECKOUT = Path(__file__).parents[2]
-#: Runs a command with read-only cgroups, as in a container.
+#: A shell script that runs a command with read-only cgroups, as in a container.
 READ_ONLY = """
 awk '$3 ~ /^cgroup/ { print $2 }' /proc/self/mounts | xargs -n 1 mount -o remount,ro,bind
 exec "$@"
@@ -70,8 +70,8 @@ def run(tree: Hierarchy, *arguments: str, code: int = 0) -> str:
 def limited_to(tree: Hierarchy, group: str, most: float, seconds: float = 0.5) -> Measurement:
     """Wait until the group is being throttled to at most `most` percent, and return that reading.
 
-    On a busy machine, the limiter can be late and make up for it afterwards, or the group can get
-    too little CPU time to reach its limit.
+    On a busy machine, a single reading is unreliable: the limiter can run late, or the group can
+    get too little CPU time to reach its limit.
     """
     readings: list[Measurement] = []
 
@@ -123,7 +123,7 @@ def test_a_group_can_be_named_after_a_control_file(
 def test_a_delayed_reading_does_not_inflate_the_measured_share(
     tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The probe's closing reading of the CPU time is delayed by twice the length of the probe."""
+    """Each probe lasts 0.25 s, and its final reading of the CPU time is delayed by 0.5 s."""
     group, used = f"{cluster}/h1/worker-0", probe_module._cpu_seconds
     late = cycle((0.0, 0.0, 0.5, 0.0))
     monkeypatch.setattr(
@@ -162,7 +162,9 @@ def test_exec_joins_the_group_and_drops_root_before_running_the_command(
     poll(lambda: not tree.pids(group))
 
 
-def test_a_limit_outlives_the_processes_in_its_group(tree: Hierarchy, cluster: str, cli) -> None:
+def test_a_limit_persists_after_the_processes_in_its_group_exit(
+    tree: Hierarchy, cluster: str, cli
+) -> None:
     group = f"{cluster}/h1/worker-0"
     assert cli("get", group) == "max\n"
     cli("set", group, "37.5")
@@ -224,17 +226,17 @@ def test_the_backend_is_chosen_from_the_usable_mounts(tmp_path: Path) -> None:
     controllers, processes = v2 / "cgroup.controllers", v2 / "cgroup.procs"
     controllers.write_text("memory pids\n")
 
-    # A hybrid machine
+    # On a hybrid machine, v1 is chosen because it has the cpu controller.
     mounts.write_text(f"cgroup {v1} cgroup rw,cpu,cpuacct 0 0\ncgroup2 {v2} cgroup2 rw\n")
     assert (hierarchy(mounts).version, hierarchy(mounts).root) == (1, v1)
 
-    # cgroup v2, first without and then with the cpu controller
+    # cgroup v2 is chosen only if it has the cpu controller.
     mounts.write_text(f"cgroup x cgroup rw,memory 0 0\ncgroup2 {v2} cgroup2 rw 0 0\n")
     assert hierarchy(mounts).version == 0
     controllers.write_text("cpu memory\n")
     assert (hierarchy(mounts).version, hierarchy(mounts).root) == (2, v2)
 
-    # A container, whose root group is usable only if it has no processes
+    # In a container, the root group is usable only if it has no processes.
     (v2 / "cgroup.type").write_text("domain\n")
     processes.write_text("1\n17\n")
     assert hierarchy(mounts).version == 0
@@ -242,7 +244,7 @@ def test_the_backend_is_chosen_from_the_usable_mounts(tmp_path: Path) -> None:
     assert hierarchy(mounts).version == 2
 
 
-def test_the_self_test_removes_its_groups(tree: Hierarchy) -> None:
+def test_the_rehearse_command_removes_the_groups_it_creates(tree: Hierarchy) -> None:
     name = unique_name()
     assert run(tree, "rehearse", name) == ""
     assert not tree.base(name).exists()

@@ -1,4 +1,4 @@
-"""Leaving a login session, with stand-ins for /proc and busctl, because CI has no logind."""
+"""Moving a process out of its login session. CI has no logind, so /proc and busctl are faked."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ esac
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A machine on which logind will kill the process PID together with its session."""
+    """A fake machine on which logind kills the process `PID` when its user logs out."""
     files = {f"{PID}/cgroup": SESSION, "1/comm": "systemd\n", "logind": KILLS, "busctl": BUSCTL}
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)

@@ -43,7 +43,7 @@ def busy(group: str) -> Iterator[psutil.Popen]:
 def limiters(group: str) -> list[psutil.Process]:
     """Return the limiter's guard and loop processes, in that order.
 
-    Both have the group's folder open.
+    They are recognized by having the group's folder open.
     """
     found = {}
     for process in psutil.process_iter():
@@ -61,7 +61,7 @@ def wait_for_progress(process: psutil.Process) -> None:
     poll(lambda: sum(process.cpu_times()[:2]) > before)
 
 
-def test_a_child_shares_the_limit_even_after_its_parent_dies(
+def test_a_child_process_stays_limited_after_its_parent_dies(
     busy: psutil.Popen, group: str
 ) -> None:
     (child,) = busy.children()
@@ -82,7 +82,10 @@ def test_a_child_shares_the_limit_even_after_its_parent_dies(
 def test_killing_the_limiter_does_not_leave_the_group_stopped(
     busy: psutil.Popen, group: str, killed: str
 ) -> None:
-    """The guard and the loop restart each other. If both die, joining the group restarts them."""
+    """The limiter is two processes, a guard and a loop, which restart each other.
+
+    If both die, they are restarted when a process joins the group.
+    """
     TREE.set_limit(group, 5)
     poll(lambda: len(limiters(group)) == 2)
     before = limiters(group)
@@ -114,7 +117,7 @@ def test_the_limiter_does_not_resume_a_paused_process(busy: psutil.Popen, group:
         wait_for_progress(busy)
     limited_to(TREE, group, 20, 0.3)
 
-    # Removing the limit does not resume it either.
+    # A paused process stays paused when the limit is removed.
     tree.pause()
     TREE.set_limit(group, None)
     assert busy.status() == psutil.STATUS_STOPPED

@@ -12,7 +12,9 @@ from tests.cgroups.cgroup2 import Cgroup2
 GROUP = "lab/h1/worker-0"
 
 
-def test_without_systemd_groups_are_created_under_the_root(tmp_path: Path) -> None:
+def test_groups_are_created_under_the_root_cgroup_if_there_is_no_systemd_unit(
+    tmp_path: Path,
+) -> None:
     tree = Cgroup2(tmp_path)
     tree.enter(GROUP, 7)
     tree.set_limit(GROUP, 50)
@@ -28,7 +30,7 @@ def test_without_systemd_groups_are_created_under_the_root(tmp_path: Path) -> No
     assert not tree.refused
 
 
-def test_under_systemd_groups_are_created_inside_the_unit(tmp_path: Path) -> None:
+def test_groups_are_created_inside_the_systemd_unit_if_there_is_one(tmp_path: Path) -> None:
     """Only leaf groups may contain processes, so supervisord is moved to a leaf of its own."""
     tree = Cgroup2(tmp_path)
     unit = tmp_path / "system.slice/faultline-lab.service"
@@ -52,10 +54,10 @@ def test_under_systemd_groups_are_created_inside_the_unit(tmp_path: Path) -> Non
     assert not tree.refused
 
 
-def test_a_unit_that_has_become_threaded_is_repaired(tmp_path: Path) -> None:
-    """This happens if the cpu controller is enabled while supervisord is still in the unit's group.
+def test_a_units_cgroup_is_repaired_if_it_has_become_threaded(tmp_path: Path) -> None:
+    """A group becomes threaded if its cpu controller is enabled while it contains a process.
 
-    The kernel allows it, but then no group below the unit can contain processes.
+    The kernel allows this, but then no group below the unit can contain processes.
     """
     tree = Cgroup2(tmp_path)
     unit = tmp_path / "system.slice/faultline-lab.service"
@@ -72,7 +74,7 @@ def test_a_unit_that_has_become_threaded_is_repaired(tmp_path: Path) -> None:
     assert not tree.refused
 
 
-def test_removal_starts_at_the_leaves_and_spares_other_clusters(tmp_path: Path) -> None:
+def test_a_hosts_groups_are_removed_from_the_leaves_up(tmp_path: Path) -> None:
     tree = Cgroup2(tmp_path)
     for number in range(2):
         tree.create(f"lab/h1/worker-{number}")
@@ -89,9 +91,10 @@ def test_a_missing_cpu_controller_is_reported(tmp_path: Path) -> None:
         tree.set_limit(GROUP, 50)
 
 
-def test_only_names_that_can_clash_are_escaped(tmp_path: Path) -> None:
-    """`tasks` is not a control file in v2, and an older version may have set a limit under that
-    name.
+def test_a_group_name_is_escaped_only_if_it_can_clash_with_a_control_file(tmp_path: Path) -> None:
+    """`tasks` is not a control file in cgroup v2, so it is not escaped.
+
+    An older version of faultline may have set a limit under the unescaped name.
     """
     tree = Cgroup2(tmp_path)
     tree.set_limit("lab/tasks/cpu.max", 50)

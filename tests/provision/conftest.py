@@ -22,6 +22,9 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture(scope="package")
 def over_ssh(tmp_path_factory):
-    """Two unprovisioned SSH hosts, for the "ssh" xdist group. Keys are next to the inventory."""
+    """Two unprovisioned SSH hosts, for the "ssh" xdist group.
+
+    Their SSH keys are in the same folder as the inventory.
+    """
     with ssh_cluster(tmp_path_factory.mktemp("ssh"), hosts=2) as cluster:
         yield cluster

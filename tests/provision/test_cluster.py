@@ -17,7 +17,7 @@ from tests.netns import CHECKOUT, SECONDS, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, wait_for_programs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
-#: Each host runs supervisord, Redis, the driver, the command server and one worker.
+#: The processes on each host are supervisord, Redis, the driver, the command server and a worker.
 PROCESSES_PER_HOST = 5
 
 
@@ -42,7 +42,7 @@ def test_provisioning_again_changes_nothing(cluster):
     assert cluster.programs("h1") == before
 
 
-def test_manual_edits_are_shown_by_a_dry_run_and_then_reverted(cluster):
+def test_provisioning_reverts_manual_edits_unless_it_is_a_dry_run(cluster):
     wait_for_programs(cluster)
     stopping.stop(str(cluster.folder("h1")), ["worker-0"])
     edited = {
@@ -72,7 +72,7 @@ def test_manual_edits_are_shown_by_a_dry_run_and_then_reverted(cluster):
         assert {name for name, pid in pids[host].items() if pid != current[name]} == readers
 
 
-def test_a_lost_password_supervisord_and_namespace_are_restored(cluster):
+def test_provisioning_recovers_after_losing_a_password_supervisord_and_a_namespace(cluster):
     """The old programs keep running on both hosts, so they must be stopped and replaced."""
     wait_for_programs(cluster)
     before, old_pids = passwords(cluster, "h1"), cluster.programs("h2").values()
@@ -90,7 +90,7 @@ def test_a_lost_password_supervisord_and_namespace_are_restored(cluster):
 
 
 def test_a_damaged_checkpoint_is_moved_aside(cluster):
-    """Redis is stopped, so the first run only discovers the damage, and the second repairs it."""
+    """The first provisioning run starts Redis and discovers the damage. The second repairs it."""
     wait_for_programs(cluster)
     folder = cluster.folder("h1")
     stopping.stop(str(folder), ["redis"])
@@ -148,7 +148,7 @@ def test_provision_and_destroy_refuse_a_locked_cluster(cluster, monkeypatch):
     assert cluster.all_run("h1")
 
 
-def test_ctrl_c_stops_following_a_log_on_the_host_too(cluster):
+def test_following_a_log_leaves_no_process_on_the_host_after_ctrl_c(cluster):
     command = cluster.command("logs", "--host", "h1", "--process", "redis", "--follow")
     with subprocess.Popen(command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -171,7 +171,7 @@ def machine_network():
 def interrupt(command, number, after):
     """Signal a command's process group as soon as it prints a line that contains `after`.
 
-    The signal may land in any later step, and the cluster must recover from each of them.
+    The signal may land in any later step, and the cluster must recover wherever it lands.
     """
     with subprocess.Popen(
         command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True, start_new_session=True
@@ -188,7 +188,7 @@ def processes_mentioning(text):
 
 
 def test_interrupted_provision_and_destroy_can_be_rerun(cluster, tmp_path):
-    """The interrupted cluster has the same addresses as the shared one, and must not disturb it."""
+    """This test's cluster reuses the shared cluster's addresses, but must not disturb it."""
     wait_for_programs(cluster)
     pids, network = cluster.programs("h1"), machine_network()
     with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as other:

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
 @pytest.fixture(autouse=True)
 def _short_probes(monkeypatch):
-    """Only dropped packets time out, because the kernel answers all other probes immediately."""
+    """Shorten the probes' timeouts. The kernel answers at once unless a packet is dropped."""
     monkeypatch.setattr(survey, "QUICK_SECONDS", 0.1)
     monkeypatch.setattr(survey, "PATIENT_SECONDS", 2.0)
 
@@ -44,7 +44,7 @@ def with_sentinel(inventory):
     return replace(inventory, redis=replace(inventory.redis, replication="wait"))
 
 
-def test_a_firewall_that_imitates_a_closed_port_fails_provisioning(cluster):
+def test_provisioning_fails_if_a_firewall_rejects_redis_connections(cluster):
     with firewall(cluster, "h2", "-s 198.18.0.1 -p tcp --dport 6379 -j REJECT"):
         error = provision(cluster, failing=["h2"]).hosts["h2"].error
     assert "h1 cannot connect to h2 at 198.18.0.2:6379" in error
@@ -58,22 +58,22 @@ def test_a_firewall_that_drops_sentinel_traffic_is_reported(cluster):
     assert "h1 cannot connect to h2 at 198.18.0.2:26379" in errors["h2"]
 
 
-def test_a_closed_port_is_only_a_note_and_excluded_hosts_are_not_probed(cluster):
-    """The blocked link leads from h2 to itself, so it is outside a run with `--limit h1`."""
+def test_a_closed_port_causes_a_note_rather_than_an_error(cluster):
+    """The firewall blocks only the link from h2 to itself, which `--limit h1` does not probe."""
     with firewall(cluster, "h2", "-s 198.18.0.2 -p tcp --dport 26379 -j DROP"):
         errors, notes = check(with_sentinel(cluster.inventory), "h1")
     assert errors == {"h1": ""}
     assert "h1, h2 (not listening on port 26379)" in notes
 
 
-def test_an_unprovisioned_host_is_only_a_note(cluster):
+def test_an_unprovisioned_host_causes_a_note_rather_than_an_error(cluster):
     hosts = (cluster.inventory.host("h1"), Host("h3", "198.18.0.3"))
     errors, notes = check(replace(cluster.inventory, hosts=hosts), "h1")
     assert errors == {"h1": ""}
     assert "h3 (not provisioned)" in notes
 
 
-def test_an_active_partition_is_only_a_note(cluster):
+def test_an_active_partition_causes_a_note_rather_than_an_error(cluster):
     cluster.fab("partition", "--isolate", "h2", "--for", "600", "--unmeasured")
     try:
         errors, notes = check(cluster.inventory, "h1", "h2")

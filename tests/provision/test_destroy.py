@@ -1,6 +1,6 @@
 """`fab destroy` removes only what provisioning created, and reports anything it cannot remove.
 
-These tests take the shared cluster apart, so they must be the last to use it.
+These tests destroy the shared cluster, so they must be the last to use it.
 """
 
 import os
@@ -19,14 +19,14 @@ from tests.provision.support import provision, wait_for_programs
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
 
-def test_destroy_requires_yes_when_there_is_no_terminal(cluster):
+def test_destroy_requires_the_yes_option_if_there_is_no_terminal(cluster):
     wait_for_programs(cluster)
     before = cluster.programs("h1")
     assert "--yes" in cluster.fab("destroy", code=2).stderr
     assert cluster.programs("h1") == before
 
 
-def test_a_folder_that_provisioning_did_not_create_is_left_alone(tmp_path):
+def test_a_folder_is_left_alone_if_faultline_did_not_create_it(tmp_path):
     with netns_cluster(tmp_path, hosts=1) as cluster:
         folder = cluster.folder("h1")
         first_created = next(path for path in (folder, *folder.parents) if path.parent.exists())
@@ -45,7 +45,7 @@ def test_a_folder_that_provisioning_did_not_create_is_left_alone(tmp_path):
                 first_created.rmdir()
 
 
-def test_a_host_that_was_removed_from_the_inventory_is_destroyed_as_an_orphan(cluster):
+def test_a_host_can_be_destroyed_after_it_is_removed_from_the_inventory(cluster):
     orphan = cluster.folder("h2")
     cluster.fab("start-job", "--input", __file__, "--name", "earlier")
     cluster.edit(lambda document: document["hosts"].pop())
@@ -69,12 +69,13 @@ def test_a_host_that_was_removed_from_the_inventory_is_destroyed_as_an_orphan(cl
     assert "no longer in the inventory (h2)" in error
 
 
-def test_destroy_copes_with_a_mount_point_and_with_processes_outside_supervisord(cluster):
+def test_destroy_can_be_rerun_after_a_mount_point_makes_it_fail(cluster):
     wait_for_programs(cluster)
     folder, user = cluster.folder("h1"), cluster.inventory.worker_user
 
     # A `python -m wc` command is killed, but a mounted file system is reported and left intact.
-    os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)  # or it would run the command
+    # Pause the fork server first, so that the command has to run in its own process.
+    os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)
     reads_stdin = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
     reads_stdin += ["--config", folder / "etc/wc.json"]
     (mount_point := folder / "jobs/busy").mkdir()
@@ -91,8 +92,8 @@ def test_destroy_copes_with_a_mount_point_and_with_processes_outside_supervisord
         subprocess.run(["umount", mount_point], check=True)
     assert (folder / ".faultline").exists()
 
-    # The next run finishes the job. It waits for an unrelated process of the cluster's user to
-    # exit, and ignores a sandbox that uses the same user ID.
+    # The next `fab destroy` removes the rest. It waits for an unrelated process of the cluster's
+    # user to exit, and ignores a sandbox that uses the same user ID.
     exits_late = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 1"]
     in_sandbox = ["unshare", "--pid", "--fork", "setpriv", "--reuid", user, "sh", "-c", "echo; cat"]
     with (
@@ -108,5 +109,5 @@ def test_destroy_copes_with_a_mount_point_and_with_processes_outside_supervisord
     assert user not in [entry.pw_name for entry in pwd.getpwall()]
     assert not namespaces.of_cluster(cluster.name)
 
-    # Another run finds nothing to remove.
+    # A further `fab destroy` finds nothing to remove.
     assert cluster.json("destroy", "--yes")["hosts"]["h1"]["changed"] == 0

@@ -35,7 +35,7 @@ def test_unsaved_redis_data_moves_to_a_new_disk(tmp_path):
         provision(cluster)
         assert redis_cli(cluster, "get", "key") == job_file.read_text() == "kept"
 
-        # A power cut also kills a checkpoint process that has outlived its Redis server.
+        # A power cut kills even a checkpoint process that has outlived its Redis server.
         wait_for_programs(cluster)
         redis_cli(cluster, "config", "set", "rdb-key-save-delay", "600000000")
         redis_cli(cluster, "bgsave", "schedule")
@@ -94,13 +94,13 @@ def test_the_disk_shrinks_only_if_the_data_fits(small_cluster):
     assert (folder / "disk.img").stat().st_size == 64 << 20
 
 
-def test_an_interrupted_move_off_the_disk_is_undone(small_cluster, tmp_path):
+def test_data_survives_if_moving_it_off_the_disk_is_interrupted(small_cluster, tmp_path):
     # The fourth directory to be copied is `programs`.
     interrupt_move(small_cluster, tmp_path, size=0, copies=4)
     assert_provisioning_keeps_the_data(small_cluster)
 
 
-def test_the_disk_can_be_removed_and_an_interrupted_move_back_is_undone(small_cluster, tmp_path):
+def test_data_survives_when_the_disk_is_removed(small_cluster, tmp_path):
     resolved = data_file(small_cluster).resolve()
     give_disks(small_cluster, None)
     assert "move data" in provision(small_cluster, check=True).output
@@ -111,6 +111,7 @@ def test_the_disk_can_be_removed_and_an_interrupted_move_back_is_undone(small_cl
     assert not devices(small_cluster)
     assert not (small_cluster.folder("h1") / "disk.img").exists()
 
+    # If moving the data onto a new disk is interrupted, provisioning undoes the move.
     interrupt_move(small_cluster, tmp_path, size=64 << 20, copies=2)
     assert_provisioning_keeps_the_data(small_cluster)
     assert not devices(small_cluster)

@@ -12,7 +12,7 @@ from provision.exclusive import ProvisionError, cluster_lock
 from tests.netns import unique_name
 
 
-def test_a_second_run_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cluster_cannot_be_locked_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
     name = unique_name()
     refused = pytest.raises(ProvisionError, match=f"Another provision .* cluster {name}")
@@ -27,10 +27,10 @@ def test_the_lock_blocks_neither_other_clusters_nor_later_runs() -> None:
             pass
 
 
-def test_a_run_waits_for_a_lock_that_is_about_to_be_released(
+def test_locking_waits_if_the_lock_is_about_to_be_released(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A child of a killed run can keep the lock's socket open for a moment."""
+    """After `fab` is killed, a child process can keep the lock's socket open for a moment."""
     monkeypatch.setattr(exclusive, "ENDING_SECONDS", 600)
     name = unique_name()
     with socket.socket(socket.AF_UNIX) as holder:

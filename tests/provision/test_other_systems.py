@@ -29,10 +29,12 @@ CAPABILITIES = "chown dac_override fowner fsetid kill setgid setuid setpcap audi
 CONTAINER = ("setpriv", f"--bounding-set=-all,+{',+'.join(CAPABILITIES.split())}")
 
 
-def test_a_container_can_use_a_redis_and_python_outside_usr(tmp_path: Path) -> None:
+def test_provisioning_works_in_a_container_if_redis_and_python_are_outside_usr(
+    tmp_path: Path,
+) -> None:
     """Redis is found only through PATH, and the inventory gives the path of Python.
 
-    The user's program leaves its folder and its session, and `fab destroy` must still stop it.
+    `fab destroy` must stop the user's program even though it changes directory and calls setsid.
     """
     require_root()
     with tempfile.TemporaryDirectory(dir="/opt") as folder:

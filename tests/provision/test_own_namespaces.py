@@ -12,7 +12,7 @@ from provision import own_namespaces
 def test_the_advice_names_the_sysctl_that_forbids_user_namespaces(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Ubuntu 24.04 has such a setting. Here, kernel.pid_max stands in for it."""
+    """kernel.pid_max stands in for the sysctl that restricts user namespaces on Ubuntu 24.04."""
     current = Path("/proc/sys/kernel/pid_max").read_text().strip()
     monkeypatch.setattr(own_namespaces, "SETTINGS", (("kernel.pid_max", current, "7"),))
     assert "`sudo sysctl -w kernel.pid_max=7`" in own_namespaces.remedy()

@@ -1,4 +1,4 @@
-"""An SSH host recovers from a reboot. The tests play the parts of the kernel and systemd."""
+"""An SSH host recovers from a reboot. The tests simulate both the reboot and systemd."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def network(host: TestCluster) -> Inventory:
 
 
 def reboot(host: TestCluster) -> None:
-    """Kill every process, unmount the disk, make the fault records look old, and restart sshd."""
+    """Kill every process, unmount the disk, mark faults as pre-reboot, and restart sshd."""
     inventory, folder = network(host), host.folder("h1")
     namespaces.kill_processes([inventory.namespace(inventory.host("h1"))])
     subprocess.run(["umount", "--lazy", folder / "disk"], check=True)
@@ -74,7 +74,7 @@ def start_unit(host: TestCluster) -> None:
         connector.run(" && ".join(script))
 
 
-def test_a_forwarded_locale_does_not_reach_commands() -> None:
+def test_commands_do_not_inherit_the_ssh_clients_locale() -> None:
     """SSH forwards the client's locale, which may not be installed on the host."""
     command = ["env", "LC_ALL=xx_XX", "LC_COLLATE=xx_XX", *GUARDED]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
@@ -82,7 +82,7 @@ def test_a_forwarded_locale_does_not_reach_commands() -> None:
         assert [shell.stdout.readline() for _ in range(2)] == [b"mark\n", b".\n"]
 
 
-def test_without_systemd_provisioning_brings_the_host_back(host: TestCluster) -> None:
+def test_provisioning_restores_a_rebooted_host_that_has_no_systemd(host: TestCluster) -> None:
     (data := host.folder("h1") / "jobs/.file").write_text("kept")
     host.fab("stop-redis", "--for", "1h")
 
@@ -103,7 +103,7 @@ def test_without_systemd_provisioning_brings_the_host_back(host: TestCluster) ->
 
 
 def test_a_job_survives_a_reboot_that_ends_every_fault(host: TestCluster) -> None:
-    """Each fault would block the job for an hour. `start-job` keeps following it throughout."""
+    """Without the reboot, each fault would last an hour. `start-job` runs through the reboot."""
     host.fab("slow-worker", "--cpu", "50", "--for", "1h")
     host.fab("crash-worker", "--at", "after-claim", "--probability", "1", "--for", "1h")
     host.fab("stop", "--process", "worker-0", "--for", "1h")

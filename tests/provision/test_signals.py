@@ -34,7 +34,7 @@ def signals_in(masks: str) -> list[set[int]]:
     return [{one for one in signal.valid_signals() if mask >> one - 1 & 1} for mask in numbers]
 
 
-def test_programs_and_commands_start_with_default_signals(tmp_path: Path) -> None:
+def test_programs_and_commands_start_with_no_signals_ignored_or_blocked(tmp_path: Path) -> None:
     program = {"name": "masks", "command": f"sh -c '{MASKS} >masks; exec sleep 600'"}
     with netns_cluster(tmp_path, hosts=1) as cluster:
         run_only(cluster, program)

@@ -15,7 +15,7 @@ from tests.provision.support import MINIMAL, provision
 
 pytestmark = pytest.mark.cluster
 PROGRAMS = str(CHECKOUT / "provision/system_programs.py")
-#: Runs a command on a simulated Fedora machine, which has dnf but no apt-get or redis-server.
+#: A shell script that runs a command as if on Fedora, with dnf but no apt-get or redis-server.
 FEDORA = """
 for name in redis-server apt-get; do mount --bind /dev/null $(readlink -f $(command -v $name)); done
 mount -t tmpfs tmpfs /usr/local/sbin && cp /bin/true /usr/local/sbin/dnf && exec "$@"
@@ -32,7 +32,7 @@ def test_missing_programs_are_reported_with_the_command_that_installs_them(tmp_p
         assert not cluster.folder("h1").exists()
         findings = {f["subject"]: f for f in fedora.json("doctor", code=1)["findings"]}
         assert "`dnf install valkey`" in findings["redis-server"]["fix"]
-        # The shell scripts make the same check before any Python packages are installed.
+        # The shell scripts run system_programs.py directly, before any packages are installed.
         script = replace(cluster, program=(*on_fedora, "python3", "-I", "-S", PROGRAMS))
         assert script.fab("--packages", code=1).stdout == "valkey\n"
         cluster.edit(lambda document: document.update(redis={"server": "/opt/redis-server"}))
@@ -53,7 +53,7 @@ def test_a_custom_redis_server_is_used_if_the_redis_user_can_access_it(tmp_path:
 
 
 def test_a_container_without_sys_ptrace_is_refused(tmp_path: Path) -> None:
-    """Without this capability, root cannot inspect the processes of other users."""
+    """Without CAP_SYS_PTRACE, root cannot inspect the processes of other users."""
     with netns_cluster(tmp_path, hosts=1) as cluster:
         inside = replace(cluster, program=("setpriv", "--bounding-set", "-sys_ptrace", str(FAB)))
         assert "with --cap-add SYS_PTRACE" in inside.fab("provision", code=2).stderr

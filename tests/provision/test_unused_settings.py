@@ -19,7 +19,7 @@ from provision.provisioning import unused_settings
         ("checkpoint_seconds = 5", ""),
     ],
 )
-def test_only_settings_without_effect_are_reported(
+def test_a_setting_is_reported_only_if_it_has_no_effect(
     tmp_path: Path, settings: str, warning: str
 ) -> None:
     path = tmp_path / "inventory.toml"

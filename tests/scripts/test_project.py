@@ -29,9 +29,7 @@ def run(*command: str | Path, code: int, cwd: Path = CHECKOUT) -> subprocess.Com
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_help_works_from_any_folder_with_a_python_that_has_no_packages(
-    script: str, tmp_path: Path
-) -> None:
+def test_help_works_even_if_python_has_no_packages_installed(script: str, tmp_path: Path) -> None:
     if not (CHECKOUT / ".venv/bin/python").exists():
         pytest.skip("needs the .venv directory")
     done = run(sys.executable, "-S", CHECKOUT / "scripts" / script, "--help", code=0, cwd=tmp_path)
@@ -40,7 +38,7 @@ def test_help_works_from_any_folder_with_a_python_that_has_no_packages(
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_without_a_virtual_environment_the_script_suggests_quickstart(
+def test_the_script_suggests_quickstart_if_there_is_no_virtual_environment(
     script: str, tmp_path: Path
 ) -> None:
     shutil.copytree(CHECKOUT / "scripts", tmp_path / "scripts")
@@ -83,7 +81,7 @@ def test_merge_counters_explains_usage_errors(case: str, unprovisioned: TestClus
     assert "Traceback" not in error
 
 
-def test_the_script_passes_on_its_arguments_and_exit_code(unprovisioned: TestCluster) -> None:
+def test_the_script_forwards_its_arguments_and_exit_code(unprovisioned: TestCluster) -> None:
     script = CHECKOUT / "scripts/merge_counters"
     done = run(sys.executable, script, "--from", "h1", "--inventory", unprovisioned.path, code=2)
     assert "got --from" in done.stderr

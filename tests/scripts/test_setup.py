@@ -53,7 +53,7 @@ def test_an_interrupted_installation_removes_its_policy_file(tmp_path: Path, num
 def test_a_copy_of_a_private_folder_is_readable_only_by_root_and_the_workers(
     tmp_path: Path,
 ) -> None:
-    """It also replaces an older copy completely."""
+    """An older copy already exists, and must be replaced completely."""
     private, copy = tmp_path / "private", tmp_path / "corpora/copy"
     (private / "sub").mkdir(parents=True)
     (private / "sub/a.txt").write_text("words")

@@ -28,7 +28,7 @@ def vms(*arguments: str, folder: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("arguments", [("--help",), ("-h",), ("help",), ("up", "--help")])
-def test_help_lists_every_command_and_the_packages_that_are_installed(
+def test_help_lists_every_command_and_the_required_packages(
     arguments: tuple[str, ...], tmp_path: Path
 ) -> None:
     done = vms(*arguments, folder=str(tmp_path / "machines"))
@@ -67,7 +67,7 @@ def test_usage_errors_are_reported_before_anything_is_created(
 
 
 @pytest.mark.parametrize("folder", ["machines", "/", "/var/lib/two words", '/tmp/"', "/tmp/x/"])
-def test_a_folder_path_that_is_not_valid_in_an_inventory_is_refused(folder: str) -> None:
+def test_a_folder_path_is_refused_if_an_inventory_cannot_use_it(folder: str) -> None:
     done = vms("status", folder=folder)
     assert done.returncode == 2
     for fact in ("FAULTLINE_VMS", "absolute path", f"'{folder}'"):
@@ -76,7 +76,7 @@ def test_a_folder_path_that_is_not_valid_in_an_inventory_is_refused(folder: str)
 
 @pytest.mark.cluster
 @needs_root
-def test_status_ssh_and_down_work_when_there_are_no_machines(tmp_path: Path) -> None:
+def test_the_status_ssh_and_down_commands_handle_missing_machines(tmp_path: Path) -> None:
     folder = str(tmp_path / "machines")
     status = vms("status", folder=folder)
     assert status.returncode == 1
@@ -96,7 +96,7 @@ def test_status_ssh_and_down_work_when_there_are_no_machines(tmp_path: Path) -> 
 @pytest.mark.cluster
 @needs_root
 @pytest.mark.parametrize("name", ["v2/notes.txt", "image/photo.png", "known_hosts"])
-def test_files_that_the_script_did_not_create_are_never_deleted(name: str, tmp_path: Path) -> None:
+def test_down_never_deletes_files_that_the_script_did_not_create(name: str, tmp_path: Path) -> None:
     (file := tmp_path / name).parent.mkdir(exist_ok=True)
     file.write_text("precious")
     done = vms("down", "--image", folder=str(tmp_path))

@@ -26,7 +26,7 @@ TABLES = {
     "workers": {"per_host": 2, "lease_seconds": 3},
     "job": {"adopt_after": 5},
 }
-#: Extra steps that `fab chaos` never generates.
+#: Steps that `fab chaos` never generates. Each round adds one of them to its scenario.
 MORE = (
     "kill-worker --all", "slow-worker --to 50% --random --seed {} --for 20", "heal",
     "partition --random --seed {} --for 20", "partition --links h1:h1,h2:h3 --for 20",
@@ -75,7 +75,7 @@ def play(own: TestCluster, rng: Random) -> None:
     poll(lambda: not cluster.run("status", codes=(0, 1), timeout=LIMIT)["faults"])
     fab(*start)
     fab("verify", "--job", "kept")
-    # A job that was replaced is stored as NAME.2.
+    # Strip the suffix, because `--replace` stores the new job under a name such as kept.2.
     listed = [job["name"].partition(".")[0] for job in own.json("jobs")["jobs"]]
     assert listed == ["kept"], f"jobs lists {listed}"
 

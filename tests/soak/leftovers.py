@@ -25,6 +25,6 @@ def leftovers(cluster: str) -> list[str]:
 
 
 def _lines(*command: str) -> list[str]:
-    # find fails where a file vanishes meanwhile.
+    # Ignore the exit code, because `find` fails if a file is deleted during the search.
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return done.stdout.splitlines()

@@ -32,7 +32,7 @@ def test_leftover_files_and_processes_are_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
-def test_the_simulation_stops_after_the_seed_in_which_time_runs_out(capsys):
+def test_the_simulation_finishes_the_current_seed_when_time_runs_out(capsys):
     simulate(first_seed=5, seconds=0, runs=2)
     (line,) = capsys.readouterr().out.splitlines()
     assert line.startswith("seed 5 passed (2 schedules in ")

@@ -1,4 +1,4 @@
-"""Telling a program that keeps exiting from a healthy one, using supervisord's log."""
+"""Detecting crash loops (programs that keep exiting) in supervisord's log."""
 
 from datetime import datetime
 
@@ -35,7 +35,7 @@ def clock(monkeypatch):
 
 
 def write_log(folder, clock, runs, status="exit status 7"):
-    """Log consecutive runs of the given lengths in seconds, and the start of another run."""
+    """Write a log in which the program exits after each duration in `runs` and is restarted."""
 
     def line(text):
         stamp = datetime.fromtimestamp(clock.now).astimezone()
@@ -50,7 +50,7 @@ def write_log(folder, clock, runs, status="exit status 7"):
     (folder / "log/supervisord.log").write_text(log + line("spawned: 'app' with pid 2"))
 
 
-def test_a_loop_is_found_in_the_log_of_a_real_supervisord(tmp_path):
+def test_a_crash_loop_is_found_in_the_log_of_a_real_supervisord(tmp_path):
     with supervising(tmp_path, "[program:app]\ncommand = sh -c 'exit 7'\nstartretries = 100"):
 
         def is_in_loop():
@@ -60,7 +60,7 @@ def test_a_loop_is_found_in_the_log_of_a_real_supervisord(tmp_path):
         poll(is_in_loop)
 
 
-def test_a_loop_ends_when_the_program_outlives_its_earlier_runs(tmp_path, clock):
+def test_a_crash_loop_ends_when_the_program_stays_up_much_longer_than_before(tmp_path, clock):
     write_log(tmp_path, clock, [2, 3, 2])
     clock.sleep(6)
     assert crash_loops.find(str(tmp_path), RUNNING)["app"].status == "exit status 7"
@@ -69,13 +69,13 @@ def test_a_loop_ends_when_the_program_outlives_its_earlier_runs(tmp_path, clock)
 
 
 @pytest.mark.parametrize("runs", [[2, 2], [2, 2, 60, 2]], ids=["two exits", "one long run"])
-def test_occasional_exits_are_not_a_loop(tmp_path, clock, runs):
+def test_occasional_exits_are_not_a_crash_loop(tmp_path, clock, runs):
     write_log(tmp_path, clock, runs)
     assert crash_loops.find(str(tmp_path), RUNNING) == {}
 
 
 @pytest.mark.parametrize(("target", "is_loop"), [("app", False), ("another", True)])
-def test_injected_kills_are_not_a_loop(tmp_path, clock, target, is_loop):
+def test_injected_kills_are_not_a_crash_loop(tmp_path, clock, target, is_loop):
     write_log(tmp_path, clock, [2, 2, 2], "terminated by SIGKILL")
     (tmp_path / "run").mkdir()
     fault = {"id": "kill-1", "fault": "kill", "target": target, "began": START, "ended": None}

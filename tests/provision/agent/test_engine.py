@@ -25,14 +25,14 @@ from provision.agent.records.records import Record, Records
 from tests.netns import CHECKOUT, poll
 from tests.provision.agent.supervised import supervising
 
-#: -S hides all installed packages: the agent needs only the standard library.
+#: The command that runs the agent. -S hides installed packages, which the agent must not need.
 AGENT = [sys.executable, "-S", "-m", "provision.agent"]
 
 
 class FakeHost:
-    """A host's folder.
+    """A folder that stands in for a host, with methods that send requests to its agent.
 
-    The default fault creates the file `broken`, and logs healing in `healed`.
+    The default fault creates the file `broken`. Healing it appends a line to the file `healed`.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -125,7 +125,7 @@ def hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     return command
 
 
-def test_a_record_and_its_folder_are_synced_to_disk(
+def test_a_fault_record_and_its_folder_are_synced_to_disk(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host.inject()
@@ -164,7 +164,7 @@ def test_a_fault_heals_at_its_deadline(host: FakeHost) -> None:
     poll(lambda: processes.look(pid).state in processes.GONE)
 
 
-def test_healing_is_idempotent_and_stops_the_timer(host: FakeHost) -> None:
+def test_healing_is_idempotent(host: FakeHost) -> None:
     host.inject()
     pid = host.timer()
     assert host.heal("x-t-1") == ["x-t-1"]
@@ -190,7 +190,10 @@ def test_the_timer_is_detached_from_its_caller(host: FakeHost) -> None:
 
 @pytest.mark.parametrize("step", ["before", "apply"])
 def test_killing_the_agent_leaves_no_fault_behind(host: FakeHost, step: str) -> None:
-    """Before the injection there is nothing to heal. During it, the timer heals the fault."""
+    """If the agent dies during the injection, the timer heals the fault.
+
+    If the agent dies before the injection, there is nothing to heal.
+    """
     reached = host.folder / "reached"
     wait_for_kill = f"touch {reached}; while kill -0 $PPID; do sleep 0.05; done"
     scripts = {"before": wait_for_kill, "apply": f"touch {host.broken}; {wait_for_kill}"}
@@ -211,7 +214,7 @@ def test_killing_the_agent_leaves_no_fault_behind(host: FakeHost, step: str) -> 
     assert host.healed.exists() == bool(host.history()) == (step == "apply")
 
 
-def test_a_failed_injection_is_undone_and_reports_the_commands_error(host: FakeHost) -> None:
+def test_a_failed_injection_is_undone(host: FakeHost) -> None:
     assert host.inject(before="echo no >&2; exit 3", code=1).strip() == "no"
     assert "exited with status 3" in host.inject(before="exit 3; :", code=1)
     assert not list(host.records.folder.glob("*"))
@@ -220,7 +223,7 @@ def test_a_failed_injection_is_undone_and_reports_the_commands_error(host: FakeH
     assert host.is_clean()
 
 
-def test_a_fault_that_can_be_neither_injected_nor_healed_leaves_no_record(host: FakeHost) -> None:
+def test_a_fault_leaves_no_record_if_both_injection_and_healing_fail(host: FakeHost) -> None:
     # The old fault cannot be healed, so its replacement fails and only the old record remains.
     host.inject(heal="echo stuck >&2; exit 4")
     timer = host.timer()
@@ -230,7 +233,7 @@ def test_a_fault_that_can_be_neither_injected_nor_healed_leaves_no_record(host: 
     host.records.close(host.records.all()[0])
     host.broken.unlink()
 
-    # When both steps fail, the error from the injection is the one that is reported.
+    # If both injection and healing fail, the injection's error is reported.
     error = host.inject(apply="echo no >&2; exit 3", heal="exit 4", code=1)
     assert error.strip() == "no"
     assert host.is_clean()
@@ -287,7 +290,7 @@ def test_a_fault_whose_timer_has_died_is_stale(host: FakeHost) -> None:
     host.heal()
 
 
-def test_a_fault_from_before_a_reboot_is_not_listed_and_its_record_can_be_removed(
+def test_a_fault_is_no_longer_listed_after_a_reboot(
     host: FakeHost,
 ) -> None:
     host.inject()
@@ -301,7 +304,9 @@ def test_a_fault_from_before_a_reboot_is_not_listed_and_its_record_can_be_remove
 
 
 @pytest.mark.parametrize("noticed_by", ["timer", "check", "heal", "replacement"])
-def test_a_fault_that_vanishes_is_logged_and_reported_once(host: FakeHost, noticed_by: str) -> None:
+def test_a_fault_is_reported_once_if_it_is_undone_externally(
+    host: FakeHost, noticed_by: str
+) -> None:
     fault = StallClients(files=[str(host.broken)])
     host.inject(fault=fault, seconds=600)
     if noticed_by != "timer":
@@ -323,7 +328,7 @@ def test_a_fault_that_vanishes_is_logged_and_reported_once(host: FakeHost, notic
     assert host.run(EndFaults())["vanished"] == host.history(time.time()) == []
 
 
-def test_a_fault_is_not_checked_while_it_is_injected_or_healed(
+def test_a_fault_is_not_reported_as_vanished_during_injection_or_healing(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def check_after(step: Any) -> Any:
@@ -366,7 +371,7 @@ def test_a_request_from_another_version_is_refused(host: FakeHost, change: dict[
     assert host.send(encode(ListFaults()) | change)["error"]["kind"] == "outdated"
 
 
-def test_healing_goes_ahead_if_the_lock_is_never_released(
+def test_healing_proceeds_even_if_the_lock_is_never_released(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 0.05)
@@ -376,7 +381,9 @@ def test_healing_goes_ahead_if_the_lock_is_never_released(
     assert host.is_clean()
 
 
-def test_a_record_with_unknown_fields_from_a_newer_version_can_be_healed(host: FakeHost) -> None:
+def test_a_fault_can_be_healed_if_its_record_has_fields_from_a_newer_version(
+    host: FakeHost,
+) -> None:
     host.inject()
     for path in (host.records.folder / name for name in ("x-t-1.json", "x-t-1.timer")):
         path.write_text(json.dumps(json.loads(path.read_text()) | {"colour": "red"}))
@@ -406,8 +413,8 @@ def test_a_command_that_times_out_is_killed_with_its_children(host: FakeHost, ha
     assert not host.broken.exists()
 
 
-def test_a_repeating_fault_continues_despite_errors_until_it_is_healed(host: FakeHost) -> None:
-    """Every second injection fails."""
+def test_a_repeating_fault_continues_after_an_injection_fails(host: FakeHost) -> None:
+    """The injections alternate between success and failure."""
     done = host.folder / "done"
     host.inject(
         every=0.05,
@@ -422,7 +429,7 @@ def test_a_repeating_fault_continues_despite_errors_until_it_is_healed(host: Fak
 
 
 def test_the_history_records_when_each_injected_fault_began_and_ended(host: FakeHost) -> None:
-    """One fault is replaced, one stays active, one expires, one is refused, and one is instant."""
+    """The five faults are, in order: replaced, active, expired, failed and instantaneous."""
     host.inject()
     host.inject(id="x-t-2", apply=f"date +%s.%N >{host.broken}")
     broken = float(host.broken.read_text())
@@ -446,7 +453,7 @@ def test_the_history_records_when_each_injected_fault_began_and_ended(host: Fake
     host.heal()
 
 
-def test_the_history_is_rotated_and_a_write_error_does_not_block_faults(
+def test_the_history_is_rotated_when_it_grows_too_large(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(history, "LARGEST", 400)
@@ -457,7 +464,7 @@ def test_the_history_is_rotated_and_a_write_error_does_not_block_faults(
     kept = [one["target"] for one in history.since(history.read(host.records.folder), 0)]
     assert 2 <= len(kept) < 10
     assert kept[-1] == "worker-19"
-    # A folder in place of the file makes every write fail.
+    # Faults work even if the history cannot be written, here because its path is a folder.
     file = host.folder / "run" / "faults.history"
     file.unlink()
     file.mkdir()

@@ -51,7 +51,7 @@ def show() -> str:
 
 @needs_namespaces
 def test_each_fault_removes_only_its_own_rules() -> None:
-    """One cluster's name is a prefix of the other's, and there is also an unrelated rule."""
+    """One cluster's name is a prefix of the other's, and one rule belongs to neither cluster."""
     run("iptables", "-A", "INPUT", "-s", "198.18.0.1", "-j", "ACCEPT")
     before = show()
     faults = [("ab-in", "partition-1"), ("ab", "partition-2"), ("ab", "partition-3")]
@@ -73,7 +73,7 @@ def test_each_fault_removes_only_its_own_rules() -> None:
 @pytest.mark.needs("nftables")
 def test_rules_can_be_removed_alongside_native_nftables_rules() -> None:
     """iptables cannot parse the native rule, and so cannot list the chain that contains it."""
-    # Older versions put the rules of all faults in one shared chain.
+    # Create the chain that older versions of faultline shared between all faults.
     native = "insert rule ip filter INPUT ct state established accept"
     run("nft", "table ip filter { chain INPUT { type filter hook input priority 0; }; }")
     run("iptables", "-w", "-N", "FL-ab-in")
@@ -107,7 +107,9 @@ def test_rules_can_be_removed_alongside_native_nftables_rules() -> None:
         ("iptables -N BANS; iptables -I INPUT -j BANS", ""),
     ],
 )
-def test_only_changes_that_undo_the_rules_are_reported(change: str, reason: str) -> None:
+def test_a_firewall_change_is_reported_only_if_it_undoes_the_fault(
+    change: str, reason: str
+) -> None:
     add("ab", "partition-1", RULES, LATER)
     run("sh", "-ec", change)
     found = check("ab", "partition-1", RULES)

@@ -1,4 +1,4 @@
-"""Each host's programs get their own hostname, host names, user entry and shared memory."""
+"""Each host's programs get their own hostname, /etc/hosts, passwd entry and shared memory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.provision.support import provision, run_only
 
 pytestmark = pytest.mark.cluster
 
-#: Starts PostgreSQL with its default port and socket folder, which are the same on every host.
+#: A script that starts PostgreSQL. Every host uses the same default port and socket folder.
 POSTGRES = """
 set -e
 rm -rf db.new
@@ -77,7 +77,7 @@ def database() -> Iterator[Path]:
 
 
 @pytest.mark.needs("postgresql")
-def test_postgresql_runs_on_two_hosts_and_leaks_no_shared_memory(tmp_path: Path, database: Path):
+def test_postgresql_leaks_no_shared_memory_when_it_is_killed(tmp_path: Path, database: Path):
     (tmp_path / "pg.sh").write_text(POSTGRES)
     command = f"sh pg.sh {{address}} {database}"
     earlier = shared_memory()
@@ -97,9 +97,9 @@ def test_postgresql_runs_on_two_hosts_and_leaks_no_shared_memory(tmp_path: Path,
 
 
 def run(before: list[str], settings: list[str], command: str) -> subprocess.CompletedProcess[str]:
-    """Run a command in isolation.
+    """Run a shell command through the `isolation` module.
 
-    The module is piped in, as other users may not read the checkout.
+    The module's source is piped in, because other users may be unable to read the checkout.
     """
     return subprocess.run(
         [*before, "/usr/bin/python3", "-IS", "-", *settings, "--", "sh", "-c", command],
@@ -118,7 +118,7 @@ def test_a_program_starts_with_a_warning_if_namespaces_are_forbidden() -> None:
     assert "machine's hostname and shared memory" in done.stderr
 
 
-def test_a_user_without_an_entry_in_passwd_gets_one(tmp_path: Path) -> None:
+def test_a_passwd_entry_is_added_for_a_user_who_has_none(tmp_path: Path) -> None:
     require_root()
     user = ["setpriv", "--reuid=54321", "--regid=54322", "--clear-groups", "unshare", "-r"]
     if subprocess.run([*user, "true"], check=False).returncode:
@@ -132,7 +132,7 @@ def test_a_user_without_an_entry_in_passwd_gets_one(tmp_path: Path) -> None:
     assert (done.stdout, done.stderr) == ("54321 54322 user54321\n", "")
 
 
-#: Runs its arguments on a machine with a private nsswitch.conf and nscd.
+#: A shell script that runs a command with a private nsswitch.conf and a private nscd.
 MACHINE = """
 cd {folder} && mount -t tmpfs tmpfs /run && mount --bind nsswitch.conf /etc/nsswitch.conf || exit
 mkfifo start started
@@ -164,7 +164,7 @@ START_NSCD = ": >start; cat started;"
 def test_host_names_resolve_despite_nscd_and_systemd_resolved(
     tmp_path: Path, config: str, first: str, prefix: str
 ) -> None:
-    """These daemons run outside the host, so they do not know its /etc/hosts."""
+    """nscd and systemd-resolved run outside the host, so they cannot see its /etc/hosts."""
     require_root()
     (tmp_path / "nsswitch.conf").write_text(f"{config}\n")
     (tmp_path / "nscd.conf").write_text("enable-cache hosts yes\nenable-cache passwd yes\n")

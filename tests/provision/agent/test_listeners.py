@@ -22,7 +22,7 @@ def last():
     os._exit(0)
 threading.Thread(target=last).start()
 """
-#: The main thread exits, so the process still has its socket but no working directory.
+#: A server whose main thread exits, so that the process has a socket but no working directory.
 EXITING = f"{LISTENING}ctypes.CDLL(None).syscall(60 if os.uname().machine == 'x86_64' else 93, 0)\n"
 
 
@@ -49,6 +49,6 @@ def test_a_process_that_is_exiting_is_not_reported(monkeypatch: pytest.MonkeyPat
         assert exiting.stdout is not None
         port = int(exiting.stdout.readline())
         poll(lambda: psutil.Process(exiting.pid).status() == psutil.STATUS_ZOMBIE)
-        # Let the process finish exiting when `listeners` pauses before its second look.
+        # Let the process finish exiting when `listeners` sleeps before checking again.
         monkeypatch.setattr(time, "sleep", lambda _: exiting.stdin.close())
         assert listeners("127.0.0.1", port) == []

@@ -13,7 +13,9 @@ from provision.agent.probe import Probe
 
 
 @pytest.mark.parametrize("seconds", [5.0, 0.0], ids=["long timeout", "timeout already expired"])
-def test_the_kernels_answer_is_reported_even_if_the_probe_runs_late(seconds: float) -> None:
+def test_a_probe_reports_open_and_closed_ports_even_if_its_timeout_has_expired(
+    seconds: float,
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as not_listening:
         not_listening.bind(("127.0.0.1", 0))
         open_, closed = (f"127.0.0.1:{one.getsockname()[1]}" for one in (server, not_listening))
@@ -21,7 +23,7 @@ def test_the_kernels_answer_is_reported_even_if_the_probe_runs_late(seconds: flo
         assert found == {open_: "", closed: "ECONNREFUSED"}
 
 
-def test_the_command_line_of_older_versions_still_works(monkeypatch, capsys) -> None:
+def test_the_probe_accepts_the_command_line_of_older_versions(monkeypatch, capsys) -> None:
     with socket.socket() as not_listening:
         not_listening.bind(("127.0.0.1", 0))
         target = f"127.0.0.1:{not_listening.getsockname()[1]}"

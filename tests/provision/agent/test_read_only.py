@@ -1,4 +1,4 @@
-"""A program's read-only and unreadable directories do not get in the way of managing its data."""
+"""Managing a program's data when it contains locked (read-only or unreadable) directories."""
 
 import os
 import subprocess
@@ -12,7 +12,7 @@ from provision.destroy import removal
 from provision.host.programs.shipped import archive
 from tests.netns import unique_name, write_inventory
 
-#: Without its capabilities, root is subject to file permissions like any other user.
+#: A command prefix that drops root's capabilities, so that file permissions apply to root.
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
 LOCK = """
 for mode in 555 444 300 000; do
@@ -26,7 +26,7 @@ def run(directory: Path, *words: str | Path) -> int:
 
 
 @pytest.mark.parametrize("command", ["empty", "destroy"])
-def test_locked_directories_are_deleted_without_changing_link_targets(
+def test_deleting_read_only_directories_does_not_change_link_targets(
     tmp_path: Path, command: str
 ) -> None:
     host, outside = tmp_path / "host", tmp_path / "outside"
@@ -63,8 +63,8 @@ def start(root: Path, content: str, init: str = "") -> int:
     return run(root / "data", sys.executable, "-I", prepare.__file__, *words)
 
 
-def test_a_program_with_locked_directories_can_start(tmp_path: Path) -> None:
-    # The first init locks some directories and then fails. It must still be rolled back.
+def test_a_program_can_start_if_it_has_read_only_directories(tmp_path: Path) -> None:
+    # A failed init command must be rolled back even if it has made directories read-only.
     init = f"{LOCK} chmod 555 lib ."
     assert start(tmp_path, "old", f"{init}; exit 1") == 1
     assert start(tmp_path, "old", init) == 0

@@ -11,7 +11,7 @@ import pytest
 def index(folder: Path, monkeypatch: pytest.MonkeyPatch, packages: dict[str, list[str]]) -> None:
     """Make only `packages` available to pip.
 
-    It maps each package's name to its dependencies. Each package has a module, an entry point
+    `packages` maps each name to its dependencies. Each package has a module, an entry point
     script, and a script in its .data folder.
     """
     for name, needs in packages.items():

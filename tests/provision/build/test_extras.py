@@ -28,10 +28,10 @@ GIT = {"url": "file:///src", "vcs_info": {"vcs": "git", "commit_id": "abc"}, "su
         ("pyvenv.cfg", None, " '/path/to/faultline[*]'"),
     ],
 )
-def test_the_command_uses_the_original_installer_and_source(
+def test_the_install_command_uses_the_original_installer_and_source(
     marker: str, source: object, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each installer leaves its own marker file.
+    """The installer is recognized by its marker file.
 
     The command must never fetch faultline from PyPI.
     """

@@ -16,7 +16,7 @@ from tests.provision.build.own_wheels import index
 HOST = Platform((3, 10, 99), "x86_64")
 
 
-def test_dependencies_are_resolved_for_the_hosts_python_and_cached(
+def test_dependencies_are_resolved_for_the_hosts_python_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
@@ -28,7 +28,7 @@ def test_dependencies_are_resolved_for_the_hosts_python_and_cached(
     for command, printed in {"Top": b"top\n", "Always": b"always\n", "old-too": b"old\n"}.items():
         assert subprocess.check_output([tmp_path / "env/bin" / command]) == printed
 
-    # The cache works without the index.
+    # The bundle is cached, so it is available even after the wheels are deleted.
     for wheel in tmp_path.glob("*.whl"):
         wheel.unlink()
     assert bundle(["top"], HOST) == built

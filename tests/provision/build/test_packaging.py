@@ -21,7 +21,7 @@ pytestmark = pytest.mark.cluster
 
 FOLDERS = ("faultline", "wc", "provision", "cgroups")
 DATA = "faultline-0.1.0.data/data/share/faultline"
-#: Imports every module in the packages named on the command line.
+#: A script that imports every module in the packages named on the command line.
 IMPORT_ALL = """
 import importlib, pkgutil, sys
 for package in map(importlib.import_module, sys.argv[1:]):
@@ -82,7 +82,7 @@ def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) 
     assert tops == {*FOLDERS, DATA.partition("/")[0]}
 
 
-def test_templates_are_found_when_imported_from_another_environment(
+def test_templates_are_found_if_faultline_is_imported_from_another_environment(
     site: Path, tmp_path: Path
 ) -> None:
     """`uv run --with` puts the installed packages on the path of a different environment."""

@@ -42,19 +42,21 @@ def test_the_bundle_is_reproducible() -> None:
 
 @pytest.fixture
 def no_dependencies(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave the dependencies out of the bundle, which makes it faster to build."""
+    """Leave the dependencies out of the bundle, so that it builds faster."""
     monkeypatch.setattr(wheels, "dependency_wheels", lambda _: [])
 
 
 @pytest.mark.usefixtures("no_dependencies")
-def test_without_a_compiler_hosts_count_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_bundle_omits_the_c_kernel_if_there_is_no_compiler(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(extension.CannotBuild, match="No C compiler"):
         extension.build()
     assert "wc/counts/_kernel.abi3.so" not in project_files(bundle(this_machine()).content)
 
 
-def test_the_extension_is_not_shipped_to_another_architecture() -> None:
+def test_the_c_extension_is_not_shipped_to_hosts_with_another_architecture() -> None:
     assert extension.extension("not-this-one") is None
 
 
@@ -110,7 +112,7 @@ def test_the_pinned_versions_satisfy_pyproject(python: tuple[int, ...]) -> None:
 
 
 def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
-    """The wheels are downloaded only once for each version of requirements.txt."""
+    """This test downloads the wheels, but they are cached until requirements.txt changes."""
     arm = Platform((3, 15, 0), "aarch64")
     names = [path.name for path in dependency_wheels(arm)]
     assert len(names) == locked(arm).count("==")

@@ -24,6 +24,6 @@ def test_hosts_inherit_the_timeout_scale_and_no_other_variable(monkeypatch):
     assert host_variables() == fixed | {"FAULTLINE_TIMEOUT_SCALE": "7"}
 
 
-def test_a_timeout_names_a_command_but_never_quotes_a_script() -> None:
+def test_a_timeout_message_quotes_a_simple_command_but_not_a_script() -> None:
     assert "`sleep 9` timed out after 2 s" in str(CommandTimedOut("h1", "sleep 9", 2))
     assert "sleep" not in str(CommandTimedOut("h1", "cd /tmp || exit 1; sleep 9", 2))

@@ -71,7 +71,7 @@ def test_an_interrupt_in_one_thread_closes_every_connection(hosts: Hosts) -> Non
 def test_an_interrupt_blocks_further_commands_but_not_the_cleanup(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """h2's thread is between two commands when the interrupt arrives, so there is none to kill."""
+    """The interrupt may arrive while h2 is between two commands, with no process to kill."""
     monkeypatch.setattr(module, "connect", lambda _, host: LoopbackConnector(host))
     started, refused = threading.Event(), []
     with Hosts(hosts.inventory) as local:

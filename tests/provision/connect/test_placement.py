@@ -1,4 +1,4 @@
-"""Choosing between namespaces and plain processes for local hosts, and the limits of the latter."""
+"""Choosing namespaces or plain processes for local hosts, and what plain processes cannot do."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
     return place
 
 
-def test_without_namespaces_each_cluster_gets_its_own_loopback_subnet(
+def test_each_cluster_gets_its_own_loopback_subnet_if_namespaces_are_forbidden(
     place: Place, data: Path
 ) -> None:
     one, other = place("one"), place("other")
@@ -80,14 +80,16 @@ def test_an_existing_cluster_keeps_plain_processes_when_namespaces_become_availa
         ({"redis": {"replication": "wait"}}, {"links": "h1:h2"}, "Redis servers"),
     ],
 )
-def test_partitions_that_need_a_firewall_are_refused(
+def test_a_partition_of_plain_processes_is_refused_if_it_needs_a_firewall(
     place: Place, tables: dict[str, Any], options: dict[str, Any], reason: str
 ) -> None:
     with pytest.raises(UsageError, match=f"{reason}.*no firewall.*namespaces or over SSH"):
         parse_partition(place(**tables), PartitionOptions(**options))
 
 
-def test_alpine_is_refused(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alpine_linux_is_refused_because_it_uses_musl(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sysconfig.get_config_vars(), "HOST_GNU_TYPE", "x86_64-pc-linux-musl")
     with pytest.raises(UsageError, match="uses musl"):
         place()

@@ -23,7 +23,7 @@ CONTENT = os.urandom(300_000)
 
 
 class PausingConnector(Connector):
-    """Runs commands on this machine, and pauses after sending half of their standard input.
+    """A local connector that pauses after sending half of a command's standard input.
 
     It then calls `halfway`, and sends the rest only if that returns True.
     """
@@ -110,7 +110,9 @@ def test_swapping_an_upload_for_a_symlink_does_not_affect_the_links_target(
     assert [path.name for path in host_folder.glob("jobs/*")] == ["aside"]
 
 
-def test_a_download_does_not_follow_a_symlink_to_roots_file(host_folder: Path) -> None:
+def test_a_download_does_not_follow_a_symlink_to_a_file_that_only_root_can_read(
+    host_folder: Path,
+) -> None:
     secret = host_folder / "secret"
     secret.write_text("root's")
     secret.chmod(0o600)

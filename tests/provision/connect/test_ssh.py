@@ -58,7 +58,7 @@ def test_an_unknown_host_key_is_refused_with_instructions_for_accepting_it(
     assert known.read_text() == original
 
 
-def test_a_changed_host_key_is_refused_with_instructions_for_removing_the_old_one(
+def test_a_changed_host_key_is_refused_with_instructions_for_removing_the_old_key(
     over_ssh: TestCluster,
 ) -> None:
     known = over_ssh.path.with_name("known_hosts")
@@ -91,7 +91,7 @@ def test_a_revoked_host_key_is_refused_on_every_port(over_ssh: TestCluster) -> N
         known.write_text(original)
 
 
-def test_a_refused_connection_names_the_address_and_port(over_ssh: TestCluster) -> None:
+def test_a_refused_connection_is_reported_with_the_address_and_port(over_ssh: TestCluster) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         port = closed.getsockname()[1]
@@ -143,7 +143,7 @@ def test_commands_run_and_files_are_transferred_over_ssh(
 def test_a_command_is_killed_on_timeout_or_when_its_stream_or_connection_closes(
     over_ssh: TestCluster,
 ) -> None:
-    # Random durations make these commands easy to tell from those of other tests.
+    # Random durations distinguish these `sleep` commands from the ones that other tests run.
     lengths = secrets.SystemRandom().sample(range(10**8, 10**9), 4)
     timed_out, with_input, streamed, closed = (f"sleep {length}" for length in lengths)
     with over_ssh.connector("h1") as connector:
@@ -173,15 +173,17 @@ def test_a_command_is_killed_on_timeout_or_when_its_stream_or_connection_closes(
 
 
 @pytest.mark.parametrize("sent", ["", "mark 12 0 0\necho it", "mark 12 0 0\necho it runs"])
-def test_a_command_does_not_run_if_the_connection_closes_before_it_has_arrived(sent: str) -> None:
+def test_a_command_does_not_run_if_it_is_only_partly_received(sent: str) -> None:
     done = subprocess.run(
         ["bash", "-c", GUARD], input=sent, stdout=subprocess.PIPE, text=True, check=False
     )
     assert (done.returncode, done.stdout) == (137, "")
 
 
-def test_a_command_is_killed_if_the_connection_closes_during_its_input(tmp_path: Path) -> None:
-    """Otherwise, the command would see a normal end of file and accept the partial input."""
+def test_a_command_is_killed_if_the_connection_closes_before_all_input_arrives(
+    tmp_path: Path,
+) -> None:
+    """If it kept running, the command would see a normal end of file and accept partial input."""
     script = f"cat >{tmp_path}/part && mv {tmp_path}/part {tmp_path}/whole"
     sent = f"mark {len(script)} 100 0\n{script}\nonly the beginning"
     done = subprocess.run(
@@ -195,7 +197,7 @@ def test_a_command_is_killed_if_the_connection_closes_during_its_input(tmp_path:
     assert not (tmp_path / "whole").exists()
 
 
-def test_a_host_that_another_controller_has_locked_is_refused(
+def test_provision_and_destroy_refuse_a_host_locked_by_another_controller(
     over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A controller on another machine holds only the lock on the host, not the local lock."""

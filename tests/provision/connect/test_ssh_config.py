@@ -51,7 +51,7 @@ def test_the_inventory_overrides_ssh_config(home: Path) -> None:
     assert target(host) == Target("192.0.2.7", 2200, "bob")
 
 
-def test_a_mistake_in_ssh_config_is_reported_with_the_message_from_ssh(home: Path) -> None:
+def test_an_invalid_ssh_config_is_reported_with_the_error_that_ssh_prints(home: Path) -> None:
     (home / ".ssh/config").write_text("Host *\nNoSuchKey 1\n")
     with pytest.raises(ValueError, match="line 2: Bad configuration option: nosuchkey"):
         target(Host("h1", "10.0.0.1", ssh_address="one"))
@@ -83,7 +83,7 @@ def test_an_ssh_config_alias_can_supply_the_address_key_and_proxy(
 def test_the_login_command_works_in_any_directory(
     over_ssh: TestCluster, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The host is an alias from ssh_config, and its files have relative, awkward names."""
+    """The host is an ssh_config alias. The key and known_hosts have relative paths with spaces."""
     host, known_hosts = over_ssh.inventory.host("h1"), Path("known 100% hosts")
     (home / ".ssh/config").write_text(f"Host box\nHostName {host.address}\nRemoteCommand tmux\n")
     monkeypatch.chdir(home)
@@ -97,7 +97,7 @@ def test_the_login_command_works_in_any_directory(
 
 
 @pytest.mark.cluster
-def test_a_key_with_a_passphrase_works_only_after_it_is_added_to_the_agent(
+def test_a_key_with_a_passphrase_works_only_after_it_is_added_to_ssh_agent(
     over_ssh: TestCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
@@ -138,7 +138,7 @@ def test_a_key_with_a_passphrase_works_only_after_it_is_added_to_the_agent(
 def test_settings_for_persistent_connections_and_tunnels_are_overridden(
     over_ssh: TestCluster, home: Path, settings: str
 ) -> None:
-    """The command must still run, and must still be killed when its connector closes."""
+    """Despite these settings, a command must run, and must be killed when its connector closes."""
     (home / ".ssh/config").write_text(f"{settings}\n")
     host = over_ssh.inventory.host("h1")
     # Keep the proxy out of ssh's process group, so that it behaves like a direct connection.

@@ -1,4 +1,4 @@
-"""Using SSH hosts as a user who is not root, whose shell prints a greeting and whose sudo warns."""
+"""Logging in to SSH hosts as a non-root user. The shell prints a greeting, and sudo a warning."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ pytestmark = [
 ]
 
 
-#: Runs `fab` as if on macOS, without /proc and without Linux's own system calls.
+#: A script that runs `fab` as if on macOS, by hiding /proc and Linux-specific system calls.
 FAB_WITHOUT_LINUX = """
 import os, sys
 for name in ("memfd_create", "pidfd_open", "O_PATH", "sched_getaffinity"):
@@ -95,7 +95,7 @@ def test_login_messages_are_not_part_of_a_commands_output(
         assert connector.run(f"echo {long}", user="nobody").stdout == f"{long}\n"
 
 
-def test_a_sudo_that_needs_a_password_is_reported_with_a_fix(sudo_hosts: TestCluster) -> None:
+def test_the_error_suggests_nopasswd_if_sudo_needs_a_password(sudo_hosts: TestCluster) -> None:
     host = sudo_hosts.inventory.host("h1")
     with sudo_hosts.connector("h2") as root:
         rule = f"/etc/sudoers.d/{host.user}"
@@ -114,7 +114,7 @@ def test_a_sudo_that_needs_a_password_is_reported_with_a_fix(sudo_hosts: TestClu
 
 @pytest.fixture(scope="module")
 def provisioned(sudo_hosts: TestCluster) -> TestCluster:
-    """The same hosts, provisioned from a controller that does not run Linux."""
+    """The `sudo_hosts` cluster, provisioned from a controller that does not run Linux."""
     preinstall(sudo_hosts)
     without_linux(sudo_hosts).fab("provision")
     wait_for_programs(sudo_hosts)
@@ -138,7 +138,7 @@ def test_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestClust
     assert "0" in output.splitlines()
 
 
-def test_a_controller_without_linux_can_run_a_job(provisioned: TestCluster) -> None:
+def test_a_non_linux_controller_can_run_a_job(provisioned: TestCluster) -> None:
     """With `--local`, both hosts count the file, although the inventory says that it is shared."""
     cluster = without_linux(provisioned)
     with TemporaryDirectory(dir="/var/tmp") as name:
@@ -149,41 +149,41 @@ def test_a_controller_without_linux_can_run_a_job(provisioned: TestCluster) -> N
         assert cluster.json("verify")["verdict"] == "valid"
 
 
-def test_a_controller_without_linux_can_run_the_doctor(provisioned: TestCluster) -> None:
+def test_a_non_linux_controller_can_run_fab_doctor(provisioned: TestCluster) -> None:
     one_host = TestCluster(provisioned.path.with_name("one-host.toml"))
     one_host.path.write_text(provisioned.path.read_text())
     one_host.edit(lambda document: document["hosts"].pop())
     without_linux(one_host).fab("doctor")
 
 
-def test_a_controller_without_linux_cannot_have_local_hosts(tmp_path: Path) -> None:
+def test_a_non_linux_controller_cannot_provision_local_hosts(tmp_path: Path) -> None:
     local = write_inventory(tmp_path / "local.toml", {"cluster": {"name": unique_name()}})
     assert "require Linux" in without_linux(local).fab("provision", code=2).stderr
 
 
-def test_a_partition_spares_ssh(provisioned: TestCluster) -> None:
+def test_a_partition_does_not_block_ssh(provisioned: TestCluster) -> None:
     with provisioned.connector("h1") as h1:
-        # Dropping packets
+        # SSH is exempt from a partition that drops packets.
         assert partition(provisioned, isolate="h2")["reachability"] == {
             "h1": {"h1": True, "h2": False},
             "h2": {"h1": False, "h2": True},
         }
         assert_only_ssh_connects(provisioned)
 
-        # Limiting the bandwidth as well
+        # SSH is exempt from a bandwidth limit.
         partition(provisioned, isolate="h2", rate="1mbit", unmeasured=True)
         assert "--sport 22 -j RETURN" in h1.run("iptables -w -t mangle -S").stdout
         assert heal(provisioned)["reachable"]
         assert not records(provisioned)
         assert "FL-" not in h1.run("iptables -w -S; iptables -w -t mangle -S").stdout
 
-    # Delaying packets by 30 seconds
+    # SSH is exempt from a 30-second delay.
     partition(provisioned, isolate="h2", delay=30, unmeasured=True)
     assert_only_ssh_connects(provisioned)
     assert heal(provisioned)["reachable"]
 
 
-def test_a_partition_spares_ssh_through_a_peer_over_ipv6(provisioned: TestCluster) -> None:
+def test_a_partition_does_not_block_ssh_through_an_ipv6_jump_host(provisioned: TestCluster) -> None:
     """The controller reaches h2 only through h1, over IPv6 and a forwarded port."""
     for number in (1, 2):
         with provisioned.connector(f"h{number}") as connector:
@@ -247,13 +247,13 @@ def firewall_rules(cluster: TestCluster, host: str) -> str:
     return network.connector(host).run("iptables -w -S").stdout
 
 
-def test_destroy_heals_faults_and_reports_any_that_it_cannot_heal(provisioned: TestCluster) -> None:
+def test_destroy_removes_a_host_only_after_healing_its_faults(provisioned: TestCluster) -> None:
     """This test destroys the shared cluster, so it must come last."""
     group = Worker(provisioned, "h1", 0).group
     provisioned.fab("slow-worker", "--unmeasured", "--cpu", "20", "--for", "3600")
     partition(provisioned, isolate="h2", for_=3600, unmeasured=True)
 
-    # When healing fails on h2, the fault's record is kept, because it is needed to try again.
+    # When healing fails on h2, the fault's record is kept so that healing can be retried.
     (record,) = (provisioned.folder("h2") / "run/faults").glob("*.json")
     original_record = record.read_text()
     stuck = encode(ShellFault(undo="echo no way >&2; exit 3"))
@@ -266,7 +266,7 @@ def test_destroy_heals_faults_and_reports_any_that_it_cannot_heal(provisioned: T
     assert record.exists()
     assert "FL-" in firewall_rules(provisioned, "h2")
 
-    # Once healing works again, the next run removes everything.
+    # Once the fault can be healed, `fab destroy` removes everything.
     record.write_text(original_record)
     provisioned.fab("destroy", "--yes")
     for host in ("h1", "h2"):

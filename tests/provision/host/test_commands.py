@@ -28,7 +28,7 @@ exit 100
 
 @pytest.fixture
 def group() -> Iterator[str]:
-    """A group that has no user of the same name, as an earlier cluster might have left behind."""
+    """A Unix group with no user of the same name, like one left behind by an earlier cluster."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
     name = f"fl-{unique_name()}"
@@ -56,7 +56,7 @@ def test_a_group_that_has_members_is_not_reused(group: str) -> None:
     assert f"group {group} already exists and has members (nobody)" in done.stderr
 
 
-def test_useradd_finishes_even_if_the_command_is_killed(group: str, tmp_path: Path) -> None:
+def test_useradd_finishes_even_if_the_calling_shell_is_killed(group: str, tmp_path: Path) -> None:
     program = tmp_path / "useradd"
     program.write_text(
         "#!/bin/sh\ncd ${0%/*}; touch begun; until [ -e killed ]; do sleep 0.01; done\n"
@@ -78,7 +78,7 @@ def test_useradd_finishes_even_if_the_command_is_killed(group: str, tmp_path: Pa
 
 
 def test_bundles_of_different_versions_do_not_overwrite_each_other(tmp_path: Path) -> None:
-    """A killed run may still be installing its bundle, and deletes that bundle when it is done."""
+    """An installer can outlive a killed `fab provision`, and deletes its bundle when it ends."""
     install = b"import pathlib, sys; pathlib.Path(sys.argv[1]).mkdir()"
     commands = []
     for name in ("old", "new"):

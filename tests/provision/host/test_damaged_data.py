@@ -109,7 +109,7 @@ def test_damage_is_reported_exactly_when_redis_refuses_to_start(
 
 @pytest.mark.parametrize("file", ["dump.rdb", f"appendonlydir/*{BASE}"])
 @pytest.mark.parametrize("header", [b"REDIS0099", b"VALKEY080"])
-def test_data_saved_by_valkey_or_a_newer_redis_is_not_damaged(
+def test_data_from_valkey_or_a_newer_redis_is_not_reported_as_damaged(
     saved: Path, tmp_path: Path, file: str, header: bytes
 ) -> None:
     shutil.copytree(saved, tmp_path / "redis", ignore=shutil.ignore_patterns("log", "socket"))
@@ -134,7 +134,7 @@ def test_data_saved_by_valkey_or_a_newer_redis_is_not_damaged(
         (("starting",), False),
     ],
 )
-def test_only_the_last_completed_start_counts(
+def test_damage_is_judged_by_the_last_completed_attempt_to_start_redis(
     tmp_path: Path, events: tuple[str, ...], damaged: bool
 ) -> None:
     lines = {

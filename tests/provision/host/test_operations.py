@@ -1,9 +1,9 @@
-"""Data-driven tests.
+"""Data-driven tests of the provisioning operations.
 
 tests/data/operations/NAME.json has the cases for the operation NAME. Each case gives a host's facts
-and the operation's arguments, followed by the expected actions or error. It lists only the fields
-that matter. JSON has no octal numbers or bytes, so "0o640" stands for a file mode and "b:text" for
-bytes.
+and the operation's arguments, followed by the expected actions or error. A case lists only the
+fields that matter. JSON has no octal numbers or bytes, so "0o640" stands for a file mode and
+"b:text" for bytes.
 """
 
 from __future__ import annotations

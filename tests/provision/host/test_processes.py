@@ -74,8 +74,11 @@ def test_restart_counts_are_reset_when_supervisord_restarts() -> None:
     assert restarts(TWO, FIRST_LOG + SECOND_LOG) == {"redis": 0, "worker-0": 2}
 
 
-def test_scaling_up_is_not_a_restart_and_unused_extra_workers_are_hidden() -> None:
-    """The scaler stopped and started both workers. Then worker-3 died and was restarted."""
+def test_scaling_up_does_not_count_as_a_restart() -> None:
+    """The scaler stopped and started worker-2 and worker-3. Then worker-3 died and was restarted.
+
+    worker-4 has never run, so it is not listed.
+    """
     rows = (
         ("worker-2", "RUNNING", 34, "pid 34, uptime 0:00:12"),
         ("worker-3", "RUNNING", 35, "pid 35, uptime 0:00:09"),
@@ -97,5 +100,5 @@ def test_scaling_up_is_not_a_restart_and_unused_extra_workers_are_hidden() -> No
     }
 
 
-def test_no_supervisord_means_no_processes() -> None:
+def test_no_processes_are_listed_if_supervisord_is_not_running() -> None:
     assert parse_processes([], []) == []

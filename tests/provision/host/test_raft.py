@@ -63,7 +63,7 @@ def test_the_raft_settings_are_not_checked_in_other_modes(inventory: Inventory) 
     assert server_commands.problems_script(with_redis(inventory, replication="crdt")) == ":"
 
 
-def test_tls_needs_a_module_that_was_built_with_it(inventory: Inventory) -> None:
+def test_tls_is_refused_if_the_raft_module_lacks_tls_support(inventory: Inventory) -> None:
     with_tls = replace(inventory, redis=replace(inventory.redis, tls=True))
     assert "TLS" not in run(server_commands.problems_script(with_tls))[1]
     # Only a module that was built without TLS contains this message.
@@ -73,7 +73,7 @@ def test_tls_needs_a_module_that_was_built_with_it(inventory: Inventory) -> None
 
 
 @needs_root
-def test_a_failed_trial_prints_the_servers_error_and_leaves_no_process(inventory: Inventory):
+def test_a_failed_trial_start_prints_the_servers_error(inventory: Inventory):
     script = server_commands.trial(with_redis(inventory, raft_module="/etc/os-release"))
     with subprocess.Popen(
         ["sh", "-c", script], stderr=subprocess.PIPE, text=True, start_new_session=True
@@ -89,7 +89,7 @@ def test_a_failed_trial_prints_the_servers_error_and_leaves_no_process(inventory
     not {"FAULTLINE_RAFT_SERVER", "FAULTLINE_RAFT_MODULE"} <= os.environ.keys(),
     reason="FAULTLINE_RAFT_SERVER and FAULTLINE_RAFT_MODULE are not set",
 )
-def test_the_trial_succeeds_only_with_a_server_that_supports_the_module(
+def test_a_trial_start_succeeds_only_if_the_server_supports_the_module(
     inventory: Inventory,
 ) -> None:
     server, module = os.environ["FAULTLINE_RAFT_SERVER"], os.environ["FAULTLINE_RAFT_MODULE"]

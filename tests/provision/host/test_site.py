@@ -121,7 +121,7 @@ def test_redis_servers_on_one_machine_share_most_of_its_memory(
     assert f"maxmemory {expected}\n" in templates.render("redis.conf", values).decode()
 
 
-def test_only_existing_redis_users_can_have_missing_passwords() -> None:
+def test_a_password_is_not_reported_missing_for_a_newly_added_redis_user() -> None:
     """A user that no ACL file mentions is new in this version, so it has no password to lose."""
     no_host, fresh = [], Facts()
     older = replace(Facts(), redis_users=frozenset(USERS[:-1]))
@@ -134,7 +134,7 @@ def test_only_existing_redis_users_can_have_missing_passwords() -> None:
     assert missing_secrets(some | {USERS[-1]: "hash"}, [current]) == []
 
 
-def test_a_host_provisioned_by_a_newer_version_is_refused() -> None:
+def test_a_host_is_refused_if_a_newer_version_provisioned_it() -> None:
     assert FORMAT == versions.FORMAT
     for known in ({}, {"format": FORMAT, "version": "0.0"}):
         check_format(replace(Facts(), config=known))
@@ -158,8 +158,8 @@ def test_each_durability_setting_configures_redis_and_the_driver(
 ) -> None:
     """The driver starts the checkpoints.
 
-    Redis has a much longer `save` interval, in case the driver is dead, and so that it saves on
-    shutdown.
+    Redis has its own, much longer `save` interval as a fallback in case the driver dies. Setting
+    an interval also makes Redis save on shutdown.
     """
     text = INVENTORY.format(connection="netns") + f"[redis]\n{keys}\n"
     (tmp_path / "inventory.toml").write_text(text)
@@ -183,7 +183,7 @@ def netns_site(tmp_path: Path) -> Site:
 
 @pytest.mark.parametrize("state", ["STARTING", "RUNNING", "BACKOFF"])
 def test_redis_is_stopped_before_its_damaged_data_is_moved(tmp_path: Path, state: str) -> None:
-    """An attempt to start that has already opened the damaged file would fail after the move."""
+    """If Redis had already opened the damaged file, it would fail to start despite the move."""
     site = netns_site(tmp_path)
     programs = dict.fromkeys(program_names(site.inventory, site.host), "RUNNING")
     facts = Facts(

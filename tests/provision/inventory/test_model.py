@@ -26,7 +26,7 @@ def write(folder: Path, document: dict[str, Any]) -> Path:
     return path
 
 
-#: Each case lists the facts that its message must contain, separated by " ... ".
+#: Invalid inventories, each with the phrases that its error must contain, separated by " ... ".
 REFUSED = {
     "unknown table": ({"workrs": {}}, 'Unknown table [workrs] ... Did you mean "workers"?'),
     "unknown key": (
@@ -276,7 +276,7 @@ def test_a_missing_inventory_is_reported(tmp_path: Path) -> None:
         load(tmp_path / "none.toml")
 
 
-def test_default_settings_and_derived_names(tmp_path: Path) -> None:
+def test_omitted_settings_get_their_default_values(tmp_path: Path) -> None:
     inventory = load(write(tmp_path, {"job": {"split_size": "16MB"}}))
     host = inventory.host("h2")
     assert inventory.folder(host) == "/var/lib/faultline/lab/h2"
@@ -292,7 +292,7 @@ def test_default_settings_and_derived_names(tmp_path: Path) -> None:
         inventory.host("h22")
 
 
-def test_single_mode_has_one_replica_and_ssh_hosts_do_not_share_files(tmp_path: Path) -> None:
+def test_an_ssh_cluster_in_single_mode_has_one_replica(tmp_path: Path) -> None:
     document = {"cluster": SSH, "redis": {"replication": "single"}}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.replicas] == ["h1"]
@@ -301,7 +301,7 @@ def test_single_mode_has_one_replica_and_ssh_hosts_do_not_share_files(tmp_path: 
     assert inventory.cluster.known_hosts == tmp_path / "known"
 
 
-def test_wait_mode_runs_redis_on_every_host_as_one_replica(tmp_path: Path) -> None:
+def test_wait_mode_treats_all_redis_servers_as_one_replica(tmp_path: Path) -> None:
     document = {"redis": {"replication": "wait"}, "hosts": THREE}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.redis_hosts] == ["h1", "h2", "h3"]
@@ -322,7 +322,7 @@ def test_the_default_and_documented_inventories_are_valid(tmp_path: Path) -> Non
     assert load(tmp_path / "ssh.toml").cluster.connection == "ssh"
 
 
-def test_a_name_and_a_program_are_enough_for_three_local_hosts(tmp_path: Path) -> None:
+def test_an_inventory_defaults_to_three_local_hosts(tmp_path: Path) -> None:
     path = tmp_path / "kv.toml"
     path.write_text("""
 [cluster]

@@ -23,7 +23,7 @@ def test_size_units_ignore_case_and_spaces(number: int, unit: str, case, space: 
 
 
 @given(st.integers(1, 86_400_000))
-def test_a_duration_is_the_same_in_every_unit_and_survives_formatting(milliseconds: int) -> None:
+def test_a_duration_parses_to_the_same_value_in_every_unit(milliseconds: int) -> None:
     seconds = milliseconds / 1000
     wide = units.duration(0.0001)
     written = [f"{milliseconds}ms", f"{seconds:.3f}", f"{seconds:.3f}s", f"{seconds / 60:.9f} m"]
@@ -49,7 +49,7 @@ def test_shares_and_percentages_accept_an_optional_percent_sign(value: float) ->
 
 
 @given(st.integers(), st.integers(0, 50), st.integers(51, 100))
-def test_a_count_outside_its_range_is_refused_with_the_range(
+def test_the_error_states_the_valid_range_if_a_count_is_outside_it(
     number: int, least: int, most: int
 ) -> None:
     allowed = units.count(least, most)
@@ -62,14 +62,14 @@ def test_a_count_outside_its_range_is_refused_with_the_range(
         assert fact in str(refused.value)
 
 
-def test_count_with_a_single_valid_value() -> None:
+def test_the_error_states_the_valid_count_if_there_is_only_one() -> None:
     assert units.count(1, 1).option("--many", "1") == 1
     with pytest.raises(UsageError, match="must be 1, got '2'"):
         units.count(1, 1).option("--many", "2")
 
 
 @given(st.text())
-def test_arbitrary_text_is_either_parsed_within_limits_or_raises_value_error(text: str) -> None:
+def test_parsing_any_text_returns_a_value_within_limits_or_raises_value_error(text: str) -> None:
     for quantity in (units.size(), units.duration(0.1, 10), units.percent(1, 9), units.share()):
         with suppress(ValueError):
             assert 0 <= quantity.parse(text) <= units.LARGEST

@@ -60,7 +60,7 @@ def test_a_commands_own_exit_code_is_returned() -> None:
 
 
 def test_a_second_signal_does_not_interrupt_the_cleanup() -> None:
-    """On Ctrl-C, a parent process may forward its own signal as well."""
+    """Ctrl-C can deliver two signals: one from the terminal, and one from a parent process."""
     cleaned = []
 
     def command() -> int:

@@ -32,7 +32,9 @@ def read_and_close(terminal: int) -> bytes:
     return output
 
 
-def test_a_terminal_gets_lines_wrapped_between_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lines_written_to_a_terminal_are_wrapped_between_words(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     terminal, other_end = pty.openpty()
     with os.fdopen(other_end, "w") as out:
@@ -59,7 +61,7 @@ def test_wrapping_keeps_paths_whole_and_preserves_indentation() -> None:
     assert folded("", 80) == ""
 
 
-def test_a_terminal_gets_no_control_characters() -> None:
+def test_control_characters_are_escaped_on_a_terminal() -> None:
     terminal, other_end = pty.openpty()
     with os.fdopen(other_end, "w") as out:
         print_text("\x1b[2Jname\x9b", out, fold=False)
@@ -78,8 +80,10 @@ print_text("/in/\\udcff\\u738b")
 
 
 @pytest.mark.parametrize(("encoding", "word"), [("ascii", rb"caf\xe9"), ("latin-1", b"caf\xe9")])
-def test_characters_that_the_locale_cannot_encode_are_escaped(encoding: str, word: bytes) -> None:
-    """A file name that is not valid UTF-8 is printed with its original bytes."""
+def test_characters_are_escaped_if_the_locale_cannot_encode_them(
+    encoding: str, word: bytes
+) -> None:
+    """Invalid UTF-8 in a file name is an exception: its original bytes are printed."""
     printed = subprocess.check_output(
         [sys.executable, "-c", WORDS], cwd=CHECKOUT, env={"PYTHONIOENCODING": encoding}, timeout=60
     )

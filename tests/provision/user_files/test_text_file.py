@@ -43,7 +43,7 @@ def test_a_toml_error_reveals_an_invisible_character() -> None:
         parse_toml("a = 1\nb =\xa01\n", "x.toml")
 
 
-def test_credentials_are_stripped_of_comments_quotes_and_export(tmp_path: Path) -> None:
+def test_reading_credentials_strips_comments_quotes_and_the_export_keyword(tmp_path: Path) -> None:
     path = tmp_path / "store.env"
     text = """
         # a comment

@@ -1,4 +1,4 @@
-"""Writing to a path that the user chose replaces only a regular file."""
+"""Writing to a user-supplied path never replaces anything but a regular file."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_a_pipe_and_a_symlink_loop_are_refused(tmp_path: Path) -> None:
 
 
 @needs_root
-def test_root_follows_a_symlink_with_the_permissions_of_its_owner(tmp_path: Path) -> None:
+def test_root_writes_through_a_symlink_only_if_the_links_owner_could(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("root's")
     (tmp_path / "link").symlink_to("file")
     os.lchown(tmp_path / "link", 65534, 65534)
@@ -43,7 +43,7 @@ def test_root_follows_a_symlink_with_the_permissions_of_its_owner(tmp_path: Path
     assert (tmp_path / "file").read_text() == "root's"
 
 
-def test_pruning_runs_keeps_a_regular_file_named_latest(tmp_path: Path) -> None:
+def test_pruning_the_runs_folder_keeps_a_regular_file_named_latest(tmp_path: Path) -> None:
     (tmp_path / "latest").write_text("mine")
     RunFolders(tmp_path).prune()
     assert (tmp_path / "latest").read_text() == "mine"

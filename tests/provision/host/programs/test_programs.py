@@ -82,7 +82,7 @@ def test_a_stopped_program_starts_again_when_the_fault_expires(nodes):
     assert len(starts(nodes, "h1")) == before + 1
 
 
-def test_a_changed_file_restarts_the_program_and_keeps_its_data(nodes):
+def test_provisioning_restarts_a_program_if_its_file_has_changed(nodes):
     nodes.path.with_name("node.py").write_text(f"{SERVER}# changed\n")
     before = {host: len(starts(nodes, host)) for host in ("h1", "h2")}
     provision(nodes, limit=["h1"])
@@ -110,7 +110,7 @@ def test_status_reports_a_crash_loop_while_the_program_is_running(nodes):
 
 
 @pytest.mark.needs("openssh-client", "openssh-server")
-def test_a_program_on_an_ssh_host_can_be_emptied_and_probed(tmp_path):
+def test_a_program_on_an_ssh_host_can_be_restarted_with_an_empty_folder(tmp_path):
     (tmp_path / "node.py").write_text(SERVER)
     with ssh_cluster(tmp_path, hosts=1) as cluster:
         run_only(cluster, NODE)
@@ -126,8 +126,9 @@ def test_a_program_on_an_ssh_host_can_be_emptied_and_probed(tmp_path):
     assert not cluster.folder("h1").exists()
 
 
-#: The init of `redis` on h2 fails until h1 responds, and `sentinel` on h1 is not ready until h2
-#: responds. The readiness check of `sentinel` also prints its environment, user, host and folder.
+#: Two programs that depend on other hosts. The init command of `redis` on h2 fails until h1
+#: responds, and `sentinel` on h1 is not ready until h2 responds. The readiness check of `sentinel`
+#: prints its environment, user, host and folder.
 DEPENDENT_PROGRAMS = """
 [[programs]]
 name = "redis"
@@ -147,7 +148,7 @@ ready = "run:sh -c 'echo $WORD $(id -un) $(hostname) $PWD; test ! -e hold && bas
 """
 
 
-def test_programs_can_differ_by_host_and_depend_on_each_other(tmp_path):
+def test_programs_can_depend_on_programs_on_other_hosts(tmp_path):
     files = {"node.py": SERVER, "ask.sh": ": </dev/tcp/$1/7000\n", "h1.conf": "shipped\n"}
     for name, text in files.items():
         (tmp_path / name).write_text(text)
@@ -160,7 +161,7 @@ def test_programs_can_differ_by_host_and_depend_on_each_other(tmp_path):
         # The user's `redis` is not treated as the word count's Redis.
         assert "counting = false" in cluster.fab("wipe-redis", "--yes", code=2).stderr
 
-        # A kill neither repeats the init command nor restores the shipped files.
+        # Restarting a killed program neither reruns its init command nor restores its files.
         for name in ("redis", "sentinel"):
             cluster.fab("kill", "--process", name, "--host", "h1")
         poll(lambda: (sentinel / "h1.conf").read_text() == "shipped\nstarted\nstarted\n")
@@ -191,9 +192,7 @@ def test_shell_syntax_in_a_command_is_refused(scratch):
         provision(scratch)
 
 
-def test_a_missing_package_is_diagnosed_and_can_be_installed_with_pip(
-    scratch, tmp_path, monkeypatch
-):
+def test_the_suggested_pip_setting_installs_a_missing_package(scratch, tmp_path, monkeypatch):
     monkeypatch.setattr(readiness, "ALONE_SECONDS", 0)
     index(tmp_path, monkeypatch, {"colours": []})
     scratch.path.with_name("colourful.py").write_text(f"import colours\n{SERVER}")

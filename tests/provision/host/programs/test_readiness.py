@@ -7,7 +7,7 @@ import pytest
 from provision.agent.programs.ready import NotReady
 from provision.host.programs.readiness import Watch
 
-#: When supervisord starts a program that exits immediately, in seconds from the first start.
+#: The times, in seconds, at which supervisord starts a program that always exits immediately.
 STARTS = (0, 1, 3, 6, 10, 15, 21, 28, 36, 45, 55)
 
 
@@ -23,7 +23,7 @@ STARTS = (0, 1, 3, 6, 10, 15, 21, 28, 36, 45, 55)
 def test_a_crashing_program_gets_more_time_while_a_peer_is_starting(
     peer: str, ready_at: int, broken_at: int | None
 ) -> None:
-    """The peer is listed before or after `node` in the inventory, or is `node` on another host."""
+    """The peer is a program on another host: `node` itself, or one listed before or after it."""
     watch = Watch(["before", "node", "after"], 0)
 
     def is_broken(now: int) -> bool:

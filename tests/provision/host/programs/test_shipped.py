@@ -18,7 +18,7 @@ from provision.inventory.command_lines import split
 
 
 class Node:
-    """A user's program. `source` is the inventory's folder, and `folder` is the program's own."""
+    """A user's program. `source` is the inventory's folder, and `folder` is where it runs."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.source, self.folder = root, root / "source", root / "folder"
@@ -72,7 +72,7 @@ def test_a_file_mentioned_in_the_command_is_sent(node: Node, line: str) -> None:
     assert sent(node, line) == ["a.conf"]
 
 
-def test_a_symlinked_folder_is_sent_unless_it_is_a_loop_or_outside_the_inventorys_folder(
+def test_a_symlinked_folder_is_sent_unless_the_link_loops_or_leaves_the_inventorys_folder(
     node: Node,
 ) -> None:
     (node.source / "lib").mkdir()
@@ -88,20 +88,20 @@ def test_a_symlinked_folder_is_sent_unless_it_is_a_loop_or_outside_the_inventory
             sent(node, "run", "lib")
 
 
-def test_a_listed_file_must_exist(node: Node) -> None:
+def test_a_programs_file_list_must_not_name_a_missing_file(node: Node) -> None:
     with pytest.raises(PreconditionError, match=f"{node.source}/missing does not exist"):
         sent(node, "run", "missing")
 
 
 def test_a_listed_symlink_must_not_point_outside_the_inventorys_folder(node: Node) -> None:
-    """Provisioning runs as root, and could leak a file that the link's owner cannot read."""
+    """Provisioning runs as root, so following the link could leak another user's private file."""
     (node.root / "secret").touch()
     (node.source / "link").symlink_to(node.root / "secret")
     with pytest.raises(PreconditionError, match="points outside"):
         sent(node, "run", "link")
 
 
-def test_a_file_that_the_program_modified_is_replaced_only_by_a_new_version(node: Node) -> None:
+def test_a_programs_edits_to_a_file_are_kept_until_a_new_version_is_shipped(node: Node) -> None:
     node.ship(a="1", b="1")
     assert node.start() == {"a": "1", "b": "1"}
     node.write(a="own", b="own")
@@ -130,7 +130,7 @@ def test_an_unfinished_init_is_rolled_back_and_retried(node: Node, end: str, cod
 
 
 def test_init_runs_once_for_each_empty_folder(node: Node) -> None:
-    """This init is added after the first start. It needs an empty folder, and leaves it empty."""
+    """The init command is added after the first start, and leaves the program's folder empty."""
     node.ship()
     node.start()
     for runs in ("x", "xx"):

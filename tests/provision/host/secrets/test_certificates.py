@@ -1,6 +1,6 @@
 """Which keys and certificates each host gets.
 
-Hosts are plain folders, and OpenSSL verifies them.
+The hosts are plain folders, and OpenSSL verifies the certificates in them.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Cluster:
         return self.contexts[content]
 
     def assert_trust(self) -> None:
-        """Complete a strict, mutual handshake between every two hosts."""
+        """Complete a strict, mutual handshake between every pair of hosts."""
         clients = {name: self.context(name, ssl.PROTOCOL_TLS_CLIENT, CLIENT_KEY) for name in ALL}
         servers = {name: self.context(name, ssl.PROTOCOL_TLS_SERVER, SERVER_KEY) for name in ALL}
         for source, target in product(self.inventory.hosts, repeat=2):
@@ -110,7 +110,7 @@ def hosts(tmp_path: Path) -> Cluster:
     return cluster
 
 
-def test_a_second_run_neither_writes_nor_reads_a_key(hosts: Cluster) -> None:
+def test_provisioning_again_neither_writes_nor_reads_a_key(hosts: Cluster) -> None:
     hosts.assert_trust()
     assert hosts.provision() == hosts.fetched == []
 
@@ -135,14 +135,14 @@ def test_a_damaged_file_is_repaired_without_changing_other_hosts(
 
 
 @pytest.mark.parametrize("written", range(1, 7))
-def test_an_interrupted_run_keeps_its_authority(tmp_path: Path, written: int) -> None:
+def test_provisioning_reuses_the_ca_key_after_an_interruption(tmp_path: Path, written: int) -> None:
     hosts = Cluster(tmp_path)
     hosts.provision(stop_after=written)
     assert ("h1", CA_KEY) not in hosts.provision()
     hosts.assert_trust()
 
 
-def test_a_replaced_or_moved_host_can_be_provisioned_while_another_is_down(hosts: Cluster) -> None:
+def test_a_host_can_be_replaced_or_change_address_while_another_is_down(hosts: Cluster) -> None:
     shutil.rmtree(hosts.etc("h1"))
     del hosts.configs["h1"]
     h1, h2, h3 = hosts.inventory.hosts
@@ -159,7 +159,7 @@ def test_a_replaced_or_moved_host_can_be_provisioned_while_another_is_down(hosts
 def test_hosts_trust_each_other_throughout_a_renewal(
     hosts: Cluster, days: int, renewed: list[str]
 ) -> None:
-    """The clock of h2 is `days` ahead, and provisioning is interrupted after every file."""
+    """The clock on h2 is `days` days ahead, and provisioning is interrupted after every file."""
     hosts.days_ahead["h2"] = days
     for expected in product(ALL, renewed):
         assert hosts.provision(stop_after=1) == [expected]
@@ -167,14 +167,14 @@ def test_hosts_trust_each_other_throughout_a_renewal(
     assert hosts.provision() == []
 
 
-def test_the_authority_is_replaced_only_when_no_host_has_its_key(hosts: Cluster) -> None:
+def test_the_ca_is_replaced_only_if_no_host_has_its_key(hosts: Cluster) -> None:
     # Only h3 has the right key, so provisioning is refused while h3 is down.
     (hosts.etc("h1") / CA_KEY).write_bytes(certificates.new_key())
     (hosts.etc("h2") / CA_KEY).unlink()
     with pytest.raises(PreconditionError, match=r"h3.*only copy"):
         hosts.provision(down="h3")
     assert hosts.provision() == [("h1", CA_KEY), ("h2", CA_KEY)]
-    # When every copy is damaged, a new authority is created, but only for all hosts at once.
+    # If every copy of the key is damaged, a new CA is created, but only for all hosts at once.
     for name in ALL:
         (hosts.etc(name) / CA_KEY).write_text("damaged")
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
@@ -185,7 +185,7 @@ def test_the_authority_is_replaced_only_when_no_host_has_its_key(hosts: Cluster)
 
 @pytest.mark.parametrize("on", [True, False])
 def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bool) -> None:
-    # The switch is refused if it would leave a host behind.
+    # Changing the TLS setting is refused while a host is unreachable.
     configs = {False: {"servers": ALL}, True: hosts.configs["h1"]}
     hosts.configs = dict.fromkeys(ALL, configs[not on])
     hosts.inventory = replace(hosts.inventory, redis=replace(hosts.inventory.redis, tls=on))
@@ -201,14 +201,14 @@ def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bo
     assert "h3" in note
 
 
-def test_a_note_names_an_excluded_host_that_still_needs_a_restart(hosts: Cluster) -> None:
+def test_provisioning_warns_if_a_host_outside_the_limit_needs_a_restart(hosts: Cluster) -> None:
     hosts.pending = frozenset({"redis"})
     hosts.provision("h1", "h2")
     (note,) = hosts.notes
     assert "h3" in note
 
 
-def test_tls_is_refused_without_redis(tmp_path: Path) -> None:
+def test_tls_is_refused_if_the_cluster_has_no_redis(tmp_path: Path) -> None:
     path = tmp_path / "inventory.toml"
     path.write_text('[cluster]\nname = "lab"\ncounting = false\n[redis]\ntls = true\n')
     with pytest.raises(InventoryError, match=r"tls = true .*counting = false"):

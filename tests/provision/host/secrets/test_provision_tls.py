@@ -13,7 +13,7 @@ from tests.provision.support import MINIMAL, provision
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("openssh-client", "openssh-server")]
 
-#: Imitates Redis 7.2.6 when it is built without BUILD_TLS=yes.
+#: A script that imitates a Redis 7.2.6 server built without BUILD_TLS=yes.
 WITHOUT_TLS = """#!/bin/sh
 [ "$1" = --version ] && echo 'Redis server v=7.2.6' || echo '# Failed finding TLS support.'
 """
