@@ -1,4 +1,4 @@
-"""Chaos scenarios, and the checkers' verdicts on handwritten histories."""
+"""Chaos scenarios, and the checkers' verdicts on small example histories."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from tests.netns import write_inventory
 def snapshot(
     at: float, host: str, dots: str, kind: str = "read", job: str = "j", **words: int
 ) -> Operation:
-    """Return a read of a replica. ``dots`` is a hex bitmap of h1's splits that it has counted."""
+    """Return a read of a replica. ``dots`` is a hex bitmap of the splits counted from h1."""
     return Operation(host, kind, job, at, at, OK, {"dots": {"h1": dots}, "words": words})
 
 
@@ -86,7 +86,7 @@ def test_a_run_without_a_workload_checks_readiness_instead_of_counts() -> None:
     assert judge([waited, ready])["verdict"] == "unknown"
 
 
-def test_a_word_count_does_not_vouch_for_user_programs() -> None:
+def test_the_verdict_says_that_no_history_was_checked_for_user_programs() -> None:
     assert judge(run(*READS, FINAL))["caveat"] == ""
     judged = judge(run(*READS, FINAL, Operation("work", "ready", "h1", 9, 9, OK, [])))
     assert judged["verdict"] == "valid"
@@ -117,7 +117,7 @@ def test_a_gap_in_the_history_makes_the_verdict_unknown(history: list[Operation]
     assert unseen in str(judged["unseen"])
 
 
-def test_a_run_whose_faults_all_failed_proves_nothing() -> None:
+def test_the_verdict_is_unknown_if_every_fault_failed() -> None:
     value = {"forgets": [], "error": "redis does not run"}
     failed = Operation("nemesis", "kill-redis", "kill-redis", 1, 1, FAIL, value)
     assert judge(run(failed, *READS, FINAL))["verdict"] == "unknown"
@@ -141,7 +141,7 @@ def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
     assert late["reason"].startswith("the first fault started after the last operation")
 
 
-def test_a_fault_counts_only_for_targets_without_an_error() -> None:
+def test_a_target_is_not_counted_as_hit_after_an_error_or_a_dry_run() -> None:
     h1, h2 = ({"host": host, "target": "worker-0"} for host in ("h1", "h2"))
     errors = [{"target": "h1 worker-0", "error": "no effect"}]
     assert targets_hit({"killed": [], "errors": errors}) == []
@@ -169,7 +169,7 @@ def test_a_run_does_not_start_if_it_would_delete_existing_jobs() -> None:
     cluster.cancel_job.assert_not_called()
 
 
-def test_timeline_rejects_a_chaos_run_and_suggests_the_runs_of_its_jobs(tmp_path: Path) -> None:
+def test_timeline_suggests_a_job_run_when_given_a_chaos_run(tmp_path: Path) -> None:
     inventory = tmp_path / "inventory.toml"
     inventory.write_text(
         f'{Path("inventory.toml").read_text()}\n[runs]\nfolder = "{tmp_path}/runs"'
@@ -186,7 +186,7 @@ def test_timeline_rejects_a_chaos_run_and_suggests_the_runs_of_its_jobs(tmp_path
         runs.write(f"{name}-at", {RUN: json.dumps(facts)})
 
     add_run("chaos-1", "chaos")
-    add_run("chaos-12-1", "job")  # belongs to another chaos run
+    add_run("chaos-12-1", "job")  # this job belongs to another chaos run
     assert re.search("chaos-1-at.* timeline.*fab runs", refusal())
     assert "chaos-12-1" not in refusal()
 
@@ -233,12 +233,12 @@ def test_a_recorded_history_can_be_parsed() -> None:
     with history.operation("h2", "read", "j") as found:
         found.result, found.value = FAIL, "away"
     first, second = read(history.lines())
-    assert (first.process, first.result) == ("h1", FAIL)  # a read that raised had no effect
+    assert (first.process, first.result) == ("h1", FAIL)  # an exception marks a read as failed
     assert (second.value, second.result) == ("away", FAIL)
     assert first.ended <= second.ended
 
 
-def test_a_seed_determines_a_scenario_that_can_be_saved_and_loaded() -> None:
+def test_the_same_seed_generates_the_same_scenario() -> None:
     inventory = load("inventory.toml")
 
     def draw(seed: int) -> Scenario:
@@ -317,7 +317,7 @@ def test_an_invalid_scenario_file_is_rejected(text: str, message: str) -> None:
         ("heal --host h1", "No such option: --host"),
     ],
 )
-def test_a_dry_run_finds_the_step_with_an_invalid_command(command: str, message: str) -> None:
+def test_a_dry_run_reports_which_step_has_an_invalid_command(command: str, message: str) -> None:
     steps = (Step(2, "kill-worker --all"), Step(1, command))
     with pytest.raises(UsageError, match=re.escape(message)) as refused:
         rehearse("inventory.toml", Scenario("job", 2, steps), "x.toml")
@@ -333,4 +333,4 @@ def test_shrinking_finds_the_smallest_failing_subset() -> None:
 
     assert shrink(range(16), fails) == [3, 11]
     assert len(tried) < 50
-    assert shrink([1], lambda _: True) == []  # it fails even without any steps
+    assert shrink([1], lambda _: True) == []  # this check fails even for an empty list

@@ -49,7 +49,7 @@ def leftovers(name: str) -> list[Path]:
 
 @pytest.mark.cluster
 @large
-def test_a_long_trial_on_a_temporary_cluster_is_exact(tmp_path: Path) -> None:
+def test_a_long_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) -> None:
     require_root()
     name, page = unique_name(), tmp_path / "cuts.md"
     links = "h1:h2,h1:h3,h2:h1,h3:h1"
@@ -64,7 +64,7 @@ def test_a_long_trial_on_a_temporary_cluster_is_exact(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
-def test_a_temporary_cluster_exists_only_during_its_block() -> None:
+def test_a_temporary_cluster_is_destroyed_when_its_with_block_ends() -> None:
     require_root()
     with (
         patch("faultline.dispatch.temporary_cluster.handle_hangup"),
@@ -124,12 +124,14 @@ def trial(verdict: str, reason: str = "", after: int = 5) -> Trial:
         ([trial(UNKNOWN, "away"), trial(INEXACT, "differs")], 1),
     ],
 )
-def test_the_exit_code_is_0_only_if_both_sets_were_exact(trials: list[Trial], code: int) -> None:
+def test_the_exit_code_is_0_only_if_every_cut_set_gave_exact_counts(
+    trials: list[Trial], code: int
+) -> None:
     assert code_of(Coverage(2, "all", 1, trials).result()) == code
 
 
 def test_the_report_shows_how_to_repeat_each_unsuccessful_trial() -> None:
-    """One trial has wrong counts, and the other one's job finished before the partition."""
+    """The first trial has wrong counts. In the second, the job finished before the partition."""
     coverage = Coverage(2, "all", 1, [trial(INEXACT, "h2: a | differs"), trial(EXACT, after=0)])
     page = report.page(coverage)
     assert (

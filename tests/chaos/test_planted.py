@@ -1,6 +1,6 @@
 """Random chaos runs find a planted bug.
 
-tests/faults/network/test_partition_job.py has a quicker test of this kind, with a fixed scenario.
+tests/faults/network/test_partition_job.py has a quicker test that uses a fixed scenario.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from tests.wc.support import mutants
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]
 MAX_RUNS = 10
-#: This checker always complains, because planting the bug changes the provisioned Redis library.
+#: The name of a checker to ignore. It always fails here, because planting the bug changes the
+#: provisioned Redis library.
 LEFTOVERS = "every fault ends, and leaves nothing"
 
 
@@ -26,7 +27,7 @@ LEFTOVERS = "every fault ends, and leaves nothing"
 def test_random_runs_find_a_planted_bug_in_retraction(tmp_path: Path) -> None:
     bug = next(bug for bug in mutants.LUA if bug.name.startswith("retracting a compacted"))
     workers = {"per_host": 1, "lease_seconds": 2}
-    # These faults do not restart Redis, which would reload the correct library.
+    # Use only faults that do not restart Redis, because a restart would remove the planted bug.
     options = ["--faults", "pause,kill-worker", "--duration", "4", "--interval", "1.5"]
     with netns_cluster(tmp_path, workers=workers, redis={"compact_after": 1}) as cluster:
         cluster.fab("provision")

@@ -81,7 +81,7 @@ def test_host_names_resolve_inside_a_host(cluster):
         socket.getaddrinfo("h2", 7000, flags=socket.AI_NUMERICHOST)
 
 
-def test_inside_is_refused_in_a_coroutine(cluster):
+def test_entering_a_host_from_a_coroutine_raises_an_error(cluster):
     async def coroutine() -> None:
         with cluster.inside("h1"):
             pass
@@ -90,21 +90,23 @@ def test_inside_is_refused_in_a_coroutine(cluster):
         asyncio.run(coroutine())
 
 
-def test_an_exception_restores_the_original_network(cluster):
+def test_the_original_network_is_restored_after_an_exception(cluster):
     home = os.readlink("/proc/thread-self/ns/net")
     with pytest.raises(ZeroDivisionError), cluster.inside("h1"):
         raise ZeroDivisionError
     assert os.readlink("/proc/thread-self/ns/net") == home
 
 
-def test_inside_explains_why_a_host_is_unavailable(cluster):
+def test_entering_an_unavailable_host_raises_an_error_with_the_reason(cluster):
     for host, reason in {"h2": "fab provision", "h9": "'h9'.* h1, h2"}.items():
         with pytest.raises(faultline.Error, match=reason), cluster.inside(host):
             pass
 
 
-def test_the_fork_server_exits_when_its_program_is_killed(unprovisioned: TestCluster) -> None:
-    """The program also forks, and its child starts a second server."""
+def test_the_fork_server_exits_when_the_calling_program_is_killed(
+    unprovisioned: TestCluster,
+) -> None:
+    """The calling program forks a child, which starts a second fork server. Both must exit."""
     program = (
         f"import faultline, os, signal\ncluster = faultline.Cluster({str(unprovisioned.path)!r})\n"
         "assert cluster.runs()['runs'] == []\n"

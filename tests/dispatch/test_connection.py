@@ -66,7 +66,7 @@ finally:
 def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[TestCluster]:
-    """A cluster with hosts h1 and h2, next to a fabfile that defines TASKS.
+    """A cluster with hosts h1 and h2. Its directory has a fabfile that defines TASKS.
 
     A connection only needs a host's network, directory and Python, so the fixture creates just
     those. The last test in this file uses a fully provisioned host.
@@ -131,14 +131,14 @@ def test_the_faultline_program_runs_a_shell_command_on_hosts(cluster: TestCluste
         assert (run.communicate()[0], run.returncode) == ("h2\nh1\n", 0)
 
 
-def test_a_task_runs_nowhere_if_one_host_name_is_wrong(cluster: TestCluster) -> None:
+def test_a_task_does_not_run_on_any_host_if_one_host_is_unknown(cluster: TestCluster) -> None:
     refusal = fab(cluster, "-H", "h1,db", "where", code=2)
     assert f'no host "db" in {cluster.path}' in refusal
     assert refusal.endswith("h1, h2.\n")
     assert refusal.count("\n") == 1
 
 
-def test_a_task_on_an_unprovisioned_host_suggests_provisioning(cluster: TestCluster) -> None:
+def test_fab_suggests_provisioning_if_a_tasks_host_is_not_provisioned(cluster: TestCluster) -> None:
     environment = cluster.folder("h2") / "env"
     environment.unlink()
     try:
@@ -148,7 +148,9 @@ def test_a_task_on_an_unprovisioned_host_suggests_provisioning(cluster: TestClus
 
 
 @needs_namespaces
-def test_a_host_without_a_namespace_suggests_provisioning(tmp_path: Path) -> None:
+def test_a_connection_error_suggests_provisioning_if_the_namespace_is_missing(
+    tmp_path: Path,
+) -> None:
     settings = {"cluster": {"name": unique_name(), "connection": "netns"}}
     cluster = write_inventory(tmp_path / "own.toml", settings)
     with pytest.raises(faultline.Error, match="fab provision"):
@@ -214,14 +216,14 @@ def test_a_command_is_killed_when_its_caller_stops_waiting(
     with pytest.raises(CommandTimedOut):
         c.run(line, timeout=0.5)
     poll(lambda: not is_running(sleep))
-    with c:  # this command would survive if only its terminal were closed
+    with c:  # the command ignores SIGHUP, so closing its terminal is not enough to end it
         c.run(f"trap '' HUP; {' '.join(sleep)}", pty=True, asynchronous=True)
         poll(lambda: is_running(sleep))
     poll(lambda: not is_running(sleep))
 
 
 def test_run_is_refused_if_sigchld_is_ignored(c: Connection) -> None:
-    """Every command would seem to exit with code 0."""
+    """With SIGCHLD ignored, every command would seem to exit with code 0."""
     previous = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:
         with pytest.raises(faultline.Error, match="SIGCHLD"):
@@ -231,7 +233,7 @@ def test_run_is_refused_if_sigchld_is_ignored(c: Connection) -> None:
 
 
 @needs_namespaces
-def test_without_root_only_the_command_enters_the_hosts_namespaces(tmp_path: Path) -> None:
+def test_sudo_runs_inside_the_host_while_the_caller_stays_unprivileged(tmp_path: Path) -> None:
     # The program runs as user 1000 in a user namespace, so it can still read the checkout.
     user = ("unshare", "--map-user=1000", "--map-group=1000", "env", f"XDG_DATA_HOME={tmp_path}")
     # The word count is turned off, because a connection does not need it.

@@ -15,7 +15,7 @@ import fabfile
 from tests.netns import CHECKOUT
 
 TASKS = dict(fabfile.namespace.tasks)
-del TASKS["experiments"]  # it has no options, so it cannot fail
+del TASKS["experiments"]  # it has no option that the test could use to make it fail
 
 
 @pytest.mark.parametrize("name", sorted(TASKS))
@@ -40,7 +40,7 @@ def test_a_command_accepts_the_defaults_of_all_its_options(
 
 
 def test_mypy_finds_misspelled_options_and_result_keys(tmp_path: Path) -> None:
-    # Lines 1 to 3 are correct. Line 4 misspells an option, and the other six misspell a key.
+    # Lines 1 to 3 are correct. Line 4 misspells an option, and lines 5 to 10 misspell a key.
     six = ("provision", "start_job", "slow_worker", "partition", "heal", "read_repair")
     program = tmp_path / "program.py"
     program.write_text(
@@ -50,7 +50,7 @@ def test_mypy_finds_misspelled_options_and_result_keys(tmp_path: Path) -> None:
         "faultline.Cluster().slow_worker(hots='h1')\n"
         + "".join(f"faultline.Cluster().{name}()['hots']\n" for name in six)
     )
-    # With exactly the project's settings, mypy reuses the cache that scripts/test has just filled.
+    # Use the project's settings, so that mypy can reuse the cache that scripts/test has filled.
     found, errors, _ = mypy.run(["--config-file", str(CHECKOUT / "pyproject.toml"), str(program)])
     assert errors == ""
     assert re.findall(r"program.py:(\d+): error", found) == [*map(str, range(4, 11))], found

@@ -1,4 +1,4 @@
-"""An option either takes effect, is refused or gets a warning."""
+"""No option is silently ignored: it takes effect, is refused or causes a warning."""
 
 from __future__ import annotations
 
@@ -55,25 +55,27 @@ def warnings_of(request: JobRequest, spec: JobSpec) -> list[str]:
         ({"local": True}, "shared files"),
     ],
 )
-def test_an_existing_job_refuses_other_settings(
+def test_an_option_is_refused_if_it_conflicts_with_the_existing_job(
     inventory: Inventory, inputs: list[str], options: dict[str, Any], setting: str
 ) -> None:
     with pytest.raises(JobError, match=setting):
         require_same(job_request(inventory, inputs, name="j", **options), SPEC)
 
 
-def test_an_existing_plain_text_job_refuses_the_column_option(inventory: Inventory) -> None:
+def test_the_column_option_is_refused_for_an_existing_plain_text_job(inventory: Inventory) -> None:
     with pytest.raises(JobError, match="no --column"):
         require_same(job_request(inventory, [], name="j", column="text"), SPEC)
 
 
-def test_an_existing_job_warns_of_options_that_only_affect_speed(inventory: Inventory) -> None:
+def test_performance_options_cause_a_warning_if_the_job_already_exists(
+    inventory: Inventory,
+) -> None:
     request = job_request(inventory, [], name="j", split_size="1MB", no_speculation=True, workers=1)
     options = [warning.split()[1] for warning in warnings_of(request, SPEC)]
     assert options == ["--split-size", "--no-speculation", "--workers"]
 
 
-def test_an_existing_job_accepts_its_own_settings(inventory: Inventory) -> None:
+def test_options_cause_no_warning_if_they_match_the_existing_job(inventory: Inventory) -> None:
     spec = replace(SPEC, tokenizer="letters", errors="replace")
     assert not warnings_of(job_request(inventory, [], name="j"), spec)
     same = job_request(
@@ -103,7 +105,7 @@ def test_an_existing_job_accepts_its_own_settings(inventory: Inventory) -> None:
         ("grade a --csv", "grader.command.grade", "--csv"),
     ],
 )
-def test_harmless_options_without_effect_get_a_warning(
+def test_a_harmless_option_causes_a_warning_if_it_is_ignored(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, line: str, operation: str, ignored: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)

@@ -1,4 +1,4 @@
-"""Python values for options are either converted faithfully or refused up front."""
+"""The Python API converts option values, and refuses those that are ambiguous or invalid."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.netns import unique_name
         ("start-job", "input", iter([Path("a,b"), "c"]), ["a,b", "c"]),
     ],
 )
-def test_python_values_are_converted_to_plain_options(
+def test_option_values_are_converted_to_strings_numbers_and_lists(
     command: str, option: str, value: Any, plain: Any
 ) -> None:
     assert COMMANDS[command].checked({option: value}) == {option: plain}

@@ -78,8 +78,10 @@ def test_a_value_may_begin_with_a_hyphen(line: str, capfd: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize("line", ["status --help", "grade --help", "exec -h"])
-def test_help_may_follow_the_command(line: str, capfd: pytest.CaptureFixture[str]) -> None:
-    """This includes commands that take a positional argument."""
+def test_the_help_option_may_follow_the_command(
+    line: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """`grade` and `exec` must not mistake the help option for their positional argument."""
     program = Program(executor_class=Executor, config_class=Config)
     with pytest.raises(SystemExit) as ended:
         program.run(["fab", "--search-root", str(CHECKOUT), *line.split()])
@@ -145,7 +147,7 @@ def test_the_real_fab_program_and_the_scripts_report_usage_errors_as_json() -> N
         ("count the", "mean --words the?"),
     ],
 )
-def test_help_and_common_mistakes_show_what_to_type(
+def test_help_and_usage_errors_show_what_to_type(
     line: str, shown: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)
@@ -157,7 +159,7 @@ def test_help_and_common_mistakes_show_what_to_type(
     assert " " in line or len(printed.splitlines()) <= 22
 
 
-def test_a_fabric_option_that_a_command_ignores_gets_a_warning(
+def test_a_command_warns_if_it_ignores_a_fabric_option(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)

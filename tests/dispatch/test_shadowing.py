@@ -16,12 +16,12 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 FAB = Path(sys.executable).with_name("fab")
 PACKAGES = ("wc", "provision", "cgroups")
 LIBRARIES = ("random", "json", "statistics", "secrets", "toml", "rich", "pip")
-#: A command with a timeout runs in a helper process.
+#: A program that calls the Python API. The timeout makes its command run in a helper process.
 API = "import faultline; print(faultline.Cluster().run('experiments', timeout=300))"
 
 
 def add_decoys(directory: Path, *names: str) -> None:
-    """Create modules with these names that fail if they are imported."""
+    """Create a module for each name. Importing any of these modules exits with an error."""
     for name in names:
         (directory / f"{name}.py").write_text(f"raise SystemExit('{name}.py was run')")
 
@@ -45,7 +45,7 @@ def test_commands_ignore_files_in_the_working_directory(tmp_path: Path) -> None:
     assert "--links" in python(tmp_path, CHECKOUT / "scripts/cut_sets", "--help")
 
 
-def test_only_the_fabfile_imports_the_files_beside_it(tmp_path: Path) -> None:
+def test_only_custom_tasks_import_modules_from_the_fabfiles_directory(tmp_path: Path) -> None:
     # The user's task imports the user's wave.py, which has the name of a standard module.
     add_decoys(tmp_path, *PACKAGES, *LIBRARIES)
     (tmp_path / "wave.py").write_text("print('hello from wave.py')")
@@ -56,7 +56,7 @@ def test_only_the_fabfile_imports_the_files_beside_it(tmp_path: Path) -> None:
     assert "hello from wave.py" in printed
 
 
-def test_the_api_works_beside_files_named_after_our_packages(tmp_path: Path) -> None:
+def test_the_api_ignores_user_files_named_after_our_packages(tmp_path: Path) -> None:
     add_decoys(tmp_path, *PACKAGES)
     assert "skew" in python(tmp_path, "-c", API)
 
@@ -66,7 +66,7 @@ def test_the_pytest_plugin_does_not_hide_a_users_wc_module(tmp_path: Path) -> No
     assert python(tmp_path, "-c", "import faultline.pytest_plugin, wc") == "mine\n"
 
 
-def test_helper_processes_ignore_files_in_the_checkout(tmp_path: Path) -> None:
+def test_helper_processes_ignore_user_files_in_the_checkout(tmp_path: Path) -> None:
     # Make a copy of the checkout that has a user's files in its root.
     for name in ("faultline", *PACKAGES):
         shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pyc*"))
@@ -77,7 +77,9 @@ def test_helper_processes_ignore_files_in_the_checkout(tmp_path: Path) -> None:
     assert "skew" in python(tmp_path, "-Pc", program)
 
 
-def test_downloads_use_the_real_pip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wheel_downloads_ignore_a_pip_module_in_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     add_decoys(tmp_path, *LIBRARIES)
     monkeypatch.chdir(tmp_path)
     wheels.download("", "3.11", "x86_64", tmp_path / "wheels", "--no-index")

@@ -4,7 +4,7 @@ As a heartbeat, every process keeps appending bytes to its own `.beats` file. Te
 program by creating files in its directory:
 
 - `exit`: exit with the status in the file. A negative number means dying from that signal.
-- `stubborn`: after the next start, one process ignores SIGTERM.
+- `stubborn`: make one process ignore SIGTERM after the next start.
 - `fail-once`: exit with status 3 at the next start.
 """
 
@@ -27,7 +27,7 @@ def beat(folder: str, way: str, step: Callable[[], object] = lambda: None) -> No
     while True:
         os.write(file, b".")
         step()
-        # The "forking" process changes its PID on every beat, and must be hard to catch.
+        # The "forking" process gets a new PID on every beat. A short sleep makes it hard to kill.
         time.sleep(0.01 if way == "forking" else 0.05)
 
 

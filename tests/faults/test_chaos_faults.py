@@ -58,7 +58,7 @@ def judge(cluster, nemesis):
 @pytest.mark.xdist_group("faults")
 @pytest.mark.usefixtures("workers")
 def test_a_crash_point_counts_as_a_fault_only_if_it_fired(cluster, nemesis, folder):
-    # The default commit method never reaches the second crash point.
+    # The default commit method reaches before-commit, but never reaches between-increments.
     nemesis.take(scenario.Step(0, "crash-worker --at before-commit --host h1 --for 10m"))
     nemesis.take(scenario.Step(0, "crash-worker --at between-increments --host h2 --for 10m"))
     (folder / "a.txt").write_text("word\n")
@@ -82,7 +82,7 @@ def test_a_vanished_fault_makes_the_verdict_unknown(cluster, workers, nemesis):
 
 @pytest.mark.cluster
 @pytest.mark.xdist_group("faults")
-def test_a_step_without_effect_is_listed_with_its_error(cluster, nemesis):
+def test_a_failed_step_is_listed_with_its_error(cluster, nemesis):
     run(cluster, "stop --host h2 --worker 1 --for 10m")
     nemesis.take(scenario.Step(0, "kill-worker --host h2 --worker 1"))
     result = judge(cluster, nemesis)

@@ -34,7 +34,7 @@ def test_every_worker_runs_unprivileged_in_its_own_cgroup(cluster, workers):
         assert (status.st_uid, status.st_gid) == (user.pw_uid, user.pw_gid)
 
 
-def test_slow_worker_measures_the_limit_and_restore_worker_removes_it(cluster, workers):
+def test_slow_worker_limits_cpu_usage_until_restore_worker_is_run(cluster, workers):
     worker = workers[0]
     answer = run(cluster, "slow-worker --cpu 5 --for 10m")
     assert [(one["host"], one["target"]) for one in answer["faults"]] == [("h1", "worker-0")]
@@ -58,7 +58,7 @@ def test_a_relative_limit_replaces_the_current_limit(cluster, workers):
     assert worker.limit is None
 
 
-def test_a_restarting_worker_keeps_its_limit_and_survives_being_armed(cluster, workers):
+def test_arming_a_crash_point_does_not_kill_a_worker_that_is_restarting(cluster, workers):
     """Arming a crash point sends SIGUSR1, which would kill a worker that has no handler yet."""
     worker = workers[3]
     old = worker.pid
@@ -75,7 +75,7 @@ def test_a_restarting_worker_keeps_its_limit_and_survives_being_armed(cluster, w
     assert worker.pid == starting
 
 
-def test_heal_reports_faults_that_something_else_has_undone(cluster, workers):
+def test_heal_reports_faults_that_were_undone_externally(cluster, workers):
     limited, moved, paused, stopped = workers
     run(cluster, "slow-worker --cpu 50 --unmeasured --for 10m --host h1 --all")
     run(cluster, "pause-worker --for 10m", *paused.options)
@@ -124,13 +124,14 @@ def test_two_faults_on_one_worker_expire_independently(cluster, workers):
     assert listed == [("h2", "worker-0", "slow-worker"), ("h2", "worker-0", "pause-worker")]
     assert 0 < faults[0]["seconds_left"] <= 600
 
-    # A second pause replaces the first one, along with its deadline.
+    # A second pause replaces the first one, so the shorter deadline applies.
     run(cluster, "pause-worker --for 0.1", *worker.options)
     poll(lambda: not worker.stopped and len(records(cluster)) == 1)
     assert worker.limit == 40
 
 
-def test_provision_heals_a_fault_whose_timer_died_and_starts_a_stopped_redis(cluster, workers):
+def test_provision_heals_leftover_faults(cluster, workers):
+    """The leftovers are a CPU limit whose timer was killed, and a stopped Redis."""
     run(cluster, "slow-worker --cpu 40 --unmeasured --for 10m")
     (timer,) = timers(cluster.name)
     os.kill(timer, signal.SIGKILL)
@@ -205,7 +206,7 @@ def test_the_suggested_command_heals_the_whole_fault(cluster, inject):
     assert not records(cluster)
 
 
-def test_all_targets_every_worker(cluster, workers):
+def test_the_all_option_selects_every_worker(cluster, workers):
     assert len(run(cluster, "pause-worker --all --for 0.1")["faults"]) == 4
     poll(lambda: all(worker.sound for worker in workers) and not records(cluster))
 
@@ -236,7 +237,7 @@ def test_dry_run_changes_nothing(cluster, workers, command):
     poll(lambda: not timers(cluster.name))
 
 
-def test_a_list_of_hosts_targets_each_host(cluster, workers):
+def test_a_fault_can_target_a_list_of_hosts(cluster, workers):
     api = faultline.Cluster(cluster.path)
     api.pause_worker(host=["h1", "h2"], worker=0, for_=timedelta(minutes=10))
     assert [worker.stopped for worker in workers] == [True, False, True, False]
@@ -250,7 +251,7 @@ def test_a_list_of_hosts_targets_each_host(cluster, workers):
     ("command", "options"),
     [("slow_worker", {"cpu": 50, "unmeasured": True}), ("crash_worker", {"at": "before-exit"})],
 )
-def test_an_inner_block_cannot_replace_the_fault_of_an_outer_block(
+def test_a_nested_with_block_cannot_replace_the_outer_blocks_fault(
     cluster, workers, command, options
 ):
     inject = partial(getattr(faultline.Cluster(cluster.path), command), for_=600, **options)
@@ -265,10 +266,10 @@ def test_an_inner_block_cannot_replace_the_fault_of_an_outer_block(
         assert not workers[0].sound
 
 
-def test_a_block_raises_if_its_fault_cannot_be_healed(cluster, workers):
+def test_a_with_block_raises_if_its_fault_cannot_be_healed(cluster, workers):
     file = workers[0].crash_file
     fault = faultline.Cluster(cluster.path).crash_worker(at="before-exit", for_=600)
-    # Healing deletes the file, which fails if it is a directory.
+    # Replace the crash file with a directory, so that healing fails to delete it.
     file.unlink()
     file.mkdir()
     try:
@@ -278,7 +279,7 @@ def test_a_block_raises_if_its_fault_cannot_be_healed(cluster, workers):
         file.rmdir()
 
 
-def test_heal_ends_one_fault_by_id_or_all_faults_of_any_kind(cluster, workers):
+def test_faults_can_be_healed_individually_or_all_at_once(cluster, workers):
     paused = run(cluster, "pause-worker --for 10m", *workers[1].options)["faults"][0]["id"]
     run(cluster, "slow-worker --cpu 50 --unmeasured --for 10m")
     run(cluster, "stop-redis --for 10m")
@@ -309,7 +310,7 @@ os.kill(os.getpid(), signal.SIGKILL)
     poll(lambda: len(records(cluster)) == 1)
     assert (workers[0].stopped, workers[2].stopped) == (True, False)
 
-    # The timer has its own command line, so killing the program by name would not kill it.
+    # The timer's command line differs from the program's, so killing by name would miss the timer.
     (timer,) = (cluster.folder("h1") / "run/faults").glob("*.timer")
     command = Path(f"/proc/{json.loads(timer.read_text())['pid']}/cmdline").read_text()
     assert "command_server" in command
@@ -317,7 +318,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 
 
 def has_no_faults(cluster):
-    """An agent that has not recorded its fault yet is included in `timers`."""
+    """Return True if no fault is recorded and no agent is about to record one."""
     return not timers(cluster.name) and not records(cluster)
 
 

@@ -17,14 +17,15 @@ def start_job(cluster, folder, commit):
     return run(cluster, f"start-job {options}")
 
 
-def test_a_non_atomic_job_warns_and_fails_verification_after_a_crash(cluster, workers, folder):
+def test_a_crash_corrupts_the_counts_if_commits_are_not_atomic(cluster, workers, folder):
     run(cluster, "crash-worker --at after-increments --for 10m", *workers[0].options)
     assert "pipeline, which is not atomic" in start_job(cluster, folder, "pipeline")["warning"]
     output = cluster.fab("verify", "--job", "pipeline", code=1).stdout
     assert "(published): expected 200 for 'one', found 400" in output
 
 
-def test_an_atomic_job_is_exact_and_keeps_its_commit_method(cluster, workers, folder):
+def test_a_crash_leaves_the_counts_exact_if_commits_are_atomic(cluster, workers, folder):
+    """The job also keeps its commit method when it is started again or updated."""
     run(cluster, "crash-worker --at after-increments --for 10m", *workers[0].options)
     answer = start_job(cluster, folder, "fcall")
     assert answer["words"] == COUNTS

@@ -33,7 +33,8 @@ from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
 
 NODE = {"name": "node", "init": "sh -c 'echo 1 >made'", "command": "sh node.sh"}
-#: Exits at once if the file that `init` wrote is empty, and creates `saved` on a clean shutdown.
+#: The program's script. It exits at once if the file that `init` wrote is empty, and it creates
+#: `saved` on a clean shutdown.
 SCRIPT = "[ -s made ] && trap 'echo 1 >saved; sync saved; exit' TERM && { sleep 3600 & wait; }"
 
 
@@ -78,7 +79,7 @@ def write(path: Path, synced: bytes, unsynced: bytes = b"") -> None:
 def cut_power_with_unsynced_data(cluster, host):
     """Append five unsynced bytes to a log, and cut the power before they reach the disk."""
 
-    # The kernel may flush its cache at any time, which leaves the power cut nothing to discard.
+    # Retry until the bytes are lost, because the kernel may flush them before the power cut.
     def loses_the_bytes():
         write(file(cluster, host, "log"), b"kept", b"lost!")
         shortened = run(cluster, f"power-cut --host {host}")["shortened"]
@@ -92,12 +93,11 @@ def assert_disk_is_full(cluster, host):
         write(file(cluster, host, "large"), bytes(1 << 20))
 
 
-def test_a_power_cut_restarts_the_programs_of_one_host_without_warning(cluster):
+def test_a_power_cut_restarts_one_hosts_programs_without_a_clean_shutdown(cluster):
     before = {host: cluster.programs(host) for host in ("h1", "h2")}
     exits = run(cluster, "faults")["exits"]
-    file(cluster, "h2", "saved").unlink(
-        missing_ok=True
-    )  # another test may have stopped the program
+    # An earlier test may have stopped the program cleanly, which creates this file.
+    file(cluster, "h2", "saved").unlink(missing_ok=True)
     subprocess.run(["sync", file(cluster, "h2", "")], check=True)
 
     killed = run(cluster, "power-cut --host h2")["killed"]
@@ -118,12 +118,12 @@ def test_a_power_cut_discards_unsynced_writes_on_one_host(cluster):
     assert file(cluster, "h1", "log").read_bytes() == b"keptalso kept"
 
 
-def test_a_power_cut_lists_programs_that_died_between_its_two_steps(cluster):
+def test_a_power_cut_reports_a_program_that_died_after_being_frozen(cluster):
     folder = str(cluster.folder("h1"))
     pid = supervisord.main_process(folder, "node").pid
     power.freeze(folder, 0)
     try:
-        # supervisord does this if the second step takes longer than its timeout.
+        # Kill the frozen program, as supervisord does if the power cut takes too long to finish.
         stopping.await_stop(folder, "node", kill=True)
         assert power.FinishPowerCut().run(folder)["killed"] == {"node": pid}
     finally:
@@ -147,7 +147,7 @@ def test_a_host_stays_off_until_its_last_fault_is_healed(cluster):
     assert states() == ["RUNNING", "STOPPED"]
 
 
-def test_provision_powers_a_host_on_but_restart_and_start_do_not(cluster):
+def test_provision_powers_on_a_host_that_restart_and_start_leave_off(cluster):
     run(cluster, "power-cut --for 10m")
     refusal = cluster.fab("restart", "--host", "h1", code=2).stderr
     assert refusal.strip() == "h1: The host is powered off. Run `fab power-on` first."
@@ -179,7 +179,7 @@ def test_powering_on_recovers_the_disk_after_an_interrupted_power_cut(cluster, t
     assert not (folder / "disk.new").exists()
 
 
-def test_a_foreign_file_system_mounted_over_the_disk_is_left_alone(cluster):
+def test_disk_faults_fail_if_another_file_system_is_mounted_over_the_disk(cluster):
     point = cluster.folder("h1") / "disk"
     subprocess.run(["mount", "-t", "tmpfs", "other", point], check=True)
     try:
@@ -193,7 +193,7 @@ def test_a_foreign_file_system_mounted_over_the_disk_is_left_alone(cluster):
         subprocess.run(["umount", point], check=True)
 
 
-def test_power_cuts_neither_free_a_full_disk_nor_refill_a_freed_one(cluster):
+def test_a_power_cut_does_not_change_whether_the_disk_is_full(cluster):
     run(cluster, "fill-disk --host h2 --for 10m")
     run(cluster, "power-cut --host h2")
     assert_disk_is_full(cluster, "h2")
@@ -210,17 +210,17 @@ def test_a_disk_stays_full_until_its_last_fault_is_healed(cluster):
     assert_disk_is_full(cluster, "h1")
 
 
-def test_an_exit_while_the_disk_is_full_is_listed_separately(cluster):
+def test_a_program_exit_is_listed_separately_if_the_disk_was_full(cluster):
     exits, old = run(cluster, "faults")["exits"], cluster.programs("h2")["node"]
     run(cluster, "fill-disk --host h2 --for 10m")
-    os.kill(old, signal.SIGHUP)  # stands in for a crash after a failed write
+    os.kill(old, signal.SIGHUP)  # simulate a crash after a failed write
     poll(lambda: cluster.programs("h2").get("node", old) != old)
     past = run(cluster, "faults")
     assert past["exits"] == exits
     assert "killed by SIGHUP" in [one["text"] for one in past["exits_while_full"]]
 
 
-def test_heal_reports_disk_faults_that_something_else_has_undone(cluster):
+def test_heal_reports_disk_faults_that_were_undone_externally(cluster):
     run(cluster, "fill-disk --host h1 --for 10m")
     run(cluster, "power-cut --host h2 --for 10m")
     (Disk(str(cluster.folder("h1"))).point / full_disk.NAMES[0]).unlink()
@@ -267,7 +267,8 @@ def test_random_scenarios_include_both_disk_faults(cluster):
         assert run(cluster, step.run, "--dry-run")["faults"]
 
 
-#: The steps run in parallel, so each host has just one fault that targets its program.
+#: A scenario with four kinds of fault. Its steps run in parallel, so only one step targets the
+#: program on each host.
 SCENARIO = """
 seconds = 1
 steps = [
@@ -279,7 +280,7 @@ steps = [
 """
 
 
-def test_chaos_checks_user_programs_and_says_that_it_checked_no_history(cluster, tmp_path):
+def test_a_chaos_run_on_user_programs_says_that_no_history_was_checked(cluster, tmp_path):
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (result,) = run(cluster, f"chaos --schedule {tmp_path}/scenario.toml")["runs"]
     assert result["faults"] == {"power-cut": 1, "pause": 1, "fill-disk": 1, "partition": 1}

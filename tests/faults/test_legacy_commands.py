@@ -11,7 +11,7 @@ from tests.faults.worker import Worker, records
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
 
 
-def test_the_old_commands_inject_list_and_heal_faults(workers: list[Worker]) -> None:
+def test_the_legacy_commands_can_inject_list_and_heal_faults(workers: list[Worker]) -> None:
     worker, cluster = workers[1], workers[1].cluster
     data = cluster.folder("h1")
     program = f"{data}/env/bin/python -I -m faults.host"
@@ -47,7 +47,7 @@ def test_the_old_commands_inject_list_and_heal_faults(workers: list[Worker]) -> 
     assert json.loads(run(f".round_trip 30 {redis}"))[redis] is not None
 
 
-def test_the_scaler_still_runs_under_its_old_module_name(workers: list[Worker]) -> None:
+def test_the_scaler_runs_under_its_legacy_module_name(workers: list[Worker]) -> None:
     cluster = workers[0].cluster
     command = f"{cluster.folder('h1')}/env/bin/python -I -m wc.driver.scaler"
     assert cluster.connector("h1").run(command, stdin="").stdout == "READY\n"

@@ -1,4 +1,4 @@
-"""Faults reach every process of a user's program, with and without cgroups."""
+"""Faults affect every process of a user's program, with and without cgroups."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.cluster
 
 PROGRAM = {"name": "node", "command": "python3 -IS detaching.py"}
 HIDE_CGROUPS = ("unshare", "--mount", "sh", "-c", 'mount -t tmpfs no /sys/fs/cgroup; exec "$@"', "")
-#: Does the same as `commands.run` for each line of its input.
+#: A program that runs each line of its input as a command, like `commands.run`.
 CONTROLLER = f"""
 import faultline, json, sys
 for words, code in map(json.loads, sys.stdin):
@@ -125,7 +125,7 @@ def wait_until_running(cluster):
 
 
 def assert_down(cluster):
-    """A process listing can miss the process that keeps forking, so check the heartbeats too."""
+    """Check that the program is down. Heartbeats reveal a process that forks too fast to list."""
     before = heartbeats(cluster)
     assert not process_tree(cluster)
     assert not cluster.programs("h1")
@@ -145,7 +145,7 @@ def test_slow_limits_all_processes(cluster):
 
 
 @with_and_without_cgroups
-def test_pause_stops_all_processes_even_if_a_limit_comes_and_goes(cluster):
+def test_all_processes_stay_paused_while_a_cpu_limit_is_added_and_removed(cluster):
     wait_until_running(cluster)
     cluster.run("pause --for 10m")
     paused = heartbeats(cluster)
@@ -176,7 +176,7 @@ def test_kill_restart_and_stop_end_all_processes(cluster):
 
 
 @with_and_without_cgroups
-def test_an_exit_of_the_main_process_kills_the_others_and_is_listed(cluster):
+def test_all_remaining_processes_are_killed_when_the_main_process_exits(cluster):
     earlier = unexpected_exits(cluster)
     for code in (70, -signal.SIGSEGV):
         old = wait_until_running(cluster)
@@ -188,7 +188,7 @@ def test_an_exit_of_the_main_process_kills_the_others_and_is_listed(cluster):
 
 
 @with_cgroups
-def test_the_next_start_kills_the_processes_of_a_killed_reaper(cluster):
+def test_leftover_processes_are_killed_on_restart_if_their_reaper_died(cluster):
     old, reaper = wait_until_running(cluster), cluster.programs("h1")["node"]
     os.kill(reaper, signal.SIGKILL)
     poll(lambda: cluster.programs("h1").get("node", reaper) != reaper)
@@ -221,7 +221,7 @@ def test_a_program_is_killed_before_supervisord_is_asked_to_keep_it_down(cluster
 
 
 @with_cgroups
-def test_a_kill_block_keeps_the_program_down(cluster):
+def test_a_killed_program_stays_down_until_the_with_block_ends(cluster):
     wait_until_running(cluster)
     cluster.run("wait-ready")  # `status` fails during the program's first second
     (shown,) = cluster.run("status")["hosts"]["h1"]["processes"]
@@ -241,7 +241,7 @@ def test_a_kill_block_keeps_the_program_down(cluster):
 def test_a_second_kill_replaces_the_deadline_of_the_first(cluster):
     wait_until_running(cluster)
     cluster.run("kill --for 10m")
-    asked = time.time()  # the deadline counts from before the injection, which may be slow
+    asked = time.time()  # the fault's duration includes the time that the injection takes
     cluster.run("kill --for 1")
     wait_until_running(cluster)
     poll(lambda: cluster.run("faults")["faults"][-1]["ended"])

@@ -39,7 +39,7 @@ def run_id(cluster):
         return None
 
 
-def test_kill_redis_every_keeps_killing_until_it_is_turned_off(cluster):
+def test_the_every_option_kills_redis_repeatedly_until_it_is_turned_off(cluster):
     log = cluster.folder("h1") / "log/supervisord.log"
     starts = log.read_text().count("spawned: 'redis'")
     output = cluster.fab("kill-redis", "--every", "2", "--for", "600").stdout
@@ -63,13 +63,13 @@ def test_a_stopped_redis_restarts_with_its_data_at_the_deadline(cluster):
     assert redis_pid(cluster) == 0
     assert "redis is not running" in errors_of(run(cluster, "kill-redis", code=1))
 
-    # A second stop replaces the first one, along with its deadline.
+    # A second stop replaces the first one, so the shorter deadline applies.
     run(cluster, "stop-redis --for 0.1")
     poll(lambda: not records(cluster) and run_id(cluster))
     assert admin(cluster, "h1").get("{job}:probe") == b"kept"
 
 
-def test_start_redis_heals_a_stop_of_a_paused_redis(cluster):
+def test_start_redis_starts_a_server_that_was_paused_and_then_stopped(cluster):
     run(cluster, "pause --process redis --for 10m")
     run(cluster, "stop-redis --for 10m")
     assert redis_pid(cluster) == 0
@@ -79,10 +79,10 @@ def test_start_redis_heals_a_stop_of_a_paused_redis(cluster):
     assert "nothing to heal" in cluster.fab("start-redis").stdout
 
 
-def test_start_redis_heals_a_kill_with_a_duration(cluster):
+def test_start_redis_starts_a_server_that_a_kill_fault_keeps_down(cluster):
     (fault,) = run(cluster, "kill-redis --for 10m")["faults"]
     assert redis_pid(cluster) == 0
-    # `--off` only heals repeated kills, so it suggests a command that works.
+    # `--off` only heals faults started with `--every`, so it suggests `fab heal` for this fault.
     assert f"`fab heal --only {fault['id']}`" in cluster.fab("kill-redis", "--off").stderr
     assert run(cluster, "start-redis")["healed"] == [fault["id"]]
     assert redis_pid(cluster)
@@ -93,7 +93,7 @@ def test_start_redis_suggests_how_to_heal_a_pause(cluster):
     assert f"`fab heal --only {fault['id']}`" in cluster.fab("start-redis").stderr
 
 
-def test_starting_redis_through_supervisord_ends_the_stop(cluster):
+def test_a_stop_fault_ends_if_redis_is_started_through_supervisord(cluster):
     run(cluster, "stop-redis --for 10m")
     folder = str(cluster.folder("h1"))
     supervisord.start(folder, supervisord.info(folder, "redis"))
@@ -103,13 +103,13 @@ def test_starting_redis_through_supervisord_ends_the_stop(cluster):
     assert active_faults(cluster) == []
 
 
-def test_heal_does_not_wait_for_a_redis_that_a_fault_keeps_down(cluster, monkeypatch):
+def test_heal_does_not_wait_for_redis_while_a_fault_keeps_it_down(cluster, monkeypatch):
     monkeypatch.setattr(reachability, "PROOF_SECONDS", math.inf)
     run(cluster, "stop-redis --for 10m")
     assert not heal(cluster.inventory, Listener(), [], every=False).answer["reachable"]
 
 
-def test_wipe_redis_during_a_save_keeps_only_the_users_and_functions(cluster):
+def test_wipe_redis_keeps_only_users_and_functions_even_during_a_save(cluster):
     poll(lambda: run_id(cluster))
     client = admin(cluster, "h1")
     client.mset({f"{{job}}:{number}": "lost" for number in range(1000)})
@@ -117,7 +117,7 @@ def test_wipe_redis_during_a_save_keeps_only_the_users_and_functions(cluster):
     users, old = users_of(client), redis_pid(cluster)
     assert "--yes" in cluster.fab("wipe-redis", code=2).stderr
 
-    # At one second for each key, the background save cannot finish during the test.
+    # Delay the background save by one second per key, so that it cannot finish during the test.
     client.config_set("rdb-key-save-delay", 1_000_000)
     client.bgsave()
     poll(lambda: client.info("persistence")["rdb_bgsave_in_progress"])

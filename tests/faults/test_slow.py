@@ -19,7 +19,7 @@ MEASUREMENT = {"seconds": 1.0, "others": 0.0, "limit": 20.0, "throttled": 3, "es
 
 @pytest.fixture
 def slow_worker(tmp_path, monkeypatch):
-    """Return a function that limits a worker, and returns the output and the errors."""
+    """A function that runs `slow` with a fake measurement and returns (output, errors)."""
     document = {"cluster": {"name": "slow", "connection": "loopback", "hosts": 1}}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
 
@@ -49,18 +49,18 @@ def slow_worker(tmp_path, monkeypatch):
         ({"share": 5.0, "idle": 100.0}, "its hypervisor may be busy"),
     ],
 )
-def test_a_share_far_below_the_limit_is_explained(slow_worker, measurement, remark):
+def test_slow_explains_why_cpu_usage_is_far_below_the_limit(slow_worker, measurement, remark):
     output, errors = slow_worker(measurement, cpu=20)
     assert remark in output
     assert not errors
 
 
-def test_a_share_far_above_the_limit_is_an_error(slow_worker):
+def test_slow_fails_if_cpu_usage_is_far_above_the_limit(slow_worker):
     _, errors = slow_worker({"share": 90.0}, cpu=20)
     assert "20% CPU limit has no effect" in errors
 
 
-def test_a_limit_that_expires_during_the_measurement_is_not_an_error(slow_worker):
+def test_slow_succeeds_if_the_limit_expires_during_the_measurement(slow_worker):
     output, errors = slow_worker(
         {"share": 90.0, "limit": None}, cpu=20, seconds=0.1, probe_seconds=0.1
     )
@@ -69,7 +69,9 @@ def test_a_limit_that_expires_during_the_measurement_is_not_an_error(slow_worker
 
 
 @pytest.mark.parametrize(("share", "current", "limit"), [(18, 18, 9), (1, 1, 1), (190, 100, 50)])
-def test_a_relative_limit_is_a_fraction_of_at_most_one_core(slow_worker, share, current, limit):
+def test_a_relative_limit_is_based_on_current_usage_capped_at_one_core(
+    slow_worker, share, current, limit
+):
     output, _ = slow_worker({"share": share}, to="50%")
     assert f"can currently use {current}.0%" in output
     assert f"limited to {limit}% of one core" in output

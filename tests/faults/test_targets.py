@@ -51,14 +51,14 @@ def inventory(tmp_path: Path) -> Inventory:
         (ANY, {}, "h2 node"),
     ],
 )
-def test_options_select_targets(
+def test_options_select_the_expected_targets(
     inventory: Inventory, program: str, options: dict[str, Any], expected: str
 ) -> None:
     chosen, seed = select(FaultCall(inventory, Listener(), **options), program)
     assert (", ".join(target.label for target in chosen), seed) == (expected, None)
 
 
-def test_extra_workers_can_be_included(inventory: Inventory) -> None:
+def test_extra_workers_can_be_selected_as_targets(inventory: Inventory) -> None:
     request = FaultCall(inventory, Listener(), host="h1", all=True)
     chosen, _ = select(request, "worker", with_extra=True)
     assert [one.name for one in chosen] == [f"worker-{number}" for number in range(4)]
@@ -92,7 +92,7 @@ def test_an_invalid_selection_is_rejected(inventory: Inventory, message: str) ->
         select(FaultCall(inventory, Listener(), **{"process": "worker"} | ERRORS[message]), ANY)
 
 
-def test_the_command_and_the_worker_list_the_same_crash_points() -> None:
+def test_the_crash_command_offers_exactly_the_workers_crash_points() -> None:
     assert POINTS == NAMES
 
 

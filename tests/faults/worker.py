@@ -64,7 +64,7 @@ class Worker:
 
 
 def records(cluster: TestCluster) -> list[str]:
-    """Return the IDs of the faults that are recorded on the hosts, once for each host."""
+    """Return the IDs of the recorded faults. An ID appears once for each host that records it."""
     found = (cluster.folder(h.name) / "run/faults" for h in cluster.inventory.hosts)
     return sorted(path.stem for folder in found for path in folder.glob("*.json"))
 

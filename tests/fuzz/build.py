@@ -27,7 +27,7 @@ FLAGS = (
 #: Tiny values for the kernel's size constants, so that short inputs reach every limit.
 SMALL = {
     "STEP": "100u",
-    "WINDOW": "64u",  # a multiple of 64
+    "WINDOW": "64u",  # must be a multiple of 64
     "BATCH": "3u",
     "FARTHEST": "6u",
     "FARTHEST_MEAN": "2u",
@@ -53,34 +53,34 @@ class Bug:
     wrong: str
 
 
-#: test_fuzz.py uses these bugs to check that the fuzzers can find real mistakes.
+#: Deliberate bugs, which test_fuzz.py uses to check that the fuzzers can find real mistakes.
 BUGS = {
-    # Mishandles a character that is split between two pieces.
+    # This bug mishandles a character that is split between two chunks of input.
     "utf-8": Bug(
         "count", "scan/text.h", "buffer + table->valid, end)", "buffer + table->end - some, end)"
     ),
-    # Lets a search run past the spare slots at the end of the table.
+    # This bug lets a search run past the spare slots at the end of the table.
     "spare": Bug("count", "table/slots.h", "(FARTHEST + BATCH + 1)", "(FARTHEST / 3)"),
-    # Moves a word back by at most one position when sorting.
+    # This bug makes the sort move a word back by at most one position.
     "cluster": Bug("count", "deltas/pack.h", "at > 0 && is_before", "at == i && is_before"),
-    # Keeps the old hashes of long words after the table switches to a random seed.
+    # This bug keeps the old hashes of long words after the table switches to a random seed.
     "mixed": Bug("count", "table/rebuild.h", "seed[0] != table->seed[0]", "seed == table->seed"),
-    # Overwrites words that have not been moved yet when the table grows.
+    # This bug overwrites words that have not been moved yet when the table grows.
     "growth": Bug("count", "table/rebuild.h", "(4 * FARTHEST)", "(FARTHEST / 3)"),
-    # Mistakes a non-ASCII word for ASCII when it spans two scan windows.
+    # This bug mistakes a non-ASCII word for ASCII when it spans two scan windows.
     "runs": Bug(
         "count", "scan/text.h", "wide && !is_ascii(bytes, length)", "wide && !is_ascii(bytes, 1)"
     ),
-    # Skips the last word in each slice of a delta.
+    # This bug skips the last word in each slice of a delta.
     "slice": Bug("delta", "deltas/fold.h", "delta->next < last", "delta->next + 1 < last"),
-    # Reads only the first byte of each count.
+    # This bug reads only the first byte of each count.
     "width": Bug(
         "delta",
         "deltas/delta.h",
         "delta->count_width, delta->count_width)",
         "delta->count_width, 1)",
     ),
-    # Reads past a quote at the end of a chunk.
+    # This bug reads past a quote at the end of a chunk.
     "quote": Bug("csv", "csv/record.h", "parser->end - stop < 2", "parser->end - stop < 1"),
 }
 
@@ -94,7 +94,7 @@ class Build:
     """One way to compile a harness.
 
     ``share`` is the build's relative share of the fuzzing time. ``corpus`` is the folder for its
-    saved inputs, which similar builds have in common.
+    saved inputs. Similar builds use the same folder.
     """
 
     name: str
@@ -105,7 +105,7 @@ class Build:
     corpus: str = "corpus"
 
 
-#: Selects the code for CPUs without SSE2, a known byte order or 128-bit integers.
+#: Compiler flags that select the fallback code, which assumes no SSE2, byte order or 128-bit type.
 PORTABLE = ("-U__SSE2__", "-U__BYTE_ORDER__", "-U__SIZEOF_INT128__")
 BUILDS = (
     Build("shipped"),

@@ -13,9 +13,9 @@ from pathlib import Path
 
 from tests.fuzz.build import DICTIONARY, CannotFuzz
 
-#: The maximum input size. To reach the kernel's limits, one build shrinks its buffers instead.
+#: The maximum input size. It can be small, because the "small" build lowers the kernel's limits.
 LONGEST_BYTES = 4096
-#: An input that exceeds this time limit or memory limit counts as a finding.
+#: The time and memory limits for one input. An input that exceeds either counts as a finding.
 INPUT_SECONDS = 60
 MEMORY_MB = 2048
 #: How often to report progress.
@@ -62,7 +62,7 @@ def run(
         *(str(fuzzer), f"-dict={DICTIONARY}", f"-max_len={LONGEST_BYTES}"),
         *(f"-max_total_time={seconds}", f"-runs={runs}", f"-seed={seed}"),
         *(f"-timeout={INPUT_SECONDS}", f"-rss_limit_mb={MEMORY_MB}", "-print_final_stats=1"),
-        # libFuzzer saves slow inputs as findings, and any input can be slow on a busy machine.
+        # Raise the threshold for saving slow inputs, because a busy machine can slow any input.
         f"-report_slow_units={INPUT_SECONDS}",
         *(f"-artifact_prefix={findings}/{fuzzer.name}-", *map(str, corpus)),
     ]

@@ -55,7 +55,8 @@ def write_seeds(target: str, folder: Path) -> None:
 def _texts() -> list[bytes]:
     lengths = bytes([1, 2, 3, 5, 7, 11, 13, 64, 63, 65, 0, 17, 31, 127, 128, 255])
     whole = [bytes(8) + b"\0\5" + how + text for how in (b"\0", b"\2") for text in TEXTS + RUNS]
-    # See take_cuts() in cut_text.h. These use all 16 lengths, or 8 lengths and runs of letters.
+    # These bytes tell take_cuts() in cut_text.h how to split the text. The first selects all 16
+    # chunk lengths. The second selects 8 lengths, and counts runs of letters as words.
     cut = [b"\x3d", b"\x1f"]
     return whole + [
         bytes(8) + b"\0\2" + how + text + lengths for how in cut for text in TEXTS + RUNS

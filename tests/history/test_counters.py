@@ -27,7 +27,7 @@ def get(value: Any, result: str = OK, by: str = "a") -> tuple[Any, ...]:
     return "read_counter", value, result, by
 
 
-#: The counter must end at 4 or 14.
+#: Increments that leave the counter at 4 or 14, depending on whether the unanswered one succeeded.
 START = [inc(5), inc(-1), inc(10, UNKNOWN), inc(100, FAIL)]
 
 
@@ -61,7 +61,7 @@ START = [inc(5), inc(-1), inc(10, UNKNOWN), inc(100, FAIL)]
         ([("add", 1), get(1)], "unknown", "also used with `add`"),
     ],
 )
-def test_counter_verdicts_and_their_reasons(
+def test_a_counter_history_gets_the_expected_verdict_and_reason(
     steps: list[tuple[Any, ...]], verdict: str, reason: str
 ) -> None:
     found = judged(*steps)
@@ -70,7 +70,7 @@ def test_counter_verdicts_and_their_reasons(
 
 
 @pytest.mark.parametrize("value", [True, 1.5, math.nan, math.inf, "", "h1-0", [1]])
-def test_values_must_be_integers(value: Any) -> None:
+def test_a_non_integer_value_makes_the_verdict_unknown(value: Any) -> None:
     for verdict in (judged(inc(1), get(value)), judged(inc(value), get(1))):
         assert verdict.verdict == "unknown"
         assert f"{value!r} (counter values must be integers)" in verdict.reason
@@ -105,7 +105,7 @@ def subset_sums(amounts: Sequence[int]) -> set[int]:
     return {sum(chosen) for chosen in product(*((0, amount) for amount in amounts))}
 
 
-def test_sums_match_brute_force() -> None:
+def test_the_possible_sums_match_brute_force() -> None:
     rng = random.Random(1)
     for _ in range(100):
         amounts = rng.choices(rng.sample(range(-12, 13), 3), k=rng.randrange(10))
@@ -128,7 +128,7 @@ def brute_force(increments: Sequence[Operation], finals: Sequence[Operation]) ->
     return False
 
 
-def test_random_histories_match_brute_force() -> None:
+def test_verdicts_match_brute_force_on_random_histories() -> None:
     """The histories have stale early reads, and final reads that may overlap or be wrong."""
     rng, verdicts = random.Random(2), Counter[str]()
     for _ in range(300):
@@ -138,7 +138,7 @@ def test_random_histories_match_brute_force() -> None:
             increments.append(done(at, "increment", rng.randint(-4, 4), result))
             seen = sum(one.value for one in increments if one.result != FAIL and rng.random() < 0.5)
             stale.append(done(at, "read_counter", seen, client="b"))
-        increments.append(done(9, "increment", 1))  # no stale read comes after this
+        increments.append(done(9, "increment", 1))  # this makes every stale read non-final
         chance = {OK: 0.95, UNKNOWN: 0.5, FAIL: 0.05}
         values = [
             sum(one.value for one in increments if rng.random() < chance[one.result]) for _ in "abc"

@@ -1,4 +1,4 @@
-"""A verdict is only valid if there is enough evidence, but healthy runs must remain valid."""
+"""Too little evidence makes the verdict unknown, but healthy runs must still be valid."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
             "succeeded after the last fault started (h1 node stopped",
         ),
         (HEALTHY, {"gaps": ["a child was not recorded"]}, "a child was not recorded"),
-        # The unknown `put` operation might explain the read, so this is not a violation.
+        # The unrecognized `put` operation might explain the read, so the read is not a violation.
         (
             [*HEALTHY, done(10, "put", 0), done(11, "read", 0)],
             {},
@@ -152,7 +152,7 @@ def test_healthy_runs_are_valid(history: Sequence[Operation], options: dict[str,
 
 
 @pytest.mark.parametrize("began", [9.9, 13])
-def test_a_fault_at_the_very_end_of_a_run_only_adds_a_note(began: float) -> None:
+def test_the_verdict_is_valid_with_a_note_if_the_last_fault_came_too_late(began: float) -> None:
     faults = [fault(2, 4), fault(began, began, "killed")]
     verdict = judge([*HEALTHY, SLOW_WRITE, *outage(range(10, 12))], faults=faults)
     assert verdict
@@ -183,7 +183,7 @@ def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
     ("ended", "until", "verdict"),
     [(4, 8, "unknown"), (-3, 8, "unknown"), (-3, -1, "valid"), (10, 20, "valid")],
 )
-def test_a_fault_that_ended_early_during_the_run_makes_the_verdict_unknown(
+def test_the_verdict_is_unknown_if_a_fault_vanished_before_the_run_ended(
     ended: float, until: float, verdict: str
 ) -> None:
     vanished = {"reason": "its rules were removed", "until": until}
@@ -193,7 +193,7 @@ def test_a_fault_that_ended_early_during_the_run_makes_the_verdict_unknown(
     assert ("partition-1 ended early on h1" in found.reason) == (verdict == "unknown")
 
 
-def test_a_long_evidence_table_is_shortened_but_keeps_the_least_successful_client() -> None:
+def test_a_shortened_evidence_table_keeps_the_least_successful_client() -> None:
     history = [one for n in range(100) for one in pairs(range(n, n + 1), client=f"c{n}")]
     history += outage(range(2), client="silent")
     verdict = judge(history, faults=[fault(n, n + 0.5) for n in range(100)])
@@ -235,7 +235,7 @@ def test_a_verdict_points_out_that_no_key_was_shared() -> None:
 @pytest.mark.parametrize(
     ("update", "read"), [("add", "read_all"), ("increment", "read_counter"), ("write", "read")]
 )
-def test_a_client_that_is_always_refused_is_only_a_caveat(update: str, read: str) -> None:
+def test_the_verdict_stays_valid_if_one_client_is_always_refused(update: str, read: str) -> None:
     history = [done(0, update, 1), done(5, read, [1] if update == "add" else 1)]
     history += (done(at, update, 2, FAIL, "follower") for at in range(1, 20))
     history.append(done(0.5, update, 2, FAIL, "follower"))
@@ -275,7 +275,7 @@ def test_every_invalid_register_is_reported() -> None:
     assert verdict.reason.count("not linearizable") == 2
 
 
-def test_a_valid_counter_says_what_was_not_checked() -> None:
+def test_a_valid_verdict_on_a_counter_says_what_was_not_checked() -> None:
     updates = [done(0, "increment", 5), done(2, "increment", -1)]
     verdict = judge([*updates, done(1, "read_counter", 0), done(3, "read_counter", 4)])
     assert verdict

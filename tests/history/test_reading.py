@@ -47,6 +47,6 @@ def test_harmless_variations_in_the_format_are_accepted() -> None:
         (line()[:-9], "Invalid JSON: .* at column"),
     ],
 )
-def test_an_invalid_line_is_rejected_with_its_number_and_the_cause(text: str, message: str) -> None:
+def test_a_parse_error_gives_the_line_number_and_the_cause(text: str, message: str) -> None:
     with pytest.raises(UsageError, match=f"x.jsonl, line 3: .*{message}"):
         read(f"{line()}\n\n{text}", "x.jsonl", strict=True)

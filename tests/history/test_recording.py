@@ -18,8 +18,8 @@ from faultline.history.operation import read
 from provision.reporting.exit_codes import UsageError
 
 
-def test_a_write_that_raises_an_exception_may_still_have_taken_effect() -> None:
-    """The block suppresses only the exceptions that mean that the server did not respond."""
+def test_a_write_is_recorded_as_unknown_if_it_raises_an_exception() -> None:
+    """The `with` block suppresses an exception only if it means the server did not respond."""
     history = faultline.History(no_answer=(EOFError,))
     for error in (TimeoutError, EOFError):
         with history.write("x", 1):
@@ -31,7 +31,7 @@ def test_a_write_that_raises_an_exception_may_still_have_taken_effect() -> None:
     with history.swap("x", 2, 3) as swap:
         swap.fail("it was 1")
     with history.read("x"):
-        pass  # sets no value, so there is nothing to compare
+        pass  # a read that sets no value is recorded as failed
     results = [(one.kind, one.result, one.error) for one in read(history.lines())]
     assert results == [
         ("write", "unknown", "TimeoutError: too late"),
@@ -57,7 +57,7 @@ def test_mistakes_in_client_code_are_explained() -> None:
     assert history.judge().reason.endswith("never read successfully: the block did not set a value")
 
 
-def test_a_lost_write_is_logged_with_only_the_operations_that_prove_it(
+def test_the_witness_of_a_lost_write_has_only_the_operations_that_prove_it(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     history = faultline.History()

@@ -39,7 +39,7 @@ def test_losses_are_reported_before_violations_on_other_keys() -> None:
     assert "on r are not linearizable" in judge(duplicates("a") + register).reason
 
 
-def test_a_failed_final_read_is_pointed_out() -> None:
+def test_the_evidence_notes_a_failed_final_read() -> None:
     reads = [done(0, "read_all", [], client="b"), done(20, "read_all", None, FAIL, "b")]
     verdict = judge([*ADDS, *reads, done(21, "read_all", ALL)])
     assert verdict

@@ -1,4 +1,4 @@
-"""Comparing values. A different type alone must not cause a violation, but a wrong value must."""
+"""How values are compared: equal values match even if their types differ."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_similar_but_different_values_are_a_violation(written: Any, found: Any) 
         ([("add", "ab"), ("read_all", "ab")], "a read of x returned 'ab'"),
     ],
 )
-def test_values_that_cannot_be_compared_make_the_verdict_unknown(
+def test_the_verdict_is_unknown_if_values_cannot_be_compared(
     steps: list[tuple[Any, ...]], reason: str
 ) -> None:
     verdict = judged(*steps)
@@ -95,7 +95,7 @@ def test_each_clients_final_read_must_contain_every_element() -> None:
     behind = judged(*polled[:2], ("read_all", [1], OK, "b"), *polled[2:])
     assert (behind.verdict, [add.value for add in behind.lost]) == ("invalid", [2])
 
-    # Once a read has returned an element, it must stay, even if its add was not acknowledged.
+    # An element must stay in the set once it has been read, even if its add was not acknowledged.
     shown = [("add", 1), ("add", 2, UNKNOWN), ("read_all", [1, 2]), ("read_all", [1])]
     assert judged(*shown).verdict == "invalid"
 

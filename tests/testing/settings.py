@@ -1,4 +1,4 @@
-"""Stands in for a user's module in test_clients.py. Its values differ on every import."""
+"""An example of a user's module, for test_clients.py. Its random values differ per import."""
 
 import threading
 from dataclasses import dataclass

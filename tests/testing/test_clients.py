@@ -49,7 +49,7 @@ def inventory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 @pytest.fixture
 def cluster(inventory: Path) -> faultline.Cluster:
-    """A cluster that does not plot a timeline after each block, which takes over a second."""
+    """A cluster that skips plotting timelines, because each plot takes over a second."""
     cluster = faultline.Cluster(inventory)
     cluster.timeline = lambda run: {"html": inventory.parent / "runs" / run / "timeline.html"}
     return cluster
@@ -74,7 +74,8 @@ def add_to_set(history: Any, host: Any) -> None:
         found.value = redis.Redis(host.addresses["h1"], 7000).sscan_iter("s")
 
 
-def test_clients_run_inside_their_hosts_and_are_saved_as_a_run(inventory: Path) -> None:
+def test_clients_run_inside_their_hosts(inventory: Path) -> None:
+    """The logs, the verdict and the timeline are saved in a run folder afterwards."""
     cluster = faultline.Cluster(inventory)
 
     def since(moment: float, result: str) -> set[str]:
@@ -110,7 +111,7 @@ def test_clients_run_inside_their_hosts_and_are_saved_as_a_run(inventory: Path) 
     assert {path.suffix for path in history.run.glob("timeline.*")} == {".html", ".png"}
 
 
-def test_a_hung_client_is_killed_with_its_children_and_its_stack_is_logged(
+def test_a_hung_client_is_killed_along_with_its_children(
     cluster: faultline.Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     def hangs(history: Any, host: Any) -> None:
@@ -160,7 +161,7 @@ def test_the_verdict_names_a_client_that_never_got_a_response(cluster: faultline
     )
 
 
-def test_an_exception_in_a_client_fails_the_block(cluster: faultline.Cluster) -> None:
+def test_the_with_block_raises_if_a_client_raises(cluster: faultline.Cluster) -> None:
     async def divides(history: Any, host: Any) -> None:
         for _ in history.values():
             pass
@@ -173,7 +174,7 @@ def test_an_exception_in_a_client_fails_the_block(cluster: faultline.Cluster) ->
     assert str(raised.value).endswith("ZeroDivisionError: division by zero")
 
 
-def test_the_block_fails_if_a_client_records_nothing(cluster: faultline.Cluster) -> None:
+def test_the_with_block_raises_if_a_client_records_nothing(cluster: faultline.Cluster) -> None:
     idle = pytest.raises(faultline.Error, match="No operations were recorded by h1, h2")
     with idle, cluster.clients(lambda history, host: None):
         pass
@@ -219,7 +220,7 @@ def reports_values(history, host):
 
 @pytest.mark.parametrize("level", ["very/strong"])
 def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
-    """The values are random or have been changed, so a client cannot just import them again."""
+    """The values are random or patched, so a client would see different ones if it reimported."""
     settings.OPTIONS["quorum"] = 2
     settings.run_id()
     monkeypatch.setattr(settings, "LEVEL", level)
@@ -233,7 +234,7 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     ):
         expected = visible_values()
     assert [one.value for one in operations(history) if one.of == "values"] == [expected] * 2
-    # Random number generators are the exception: each client has its own.
+    # The random number generator is not copied, so each client draws a different number.
     assert len({one.value for one in operations(history) if one.of == "random"}) == 2
     assert history.run.name.startswith("test_clients_see_the_same_values_as_the_test-very-strong-")
 
@@ -243,7 +244,7 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
         pass
 
 
-def test_values_that_cannot_reach_a_client_are_reported(cluster):
+def test_a_value_is_reported_if_it_cannot_be_passed_to_a_client(cluster):
     leader = {"name": "h1"}
 
     def client(history, host):
@@ -253,7 +254,7 @@ def test_values_that_cannot_reach_a_client_are_reported(cluster):
     with pytest.warns(UserWarning, match="changed leader"), cluster.clients(client, hosts="h1"):
         leader["name"] = "h2"
 
-    # An unpicklable value is also reported if the test assigned it without monkeypatch.
+    # An unpicklable value is reported even if the test assigned it without monkeypatch.
     original, settings.DB = settings.DB, redis.Redis(db=2)
     try:
         error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
@@ -284,7 +285,7 @@ def test_clients_can_be_paused_and_killed(inventory):
             found.value = store.smembers("faulty")
 
     with cluster.clients(client, hosts="h2", per_host=2, rate=20, timeout=60) as history:
-        # A client that is killed in the middle of an operation restarts.
+        # A client restarts after it is killed in the middle of an operation.
         poll(lambda: started("h2.1") == 2)
         cluster.kill(process="client")
         wait_for_progress("h2.1")
@@ -324,7 +325,7 @@ def test_a_client_can_pause_itself(cluster):
                     history.pause(300)
 
     with cluster.clients(client, hosts="h1") as history:
-        # Every thread stops, while the second write is still in progress.
+        # All of the client's threads stop in the middle of the second write.
         poll(lambda: set(thread_states(operations(history)[0].value)) == {"T"})
         assert [one.result for one in operations(history)] == ["ok", "unknown"]
         assert cluster.resume(process="client")["healed"]
@@ -333,7 +334,7 @@ def test_a_client_can_pause_itself(cluster):
     assert pause.text == "h1 client-1 stopped by SIGSTOP"
 
 
-def test_a_block_raises_if_someone_else_ends_its_fault(cluster):
+def test_a_with_block_raises_if_another_user_ends_its_fault(cluster):
     other_user = copy.copy(cluster)
     for fault, command in (
         (lambda: cluster.partition(isolate="h2", unmeasured=True, for_="5m"), "heal"),

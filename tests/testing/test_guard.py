@@ -56,7 +56,7 @@ ALLOWED = ["socket().connect(('127.0.0.2', 7000))", "socket(AF_UNIX).connect('/n
 
 
 @needs_namespaces
-def test_every_way_of_sending_is_blocked() -> None:
+def test_the_guard_blocks_every_way_of_sending_to_a_guarded_address() -> None:
     # The network namespace is empty, so no packet can leave even if the guard is broken.
     command = ["unshare", "--net", sys.executable, "-c", PROGRAM, *BLOCKED, *ALLOWED]
     # The program prints each call that was blocked, and finally the error message of one call.

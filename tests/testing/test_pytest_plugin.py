@@ -1,4 +1,4 @@
-"""The `faultline_cluster` fixture, checked through the output of one session of a user's tests."""
+"""The `faultline_cluster` fixture. These tests check the output of one example pytest session."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from tests.netns import CHECKOUT, unique_name
 
 pytestmark = pytest.mark.cluster
 
-#: The program logs one line, and a second one if its directory was not emptied before it started.
+#: An inventory with one program. The program logs one line when it starts, and a second line if
+#: its directory has not been emptied.
 STORE = '''
 [cluster]
 name = "{name}"
@@ -30,7 +31,8 @@ sh -c 'echo {{host}} begins; test -e old && echo an old file; touch old;
 """
 ready = "tcp:6379"
 '''
-#: The default inventory. Its cluster has the same name, so the store must be destroyed first.
+#: The default inventory. It has the same cluster name as STORE, so the plugin must destroy that
+#: cluster first.
 WORD_COUNT = """
 [cluster]
 name = "{name}"
@@ -100,7 +102,7 @@ def name() -> str:
 
 @pytest.fixture(scope="module")
 def session(tmp_path_factory: pytest.TempPathFactory, name: str) -> subprocess.CompletedProcess:
-    """The finished pytest process. It finds the plugin automatically, as it would for a user."""
+    """The finished pytest process, which discovered the plugin without any configuration."""
     require_root()
     folder = tmp_path_factory.mktemp("plugin")
     (folder / "inventory.toml").write_text(WORD_COUNT.format(name=name))
@@ -150,12 +152,12 @@ def test_connecting_from_outside_the_cluster_makes_the_verdict_unknown(output):
     assert re.search(r"outside the cluster: .*unknown: h2 \(198.18.0.2\) is only reachable", output)
 
 
-def test_only_an_exit_that_no_fault_caused_gets_a_warning(output):
+def test_the_plugin_warns_about_a_program_exit_only_if_no_fault_caused_it(output):
     assert output.count("A program ended unexpectedly") == 1
     assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", output)
 
 
-def test_a_vanished_fault_gets_a_warning(output):
+def test_the_plugin_warns_about_a_fault_that_ended_early(output):
     assert output.count("A fault ended early") == 1
 
 

@@ -104,7 +104,7 @@ def leftovers(name: str) -> list[Path]:
 
 @pytest.fixture(scope="module")
 def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """A running cluster whose program is a script next to the inventory, named like a worker."""
+    """A running cluster with a user program named `worker-1`, which runs a local script."""
     require_root()
     folder = tmp_path_factory.mktemp("provisioned")
     (folder / "run.sh").write_text("exec sleep 900")
@@ -117,7 +117,7 @@ def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluste
 
 
 def test_each_xdist_worker_gets_its_own_cluster(provisioned: TestCluster) -> None:
-    """One worker uses the existing cluster and keeps it, and the other uses a temporary copy."""
+    """One worker uses the existing cluster and leaves it running. The other uses a copy."""
     with started(provisioned, PARALLEL, "-p", "xdist", "-n", "2", "--dist", "each") as process:
         assert process.wait(SECONDS) == 0, output(provisioned)
     (copy,) = {path.stem for path in provisioned.path.parent.glob("*.cluster")} - {provisioned.name}
@@ -130,7 +130,7 @@ def test_worker_options_reject_a_user_program_named_like_a_worker(provisioned, l
     assert "counting = false" in run(provisioned, line, code=2)["error"]["message"]
 
 
-def test_commands_time_out_after_ready_seconds_and_name_the_setting(provisioned) -> None:
+def test_a_readiness_timeout_mentions_the_ready_seconds_setting(provisioned) -> None:
     original = provisioned.path.read_text()
     provisioned.edit(lambda document: document["cluster"].update(ready_seconds=1))
     provisioned.edit(lambda document: document["programs"][0].update(ready="tcp:7000"))
@@ -143,7 +143,7 @@ def test_commands_time_out_after_ready_seconds_and_name_the_setting(provisioned)
         provisioned.path.write_text(original)
 
 
-def test_a_run_waits_for_a_shared_port_until_a_killed_run_is_cleaned_up(tmp_path, monkeypatch):
+def test_a_session_waits_until_a_killed_session_has_released_its_port(tmp_path, monkeypatch):
     """Two checkouts use plain processes, and their program listens on the same address."""
     require_root()
     monkeypatch.setattr(locks, "SILENT_SECONDS", 0)
@@ -176,7 +176,7 @@ def test_a_run_waits_for_a_shared_port_until_a_killed_run_is_cleaned_up(tmp_path
 
 def test_pytest_says_why_it_is_waiting_for_a_cluster(tmp_path: Path) -> None:
     cluster = project(tmp_path, {"command": "node --dir=/tmp/node"}, connection="loopback")
-    lock = locks.try_lock(lock_path(f"{cluster.name}.lock"))  # as another pytest process would
+    lock = locks.try_lock(lock_path(f"{cluster.name}.lock"))  # simulate another pytest process
     with closing(lock), started(cluster, ENDLESS):
         poll(lambda: "Waiting for up to" in output(cluster))
     assert "worker uses the fixed path /tmp/node" in output(cluster)
@@ -190,7 +190,7 @@ def test_pytest_says_why_it_is_waiting_for_a_cluster(tmp_path: Path) -> None:
         ("node", "127.9.0.0/24", "its addresses are fixed to 127.9.0.0/24"),
     ],
 )
-def test_fixed_paths_and_addresses_prevent_copies(
+def test_a_cluster_cannot_be_copied_if_it_uses_fixed_paths_or_addresses(
     tmp_path: Path, command: str, subnet: str, reason: str
 ) -> None:
     cluster = project(tmp_path, {"command": command}, connection="loopback", subnet=subnet)
@@ -204,7 +204,8 @@ def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
         TemporaryDirectory(dir="/var/tmp") as elsewhere,
         ssh_cluster(tmp_path_factory.mktemp("ssh"), hosts=2) as cluster,
     ):
-        # These hosts share the controller's disk, so give h2 a directory that only it would check.
+        # These hosts share the controller's disk. Give h2 a separate data directory, so that its
+        # files can only be found by asking h2.
         cluster.edit(lambda document: document["hosts"][1].update(data=elsewhere))
         yield cluster
 
@@ -228,7 +229,7 @@ def leave_data(cluster: TestCluster, host: str) -> Path:
     return cluster.folder(host) / ".faultline"
 
 
-def test_ssh_hosts_that_were_empty_are_destroyed_afterwards(ssh: TestCluster) -> None:
+def test_ssh_hosts_are_destroyed_after_the_session_if_they_started_empty(ssh: TestCluster) -> None:
     with ExitStack() as session:
         Reservation(session, ssh.path, print)
         data = leave_data(ssh, "h2")
@@ -236,7 +237,7 @@ def test_ssh_hosts_that_were_empty_are_destroyed_afterwards(ssh: TestCluster) ->
 
 
 @pytest.mark.parametrize("is_reachable", [True, False], ids=["reachable", "unreachable"])
-def test_ssh_hosts_that_may_have_had_data_are_kept(ssh: TestCluster, is_reachable: bool) -> None:
+def test_ssh_hosts_are_kept_if_they_may_have_had_data(ssh: TestCluster, is_reachable: bool) -> None:
     data, known_hosts = leave_data(ssh, "h2"), ssh.path.with_name("known_hosts")
     keys = known_hosts.read_text()
     with ExitStack() as session:

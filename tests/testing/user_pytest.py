@@ -1,8 +1,8 @@
-"""How to start pytest for a user's tests."""
+"""The command that runs an example user's tests in a separate pytest process."""
 
 import sys
 
-#: Loads only faultline's plugin, because the other installed plugins slow down start-up.
+#: A pytest command that loads only faultline's plugin, because other plugins slow down startup.
 PYTEST_COMMAND = (
     *("env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1"),
     *(sys.executable, "-m", "pytest", "-p", "faultline.pytest_plugin"),

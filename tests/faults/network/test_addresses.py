@@ -18,13 +18,13 @@ from tests.faults.network.wires import PORT, SILENCE_SECONDS, heal, in_host, par
 from tests.netns import TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
-#: Add a host's number to get its addresses on the second network.
+#: The address prefixes of the second network. Append a host's number to get its addresses.
 PREFIXES = {"198.19.0.", "fd00::", "fe80::"}
 
 
 @pytest.fixture
 def dual_homed(cluster: TestCluster) -> Iterator[TestCluster]:
-    """The cluster with a second network between h1 and h2, on which both use 198.19.1.1 too."""
+    """The cluster, with a second network between h1 and h2. Both hosts also have 198.19.1.1."""
     other = cluster.inventory.namespace(cluster.inventory.host("h2"))
     cluster.connector("h1").run(f"ip link add eth1 type veth peer name eth1 netns {other}")
     try:
@@ -73,7 +73,7 @@ def test_a_partition_blocks_every_address_of_a_host(
 
 
 @pytest.mark.needs("nftables")
-def test_heal_removes_partition_rules_that_a_saved_ruleset_restored(
+def test_heal_removes_partition_rules_restored_from_a_saved_ruleset(
     dual_homed: TestCluster,
 ) -> None:
     run = dual_homed.connector("h1").run
@@ -113,7 +113,9 @@ def test_a_rate_limit_applies_to_every_device_that_has_no_queue(dual_homed: Test
     assert "htb 7:" in run("tc qdisc show dev eth1").stdout
 
 
-def test_a_shared_address_is_blocked_only_if_both_of_its_hosts_are(dual_homed: TestCluster) -> None:
+def test_a_shared_address_stays_open_unless_both_owners_are_blocked(
+    dual_homed: TestCluster,
+) -> None:
     with pytest.warns(UserWarning, match=r"198\.19\.1\.1 stays open.* h2"):
         (gap,) = partition(dual_homed, one_way="h1:h3", unmeasured=True)["left_open"]
     assert (gap["host"], gap["peer"], gap["addresses"]) == ("h3", "h1", ["198.19.1.1"])
@@ -121,7 +123,7 @@ def test_a_shared_address_is_blocked_only_if_both_of_its_hosts_are(dual_homed: T
     heal(dual_homed)
 
 
-def test_a_port_that_a_firewall_blocks_is_not_mistaken_for_a_delay(cluster: TestCluster) -> None:
+def test_a_firewalled_port_is_not_mistaken_for_a_delay(cluster: TestCluster) -> None:
     rule = f"INPUT -i eth0 -p tcp --dport {PORT} -j DROP"
     cluster.connector("h2").run(f"iptables -w -A {rule}")
     try:
@@ -150,9 +152,7 @@ GAPS = {
 
 
 @pytest.mark.parametrize("reason", GAPS)
-def test_an_address_that_cannot_be_blocked_is_reported_with_the_reason(
-    tmp_path: Path, reason: str
-) -> None:
+def test_a_partition_explains_why_it_cannot_block_an_address(tmp_path: Path, reason: str) -> None:
     inventory = make_inventory(tmp_path, 2)
     coverage = Coverage(inventory, GAPS[reason])
     assert coverage.addresses(inventory.hosts[0], inventory.hosts[1:]) == ["198.18.0.2"]

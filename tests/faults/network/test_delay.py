@@ -1,6 +1,6 @@
 """`fab partition --delay` on a real cluster.
 
-A busy machine makes packets later, so these tests only check that packets do not arrive early.
+A busy machine adds latency, so these tests only check that packets do not arrive early.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def without_netem(cluster: TestCluster) -> TestCluster:
 
 
 def is_undelayed(cluster: TestCluster, a: str, b: str, port: int = PORT) -> bool:
-    """Return True if a packet from a to b arrives well before a delay of 30 s would let it."""
+    """Return True if a packet from a to b arrives within 25 s. A delayed packet takes 30 s."""
     with udp_link(cluster, a, b, port) as (sender, receiver):
         receiver.settimeout(25)
         sender.send(b"x")
@@ -45,8 +45,8 @@ def queue_process(cluster: TestCluster) -> int:
     return record.before[1]
 
 
-def test_packets_are_delayed_reordered_and_not_lost(cluster: TestCluster) -> None:
-    """The delay is above the 1 s after which TCP retransmits, which must not look like a cut."""
+def test_a_delay_with_jitter_reorders_packets_without_losing_any(cluster: TestCluster) -> None:
+    """The delay exceeds TCP's 1 s retransmission timeout, but the link must not appear blocked."""
     answer = partition(cluster, one_way="h1:h2", delay=timedelta(seconds=1.1), jitter="100ms")
     assert answer["round_trip_ms"]["h1"]["h2"] >= 1000
     assert answer["round_trip_ms"]["h2"]["h1"] >= 1000
@@ -68,7 +68,7 @@ def test_packets_are_delayed_reordered_and_not_lost(cluster: TestCluster) -> Non
     heal(cluster)
 
 
-def test_a_delay_affects_one_direction_and_port_until_healed(without_netem: TestCluster) -> None:
+def test_a_delay_affects_only_the_chosen_direction_and_port(without_netem: TestCluster) -> None:
     cluster = without_netem
     answer = partition(cluster, one_way="h1:h2", port=PORT, delay=30, unmeasured=True)
     assert "round_trip_ms" not in answer
@@ -117,7 +117,7 @@ def test_the_queue_process_exits_at_its_deadline_without_a_timer(cluster: TestCl
     poll(lambda: pid not in timers(cluster.name))
 
 
-def test_a_delay_without_effect_fails(without_netem: TestCluster) -> None:
+def test_partition_fails_if_the_delay_has_no_effect(without_netem: TestCluster) -> None:
     """A NAT rule changes h1's source address, so the delay does not match its packets."""
     cluster = without_netem
     first = partition(cluster, one_way="h3:h2", delay="1ms", unmeasured=True)
@@ -134,7 +134,9 @@ def test_a_delay_without_effect_fails(without_netem: TestCluster) -> None:
     assert [fault["id"] for fault in heal(cluster)["healed"]] == [first["id"]]
 
 
-def test_ctrl_c_during_the_measurement_says_how_to_heal(cluster: TestCluster) -> None:
+def test_partition_prints_the_heal_command_if_its_measurement_is_interrupted(
+    cluster: TestCluster,
+) -> None:
     command = cluster.command("partition", "--one-way", "h1:h2", "--delay", "30", "--for", "600")
     with subprocess.Popen(command, cwd=CHECKOUT, stderr=subprocess.PIPE, text=True) as process:
         poll(lambda: records(cluster))

@@ -65,7 +65,7 @@ def test_invalid_options_are_rejected(
         parse_partition(inventory, PartitionOptions(**shape))
 
 
-def test_a_shape_is_rejected_if_the_cluster_has_too_few_hosts_or_replicas(tmp_path: Path) -> None:
+def test_a_partition_is_rejected_if_there_are_too_few_hosts_or_replicas(tmp_path: Path) -> None:
     alone = make_inventory(tmp_path, 1)
     with pytest.raises(UsageError, match="only one host"):
         parse_partition(alone, PartitionOptions())
@@ -82,7 +82,7 @@ def test_the_last_host_is_isolated_by_default(inventory: Inventory) -> None:
     assert (found.cuts, words, seed) == (topology.isolate(HOSTS, ["h3"]), "--isolate 'h3'", None)
 
 
-def test_a_group_of_one_host_isolates_it(inventory: Inventory) -> None:
+def test_a_host_is_isolated_if_it_is_alone_in_its_group(inventory: Inventory) -> None:
     found, *_ = parse_partition(inventory, PartitionOptions(groups="h1|h2,h3"))
     assert found.cuts == topology.isolate(HOSTS, ["h1"])
 
@@ -109,7 +109,7 @@ def test_only_hosts_that_need_rules_are_affected(inventory, options, expected) -
     assert [host.name for host in hosts] == expected
 
 
-def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
+def test_the_error_for_a_one_host_cluster_uses_the_actual_host_name(tmp_path: Path) -> None:
     document = {
         "cluster": {"name": "options", "connection": "netns"},
         "hosts": [{"name": "solo", "address": "198.18.0.1"}],
@@ -119,7 +119,9 @@ def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
         parse_partition(alone, PartitionOptions())
 
 
-def test_a_firewalled_redis_port_does_not_hide_a_host_without_redis(tmp_path: Path) -> None:
+def test_a_host_without_redis_is_reachable_if_only_its_programs_port_responds(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "keys").touch()
     inventory = make_inventory(
         tmp_path,

@@ -57,13 +57,13 @@ def test_a_one_way_partition_blocks_only_the_named_directions(cluster):
     assert_open_links(cluster, ALL_LINKS)
 
 
-def test_links_block_only_the_workers_connections_to_redis(cluster):
+def test_the_links_option_blocks_only_the_workers_connections_to_redis(cluster):
     blocked = {("h1", "h1"), ("h1", "h3")}
     assert unreachable(partition(cluster, links="h1:h1,h1:h3")["reachability"]) == blocked
     assert_open_links(cluster, ALL_LINKS)
     for source, destination in blocked:
         connect_to_redis(cluster, source, destination)
-    # `status` connects as the workers' user too, so it fails to read h1's replica.
+    # `status` connects as the workers' user, so it cannot read h1's replica and exits with code 1.
     assert unreachable(run(cluster, "status", code=1)["reachability"]) == blocked
     heal(cluster)
 
@@ -118,7 +118,7 @@ def assert_lossless(cluster, source, destination):
 
 def test_loss_drops_a_share_of_the_packets_in_one_direction(cluster):
     partition(cluster, one_way="h1:h2", loss="60")
-    assert 100 < count_delivered(cluster, "h1", "h2") < 220  # 160, within six standard deviations
+    assert 100 < count_delivered(cluster, "h1", "h2") < 220  # the mean is 160; allow six sigma
     assert_lossless(cluster, "h1", "h3")
     assert_lossless(cluster, "h2", "h1")
     heal(cluster)
@@ -158,7 +158,7 @@ def test_a_rate_limit_slows_down_one_direction(cluster):
     assert len(heal(cluster)["healed"]) == 1
 
 
-def test_a_partition_overrides_and_preserves_existing_firewall_rules(cluster):
+def test_a_partition_overrides_existing_firewall_rules_without_changing_them(cluster):
     shell = cluster.connector("h2").run
     shell("iptables -w -N OTHER && iptables -w -A OTHER -s 10.1.1.1 -j DROP")
     shell("iptables -w -I INPUT 1 -j OTHER && iptables -w -A OUTPUT -d 10.1.1.1 -j DROP")
@@ -194,7 +194,7 @@ def test_a_partition_expires_if_fab_is_killed_while_applying_it(cluster):
     assert_open_links(cluster, ALL_LINKS)
 
 
-def test_a_block_heals_its_partition_after_an_exception(cluster):
+def test_a_with_block_heals_its_partition_after_an_exception(cluster):
     def fail_during_partition():
         with faultline.Cluster(cluster.path).partition(isolate="h3", for_="10m") as fault:
             assert not fault["reachability"]["h1"]["h3"]
@@ -205,7 +205,7 @@ def test_a_block_heals_its_partition_after_an_exception(cluster):
     assert records(cluster) == []
 
 
-def test_an_inner_block_leaves_the_partition_of_an_outer_block(cluster):
+def test_the_outer_partition_stays_active_after_a_nested_with_block_ends(cluster):
     api = faultline.Cluster(cluster.path)
     with api.partition(groups=[["h1"], ["h2", "h3"]], unmeasured=True, for_="10m"):
         with api.partition(one_way=[("h2", "h3")], unmeasured=True, for_="10m"):
@@ -213,13 +213,13 @@ def test_an_inner_block_leaves_the_partition_of_an_outer_block(cluster):
         assert_open_links(cluster, {("h2", "h3"), ("h3", "h2")})
 
 
-def test_a_block_raises_if_its_partition_expires(cluster):
+def test_a_with_block_raises_if_its_partition_expires(cluster):
     fault = faultline.Cluster(cluster.path).partition(isolate="h3", for_=0.5)
     with pytest.raises(faultline.Error, match=r"expired after 0\.5 s"), fault:
         poll(lambda: not records(cluster))
 
 
-def test_a_block_raises_if_its_rules_are_removed(cluster):
+def test_a_with_block_raises_if_its_firewall_rules_are_removed(cluster):
     fault = faultline.Cluster(cluster.path).partition(one_way="h2:h1", unmeasured=True, for_="10m")
     with pytest.raises(faultline.Error, match="firewall rules were removed"), fault:
         cluster.connector("h1").run("iptables -w -F INPUT")
@@ -232,7 +232,7 @@ def test_the_api_raises_a_usage_error_for_an_unknown_host(cluster):
     assert error.value.answer["error"]["kind"] == "usage"
 
 
-def test_faults_status_and_heal_report_a_flushed_partition(cluster):
+def test_commands_report_a_partition_whose_firewall_rules_were_flushed(cluster):
     name = partition(cluster, one_way="h1:h2", unmeasured=True)["id"]
     cluster.connector("h2").run("iptables -w -F INPUT")
     assert "firewall rules" in cluster.fab("faults", "--last", "0").stdout

@@ -1,4 +1,4 @@
-"""Jobs keep running during partitions and finish with exact counts, which chaos runs verify."""
+"""Jobs stay exact during partitions, and a chaos run detects a bug that corrupts the counts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from wc.backends.redis import functions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 HOSTS = ("h1", "h2", "h3")
-#: Each origin gets about 200 splits, far more than the workers are allowed to count step by step.
+#: The size of the input. Each origin gets about 200 splits, so the job outlasts all the partitions.
 FILES, WORDS_PER_FILE, SPLIT_BYTES = 3, 100_000, 4096
 
 
@@ -41,7 +41,7 @@ class Turnstile:
         self.turn()
 
     def turn(self):
-        with self._held:  # release the old point only after the new one is held
+        with self._held:  # release the old hold point only after the new one is active
             self._held = ExitStack()
             for host in HOSTS:
                 self._held.enter_context(self._cluster.hold(host, self._points[0]))
@@ -65,7 +65,7 @@ def submit_job(cluster, folder, job):
         submission.activate(hosts, spec)
 
 
-def test_a_job_makes_progress_in_every_kind_of_partition_and_ends_exact(cluster, folder):
+def test_a_job_keeps_counting_correctly_during_every_kind_of_partition(cluster, folder):
     """Ignoring host names, there are 15 ways to drop packets between three hosts."""
     shapes = [{"one_way": cuts} for cuts in topology.classes(topology.pairs(HOSTS), HOSTS)]
     shapes.insert(0, {"links": "h1:h1,h1:h3"})
@@ -95,7 +95,7 @@ def test_a_job_makes_progress_in_every_kind_of_partition_and_ends_exact(cluster,
     assert (again["missing"], again["copied"]) == (0, 0)
 
 
-def test_cut_sets_blocks_a_link_in_the_middle_of_a_job_and_writes_a_report(cluster, tmp_path):
+def test_the_cut_sets_script_runs_a_trial_on_an_existing_cluster(cluster, tmp_path):
     options = ["--links", "h2:h3", "--inventory", cluster.path, "--report", tmp_path / "cuts.md"]
     command = [sys.executable, "scripts/cut_sets", *options, "--json"]
     done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
@@ -105,7 +105,7 @@ def test_cut_sets_blocks_a_link_in_the_middle_of_a_job_and_writes_a_report(clust
     assert "1 exact, 0 not exact, 0 unknown" in (tmp_path / "cuts.md").read_text()
 
 
-#: This bug stays hidden until a partition makes repair copy several splits at once.
+#: A planted bug that only takes effect when repair copies several splits at once after a partition.
 BAD_REPAIR = mutants.LuaBug(
     "repair stores the counts of a batch's first split for all of its splits",
     "  return as_numbers(merge(results(keys), args[1], seqs, deltas))\n",
@@ -127,7 +127,7 @@ def test_chaos_finds_a_planted_bug_in_repair(cluster, tmp_path, monkeypatch):
     run_workload = Work.until
 
     def run_workload_during_partition(work, end):
-        """Keep the partition active from before the stream starts until h3 has fallen behind."""
+        """Wait for the partition, start the stream, and return once h3 has fallen behind."""
         poll(lambda: all("FL-" in rules(cluster, host) for host in HOSTS))
         run_workload(work, end)
         poll(lambda: applied(replicas["h1"], work.jobs[0], "h1") >= 10)

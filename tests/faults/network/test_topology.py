@@ -70,7 +70,7 @@ def test_every_possible_partition_can_be_chosen_at_random() -> None:
     )
 
 
-def test_renaming_the_hosts_of_each_class_yields_every_set_of_links() -> None:
+def test_the_equivalence_classes_cover_every_set_of_links() -> None:
     """A class stands for all the sets of links that differ only in the names of the hosts."""
     sizes = []
     for possible in (topology.pairs(THREE), topology.links(THREE)):

@@ -1,4 +1,4 @@
-"""Send packets between the hosts of a cluster, inspect their firewalls, and partition them."""
+"""Helpers that send packets between hosts, inspect firewalls, and start or heal partitions."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.netns import SECONDS, TestCluster, poll
 
 #: A port that no program uses. Each host has its own namespace, so tests cannot collide on it.
 PORT = 40404
-#: How long to listen for a packet that must not arrive. A busy machine cannot make this fail.
+#: How long to listen for a packet that must not arrive. A short wait cannot cause a false failure.
 SILENCE_SECONDS = 0.1
 
 

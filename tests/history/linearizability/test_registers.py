@@ -70,7 +70,7 @@ def is_linearizable(operations: Sequence[Operation], part: Sequence[Operation]) 
 
 @pytest.mark.parametrize("is_unique", [True, False])
 def test_verdicts_match_brute_force(is_unique: bool) -> None:
-    """A witness must also be a violation, regardless of what the other operations did."""
+    """Each witness must prove the violation, whether or not the other operations took effect."""
     verdicts: Counter[bool] = Counter()
     for seed in range(800):
         operations = random_history(random.Random(seed), is_unique)
@@ -84,7 +84,7 @@ def test_verdicts_match_brute_force(is_unique: bool) -> None:
 
 
 def test_the_zone_and_search_algorithms_agree() -> None:
-    """The histories have unique values, and one read is given the result of a nearby read."""
+    """Each history has unique values. One read copies a nearby read, which may make it invalid."""
     verdicts: Counter[bool] = Counter()
     for seed in range(80):
         rng = random.Random(seed)
@@ -103,7 +103,7 @@ def test_the_zone_and_search_algorithms_agree() -> None:
 @pytest.mark.parametrize(
     ("clients", "unanswered", "values"), [(50, 40, 0), (30, 10, 300), (10, 40, 5), (30, 0, 5)]
 )
-def test_a_stale_read_in_a_long_concurrent_history_has_a_small_witness(
+def test_the_witness_of_a_stale_read_is_small_even_in_a_long_history(
     clients: int, unanswered: int, values: int
 ) -> None:
     operations = simulated.history(1000, clients, unanswered, values)
@@ -127,7 +127,7 @@ def sequential(*calls: tuple[Any, ...]) -> list[Operation]:
 
 
 @pytest.mark.parametrize("start", [None, 0, "", False, [], {}])
-def test_a_register_may_start_empty_but_only_a_write_can_empty_it_again(start: object) -> None:
+def test_only_a_write_can_return_a_register_to_its_initial_empty_value(start: object) -> None:
     calls = [("read", start), ("swap", [start, 1]), ("read", 1)]
     assert judge(sequential(*calls))
     assert judge(sequential(*calls, ("write", start), ("read", start), ("swap", [start, 2])))
