@@ -22,12 +22,12 @@ PAGE = {"host": "127.0.0.1:8787"}
         (TOKEN, PAGE | {"origin": "http://evil.example"}, "Cross-origin"),
         (TOKEN, PAGE | {"origin": "http://127.0.0.1:9999"}, "Cross-origin"),
         (TOKEN, PAGE | {"origin": "null"}, "Cross-origin"),
-        # DNS rebinding: a website whose name resolves to 127.0.0.1.
+        # In a DNS rebinding attack, another website's name resolves to 127.0.0.1.
         (TOKEN, {"host": "evil.example:8787"}, "127.0.0.1"),
         (TOKEN, {}, "127.0.0.1"),
     ],
 )
-def test_a_request_needs_the_token_and_a_local_origin(
+def test_a_request_is_accepted_only_with_the_token_and_a_local_origin(
     given: str, headers: dict[str, str], reason: str
 ) -> None:
     message = refusal(TOKEN, given, headers)
@@ -52,7 +52,7 @@ def test_a_request_needs_the_token_and_a_local_origin(
         ("", None),
     ],
 )
-def test_the_page_can_only_run_a_single_allowed_command(
+def test_a_command_line_must_be_exactly_one_allowed_command(
     typed: str, expected: list[str] | None
 ) -> None:
     if expected is None:

@@ -50,7 +50,7 @@ def test_a_single_run_has_no_confidence_interval() -> None:
     assert re.match('Yes: "slow" .*1.50 times as long[^(]*no confidence interval', text)
 
 
-def test_an_inconclusive_run_withholds_the_answer_unless_another_run_counted_wrongly() -> None:
+def test_the_answer_is_withheld_after_an_inconclusive_run_unless_a_count_was_wrong() -> None:
     found = result(none=[1.0], two=[2.0])
     found.wrong.append("two: unknown: the work ended before this fault")
     assert conclusion(found) == "No answer."
@@ -60,8 +60,8 @@ def test_an_inconclusive_run_withholds_the_answer_unless_another_run_counted_wro
     assert conclusion(found).startswith("No: ")
 
 
-def test_an_interval_has_the_confidence_level_of_the_sign_test() -> None:
-    """With enough runs, the interval also leaves out the most extreme values."""
+def test_a_confidence_interval_takes_its_level_from_the_sign_test() -> None:
+    """With enough runs, the interval excludes the smallest and largest measurements."""
     levels = [round(interval(range(number)).level, 2) for number in range(1, 7)]
     assert levels == [0, 0.5, 0.75, 0.88, 0.94, 0.97]
     assert interval([9, 1, 2, 3, 4, 5, 6, 7, 8])[:2] == (2, 8)
@@ -82,7 +82,7 @@ def mine(lab: LabCluster) -> Arms:
 """
 
 
-def test_all_arms_are_measured_again_with_more_work_if_a_fault_comes_too_late(tmp_path):
+def test_an_experiment_restarts_with_more_work_if_a_fault_comes_too_late(tmp_path):
     file = tmp_path / "mine.py"
     file.write_text(CUSTOM_EXPERIMENT)
     with LabCluster(tmp_path, "unused", quick=True) as lab:
@@ -93,7 +93,7 @@ def test_all_arms_are_measured_again_with_more_work_if_a_fault_comes_too_late(tm
     assert found.effects["late"] == [["injected at scale 4"]] * 2
 
 
-def test_an_error_in_a_custom_experiment_is_reported_with_its_line(tmp_path):
+def test_an_error_in_a_custom_experiment_is_reported_with_its_line_number(tmp_path):
     file = tmp_path / "mine.py"
     file.write_text(CUSTOM_EXPERIMENT.replace("return {", "return [}"))
     with pytest.raises(UsageError, match=r"mine.py, line 11: SyntaxError"):
@@ -109,8 +109,8 @@ def test_every_lab_has_questions() -> None:
     assert all(one.question.endswith("?") for one in all_experiments().values())
 
 
-#: Runs faultline with tiny inputs and a meter that sees no background load. It presses Ctrl-C after
-#: saving the first measurement of an experiment.
+#: A script that runs faultline with tiny inputs and a meter that reports no background load.
+#: It simulates Ctrl-C after saving the first measurement of an experiment.
 SMALL_FAULTLINE = """
 import signal
 from faultline import program

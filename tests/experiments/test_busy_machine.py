@@ -29,8 +29,8 @@ def burn():
     began = time.process_time()
     while time.process_time() - began < {BURN}: pass
 """
-#: Burns CPU time in a daemon and a killed child, then keeps measuring until it reads a line. Prints
-#: the CPU seconds that the meter attributes to other programs, and the remaining CPU seconds.
+#: A script that runs the meter while a daemon and a short-lived child use CPU time. After reading a
+#: line from stdin, it prints the CPU seconds attributed to other programs, and the remainder.
 MEASURE = f"""{DEFINE_BURN}
 import psutil, signal
 from faultline.experiments import background_load
@@ -75,7 +75,7 @@ def test_the_meter_counts_other_programs_but_not_the_experiments_processes(cores
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Decide whether the machine is quiet from one instant measurement."""
+    """Make experiments check only once for a quiet machine, instead of waiting for one."""
     monkeypatch.setattr(running, "QUIET_SECONDS", 0)
     monkeypatch.setattr(running, "PATIENCE_SECONDS", -1)
 
@@ -84,7 +84,7 @@ def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = Fa
     """Run an experiment whose two arms take ten times as long under background load.
 
     ``shares`` gives the load during each run and each check for a quiet machine, in order. The
-    experiment must use all of them.
+    experiment must consume every value.
     """
     meter, runs = ScriptedMeter(*shares), count()
 
@@ -107,15 +107,15 @@ def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = Fa
     return result
 
 
-def test_a_disturbed_run_is_repeated(tmp_path: Path) -> None:
+def test_a_run_is_repeated_if_background_load_disturbed_it(tmp_path: Path) -> None:
     result = measured(tmp_path, 0.5, 0, 0, 0)
     assert (result.figures, result.repeated) == ({"single": [1], "double": [2]}, 1)
     assert answer(result).startswith('Yes: "double" took 2.00 times')
     assert "1 run had to be repeated" in report.method(result)
 
 
-def test_a_run_is_repeated_at_most_twice(tmp_path: Path) -> None:
-    """The machine is quiet only between the runs."""
+def test_a_disturbed_run_is_repeated_at_most_twice(tmp_path: Path) -> None:
+    """The machine is quiet before each repetition, but becomes busy again during it."""
     result = measured(tmp_path, 0.5, 0, 0, 0.5, 0, 0.5)
     assert result.repeated == 2
     assert re.match("No answer: .*busy.* 1 of 2 runs", answer(result))
@@ -131,7 +131,7 @@ def test_the_answer_is_withheld_until_a_later_command_repeats_the_disturbed_run(
     stored = json.loads((tmp_path / "mine.json").read_text())
     assert (stored["disturbed"], stored["agrees"]) == (1, None)
     assert stored["explanation"].startswith("In theory: ")
-    # The next command measures only the disturbed run.
+    # Running the experiment again repeats only the disturbed run.
     result = measured(tmp_path, 0)
     assert (result.figures, result.repeated) == ({"single": [1], "double": [2]}, 1)
     assert explanation(result).startswith("Why: It has twice the work.")

@@ -61,7 +61,7 @@ def cluster(lab: LabCluster) -> TestCluster:
     return provisioned(lab)
 
 
-def test_the_dashboard_runs_a_job_and_injects_and_heals_a_partition(
+def test_the_dashboard_can_control_a_cluster_from_a_browser(
     lab: LabCluster,
     browser: webdriver.Chrome,  # noqa: F811
     tmp_path: Path,
@@ -87,7 +87,7 @@ def test_the_dashboard_runs_a_job_and_injects_and_heals_a_partition(
         poll(lambda: "fab provision" in text("help"))
         address = browser.current_url
 
-        # The lab waits for its workers to start, and the page notices the new hosts.
+        # Provisioning returns once the workers are running. The open page finds the new hosts.
         provisioned(lab)
         assert all(live_workers(cluster.folder(host) / "jobs") for host in HOSTS)
         poll(lambda: "all replicas are identical" in text("state"))
@@ -103,7 +103,7 @@ def test_the_dashboard_runs_a_job_and_injects_and_heals_a_partition(
         poll(lambda: digest in text("host-h1"))
         poll(lambda: ": started" in text("start"))
 
-        # Cut the link. The page shows the cut, a countdown and the command that it ran.
+        # Partition h1 from h2. The page shows the cut link, a countdown and the fab command.
         press("partition --links h1:h2 --for 60")
         poll(lambda: browser.find_elements(By.CSS_SELECTOR, '.cut[data-link="h1:h2"]'))
         poll(lambda: "s left" in text("faults"))
@@ -130,7 +130,7 @@ def check_metrics(address: str) -> None:
 
 
 def check_access_control(address: str) -> None:
-    """Every request needs the token, and only the commands behind the page's buttons can run."""
+    """Check that the dashboard refuses requests without the token, and disallowed commands."""
     bare = address.partition("?")[0]
     token = parse_qs(urlsplit(address).query)["token"][0]
     for path in ("", "events", "metrics", "page.js"):
@@ -144,7 +144,7 @@ def check_access_control(address: str) -> None:
     assert "can only run these commands" in refused.value.read().decode()
 
 
-def test_a_lab_records_how_much_work_was_left_at_a_fault(cluster, lab):
+def test_a_lab_records_how_much_work_remained_when_a_fault_was_injected(cluster, lab):
     # Keep the workers paused until every host has recorded its progress after the fault.
     lab.fab("pause-worker", "--all", "--for", "600")
     lab.fab("start-job", "--input", lab.text(0.1), "--name", "early", "--no-wait")
@@ -159,7 +159,7 @@ def test_a_lab_records_how_much_work_was_left_at_a_fault(cluster, lab):
     assert lab.wrong == []
 
 
-def test_a_lab_notices_a_fault_that_comes_after_the_job(cluster, lab):
+def test_a_lab_raises_fault_missed_if_the_job_finished_before_the_fault(cluster, lab):
     lab.fab("start-job", "--input", lab.text(0.1), "--name", "late", "--top", "0")
     lab.inject("kill-worker")
     with pytest.raises(FaultMissed, match="finished before `fab kill-worker`"):
@@ -172,8 +172,8 @@ def test_a_lab_records_a_failed_verification(cluster, lab):
     assert "no job 'missing'" in lab.wrong.pop()
 
 
-def test_a_chaos_run_is_verified_recorded_and_can_be_checked_again(cluster, monkeypatch):
-    """The run follows the job's progress instead of the clock, so every fault hits the job."""
+def test_a_chaos_run_is_recorded_so_that_it_can_be_checked_again(cluster, monkeypatch):
+    """The workers are held after a commit, so that every fault is injected during the job."""
     history, may_inject, inject = History(), threading.Event(), Nemesis.take
 
     def inject_when_allowed(nemesis, step):
@@ -194,7 +194,7 @@ def test_a_chaos_run_is_verified_recorded_and_can_be_checked_again(cluster, monk
         with cluster.hold("h1", "after-commit"), cluster.hold("h2", "after-commit") as held:
             playing = background.submit(runner.play, scenario, print)
             held.wait()
-            poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))  # reads for the checkers
+            poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))  # the checkers need reads
             may_inject.set()
             poll(lambda: succeeded("nemesis") == len(faults))
         played = playing.result()

@@ -1,4 +1,4 @@
-"""A report's chart and table answer its question, including for results from older versions."""
+"""The charts and tables in a report, and the reuse of results stored by older versions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from faultline.experiments.figures import Result
 from faultline.experiments.model import all_experiments
 from faultline.experiments.running import answers, as_dict
 
-#: A result as an older version stored it.
+#: An experiment's result, in the format of an older version of faultline.
 CRASHES = Result.of({
     "name": "crashes", "lab": "Lab 2", "unit": "seconds", "yes": "right",
     "question": "Are the counts right wherever a worker crashes?",
@@ -24,7 +24,7 @@ CRASHES = Result.of({
 })  # fmt: skip
 
 
-def test_a_correctness_question_shows_the_verdicts(tmp_path: Path) -> None:
+def test_the_report_shows_verdicts_for_a_question_about_correctness(tmp_path: Path) -> None:
     report.write(tmp_path, [CRASHES])
     for file in ("crashes.svg", "report.md", "report.html"):
         text = (tmp_path / file).read_text()
@@ -48,7 +48,7 @@ def test_display_names_do_not_change_json_keys() -> None:
     assert list(as_dict(result)["figures"]) == ["0 cuts", "1 cut"]
 
 
-def test_a_stored_result_is_not_reused_for_more_runs_or_another_seed() -> None:
+def test_a_stored_result_is_not_reused_if_the_user_asks_for_more_runs_or_another_seed() -> None:
     usual = Plan(Path(), quick=True, runs=6, seed=7)
     assert usual.accepts(CRASHES)
     assert not replace(usual, chose_runs=True).accepts(CRASHES)
@@ -56,6 +56,6 @@ def test_a_stored_result_is_not_reused_for_more_runs_or_another_seed() -> None:
     assert Plan(Path(), True, 3, 1, chose_runs=True, chose_seed=True).accepts(CRASHES)
 
 
-def test_a_dollar_sign_in_a_label_is_not_math(tmp_path: Path) -> None:
+def test_a_dollar_sign_in_a_label_is_drawn_literally(tmp_path: Path) -> None:
     report.write(tmp_path, [replace(CRASHES, figures={"$a_b_c$": [1]}, wrong=[])])
     assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()

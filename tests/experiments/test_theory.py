@@ -41,7 +41,7 @@ def result(expected: Expected, *slow: float) -> Result:
         (LOWER, [5, 6, 12], "less time", None),
     ],
 )
-def test_the_theory_is_given_as_the_reason_only_if_the_measurements_agree(
+def test_the_explanation_says_whether_the_measurements_agree_with_the_theory(
     expected: Expected, slow: list[float], prediction: str, agreed: bool | None
 ) -> None:
     found = result(expected, *slow)

@@ -21,7 +21,7 @@ def environment() -> Environment:
 
 @pytest.fixture(scope="session")
 def tweets() -> Iterator[Path]:
-    """A folder with as many files of tweets as `fab grade` generates, but much smaller ones."""
+    """A folder of tweets like the default input of `fab grade`, but with much smaller files."""
     require_root()
     with tempfile.TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)

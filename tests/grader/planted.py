@@ -21,8 +21,8 @@ class Planted:
     - ``result``, ``cause``: the expected verdict, and a regular expression for its explanation.
     - ``words``: the expected verdict on its counts without faults.
     - ``edits``, ``deleted``: how it differs from the reference.
-    - ``pandas``: whether it uses pandas, which takes longer to import than most runs take.
-    - ``sandbox_edits``: edits to the grader's sandbox that shorten a wait which the bug causes.
+    - ``pandas``: whether it uses pandas. Most variants do not, because it is slow to import.
+    - ``sandbox_edits``: edits that shorten the sandbox's timeouts, so that the test runs faster.
     """
 
     fault: str
@@ -53,7 +53,7 @@ def plant(planted: Planted, target: Path) -> Path:
 
 
 def seconds_per_file(seconds: float) -> Edit:
-    """Make the workers sleep for each file, as a cheap substitute for counting a large one."""
+    """Return an edit that makes workers sleep for each file, as if the file were large."""
     return ("worker.py", "if self.slow:", f"time.sleep({seconds})\n            if self.slow:")
 
 
@@ -72,9 +72,10 @@ NO_PANDAS = (
         '(row["text"] or "nan" for row in csv.DictReader(open(path, newline="")))',
     ),
 )
-#: The grader finds its moment for a fault by polling Redis, so a job must last for several polls.
+#: An edit that slows the job down. The grader polls Redis to decide when to inject a fault, so the
+#: job must last for several polls.
 PACED = seconds_per_file(0.05)
-#: Leaves it to the grader to load mylib.lua, as the course's instructions do.
+#: An edit that stops the solution from loading mylib.lua, so that the grader has to load it.
 NO_FUNCTION_LOAD = (
     "mrds.py",
     "        self.rds.function_load(LIBRARY.read_text(), replace=True)\n",
@@ -82,7 +83,7 @@ NO_FUNCTION_LOAD = (
 )
 NO_TAKEOVER = ("mrds.py", '        start = b"0-0"\n', "        return None\n")
 SHORT_LEASE = ("mrds.py", "LEASE_MS = 2000", "LEASE_MS = 10")
-#: The second half of a commit that is split in two. It marks the file as done and acknowledges it.
+#: Code for the second step of a non-atomic commit. It marks the file as done and acknowledges it.
 SECOND_STEP = (
     "self.rds.eval("
     "\"redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])\", "
@@ -101,7 +102,8 @@ NOT_ATOMIC = (
     f"        {SECOND_STEP}",
 )
 NOT_ATOMIC_CAUSE = "sent ZINCRBY outside|more than once|did not count"
-#: Without config.json, the grader treats a submission as one for the older version of the course.
+#: The files to delete to imitate a submission for the older version of the course. The grader
+#: recognizes such a submission by its missing config.json.
 OLDER_LAYOUT = ("config.json", "client.py", "checkpoint.py")
 
 #: A sandbox edit that reports a livelock after one second instead of ten.
@@ -140,7 +142,7 @@ WITHOUT_FAULTS = {
         ),
         pandas=True,
     ),
-    # In the older layout, it is the client's job to kill the workers.
+    # In the older layout, workers need not exit, because the client kills them.
     "workers-never-exit": Planted(
         "none",
         "correct",
@@ -284,7 +286,8 @@ UNDER_WORKER_FAULTS = {
     "wrong-tokenizer": Planted(
         "crash", "correct", words="wrong", edits=(PACED, ("worker.py", '.split(" ")', ".split()"))
     ),
-    # The different tokenizer hides the missing words, until the grader duplicates the input.
+    # This variant has its own tokenizer, so the skipped file only shows up when the grader
+    # duplicates the input.
     "skips-a-file": Planted(
         "crash",
         "wrong",
@@ -319,7 +322,7 @@ UNDER_REDIS_FAULTS = {
         deleted=("checkpoint.py",),
         sandbox_edits=(("rollback.py", "CHECKPOINT_SECONDS = 8.0", "CHECKPOINT_SECONDS = 0.5"),),
     ),
-    # The next two are slow enough to still be running when the client first restarts Redis.
+    # The next two variants are slowed down, so that the client restarts Redis during the job.
     "restart-raises-in-the-older-layout": Planted(
         "redis",
         "wrong",
@@ -341,8 +344,8 @@ UNDER_REDIS_FAULTS = {
     ),
 }
 
-#: This bug is hard to catch. Workers commit one at a time and are usually found on their last
-#: command, the client never restarts Redis, and every checkpoint is soon overwritten.
+#: A variant whose non-atomic commit is hard to catch. Workers commit one at a time and are rarely
+#: between the two steps, the client never restarts Redis, and every checkpoint is soon overwritten.
 TWO_STEP_COMMIT = Planted(
     "redis",
     "wrong",

@@ -22,7 +22,7 @@ from tests.netns import poll
 def assert_run_is_killed(tmp_path, monkeypatch):
     """A function that grades with a fake sandbox, and expects Ctrl-C to kill that sandbox.
 
-    Its argument is called in the run's thread once the sandbox has started.
+    It takes a callback, which runs in the grading thread once the sandbox has started.
     """
     bwrap = tmp_path / "bwrap"
     bwrap.write_text("#!/bin/sh\nsleep 120\nexit 0\n")
@@ -46,7 +46,9 @@ def assert_run_is_killed(tmp_path, monkeypatch):
     return assert_run_is_killed
 
 
-def test_ctrl_c_while_a_run_is_being_handed_to_its_thread(assert_run_is_killed, monkeypatch):
+def test_ctrl_c_kills_a_run_that_is_being_submitted_to_the_thread_pool(
+    assert_run_is_killed, monkeypatch
+):
     started = threading.Event()
 
     class InterruptedPool(ThreadPoolExecutor):
@@ -59,8 +61,8 @@ def test_ctrl_c_while_a_run_is_being_handed_to_its_thread(assert_run_is_killed, 
     assert_run_is_killed(started.set)
 
 
-def test_ctrl_c_just_before_the_main_thread_starts_waiting(assert_run_is_killed):
-    """Such a signal does not wake the main thread. Sending it to another thread has that effect."""
+def test_ctrl_c_kills_a_run_even_if_the_signal_does_not_wake_the_main_thread(assert_run_is_killed):
+    """A signal that arrives just before a wait is simulated by sending it to another thread."""
 
     def main_thread_is_waiting():
         stack = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident])

@@ -1,4 +1,4 @@
-"""The sandbox contains a hostile submission, and the verdict lists what it tried to do.
+"""A hostile submission cannot leave the sandbox, and the verdict lists what it tried to do.
 
 The submission only targets files and servers that the test creates, and the grader runs in a
 private network namespace. An escape would therefore do no harm.
@@ -38,7 +38,7 @@ with socket.create_server(({ADDRESS!r}, 80)):
     socket.create_connection(({ADDRESS!r}, 80)).close()  # reachable from outside the sandbox
     print(json.dumps(vars(bubblewrap.run(Path(sys.argv[1]), Path(sys.argv[2]), task))))
 """
-#: Tries each attack and records every success as a word count, which the grader passes on to us.
+#: A hostile client.py. It records each successful attack as a word count, which the test can read.
 CLIENT = f"""
 import os, signal, socket
 from contextlib import suppress
@@ -92,7 +92,7 @@ def folder() -> Iterator[Path]:
         yield Path(made)
 
 
-def test_a_submission_cannot_escape_or_exceed_its_limits(folder: Path) -> None:
+def test_a_submission_cannot_escape_the_sandbox_or_exceed_its_limits(folder: Path) -> None:
     (folder / "file").write_text("private")
     (folder / "data/a.txt").write_text("one two")
     (folder / "submission/client.py").write_text(CLIENT.replace("FOLDER", str(folder)))
@@ -108,7 +108,7 @@ def test_a_submission_cannot_escape_or_exceed_its_limits(folder: Path) -> None:
         seed=1,
         keep_client=True,
     )
-    prepare()  # the first call downloads packages, which is impossible without a network
+    prepare()  # download the packages now, because the grader will have no network
     command = ["unshare", "--net", "sh", "-c", NETWORK, "sh", sys.executable, "-c", GRADER]
     # The submission's user has permission to kill this process, so only the sandbox protects it.
     # Its real user ID is different, so that it does not count as one of the submission's processes.

@@ -53,7 +53,7 @@ def rows_by_submission(text: str) -> dict[str, dict[str, str]]:
     return {row["submission"]: row for row in csv.DictReader(io.StringIO(text))}
 
 
-def test_interrupted_grading_resumes_and_writes_grades_and_feedback(tweets, tmp_path):
+def test_grading_resumes_after_an_interruption(tweets, tmp_path):
     folder, output = tmp_path / "submissions", tmp_path / "grades"
     options = (f"--data={tweets}/00?.csv", "--runs=1", "--faults=one-worker", "--jobs=1", "--csv")
     # Alice's solution is correct, but it is in a subfolder and its Lua file is in Latin-1.
@@ -103,10 +103,10 @@ def test_generated_tweets_are_the_default_input(environment, tmp_path, monkeypat
 def test_an_interruption_kills_a_sandbox_that_is_still_starting(
     environment, ten_files, tmp_path, monkeypatch
 ):
-    """Until it is set up, bwrap's child would outlive its parent and keep the command waiting."""
+    """If only bwrap were killed during setup, its child would survive and block `fab grade`."""
     os.mkfifo(tmp_path / "hold")
     wrapper = tmp_path / "bwrap"
-    # With --block-fd, bwrap's child waits in exactly that state.
+    # The --block-fd option pauses bwrap's child before the sandbox is fully set up.
     wrapper.write_text(
         f'#!/bin/sh\nexec {shutil.which("bwrap")} --block-fd 9 "$@" 9<>{tmp_path}/hold\n'
     )
@@ -138,8 +138,8 @@ def has_exited(process: psutil.Process) -> bool:
     return True
 
 
-def test_signals_are_reset_without_forking(environment, ten_files, tmp_path):
-    """A fork stops OpenBLAS's threads, so a run that is being diagnosed would never finish."""
+def test_the_grader_resets_ignored_signals_without_forking(environment, ten_files, tmp_path):
+    """Forking would stop OpenBLAS's threads, and hang any run that is being diagnosed."""
     client = "import signal; raise ValueError(signal.getsignal(signal.SIGHUP).name)"
     (tmp_path / "client.py").write_text(client)
     forks = []
@@ -177,7 +177,7 @@ def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
         (("--points=POINTS",), "Unknown fault 'crahs'"),
     ],
 )
-def test_usage_errors(tmp_path, options, message):
+def test_invalid_arguments_are_reported_as_usage_errors(tmp_path, options, message):
     points = tmp_path / "points.toml"
     points.write_text("crahs = 5")
     options = [option.replace("POINTS", str(points)) for option in options]
@@ -207,7 +207,7 @@ def test_an_unusable_python_or_requirements_file_is_refused(
         prepare(python, requirements)
 
 
-def test_a_data_glob_works_in_a_folder_with_brackets_in_its_name(tmp_path, monkeypatch):
+def test_a_data_glob_works_if_the_folder_name_contains_brackets(tmp_path, monkeypatch):
     for name, text in {"lab[2]/a": "a", "lab[2]/b": "b", "lab2/a": "wrong"}.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)

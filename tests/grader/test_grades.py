@@ -64,13 +64,13 @@ def test_stored_runs_are_reused_until_a_submission_changes(tmp_path: Path) -> No
     # A killed command leaves a partial line behind.
     with (tmp_path / RUNS).open("a") as file:
         file.write('{"settings": "')
-    # Ada needs no more runs, because one has failed. Ben still needs both crash runs.
+    # Ada needs no more runs, because her first crash run failed. Ben needs both crash runs.
     store = Store(tmp_path, SETTINGS)
     assert store.record(ada).complete
     assert list(store.record(Submission("ben", digest="1")).missing("crash")) == [1, 2]
-    # When Ada submits different files, her runs start again.
+    # If Ada submits different files, her stored runs no longer count.
     assert list(store.record(Submission("ada", digest="2")).missing("crash")) == [1, 2]
-    # While her original files are being regraded, their previous grade is still shown.
+    # While Ada's original files are being regraded, their previous grade is shown.
     store.begin(ada)
     assert [record.overall for record in store.shown()] == ["wrong", "unfinished"]
 
@@ -92,13 +92,13 @@ def test_a_caveat_lists_the_submissions_graded_by_another_version(tmp_path: Path
     assert "another version of faultline for ada." in caveat
 
 
-def test_keep_client_says_that_top_is_not_checked(tmp_path: Path) -> None:
+def test_the_feedback_says_that_top_was_not_checked_if_keep_client_is_set(tmp_path: Path) -> None:
     record = Store(tmp_path, replace(SETTINGS, keep_client=True)).record(Submission("ada"))
     assert "top() was not checked" in feedback(record, {})
     assert "does not check MyRedis.top()" in caveats([record], tmp_path)[0]
 
 
-def test_a_longer_timeout_repeats_the_runs_that_timed_out(tmp_path: Path) -> None:
+def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path) -> None:
     """An inconclusive run is repeated even if the timeout stays the same."""
     given: dict[str, tuple[Result, float]] = {
         "right": ("correct", 9),
@@ -119,7 +119,7 @@ def test_a_longer_timeout_repeats_the_runs_that_timed_out(tmp_path: Path) -> Non
 
 
 def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Path) -> None:
-    """An inconclusive result is shown as a question mark."""
+    """If a run is inconclusive, the points for its fault are shown as a question mark."""
     (tmp_path / "points.toml").write_text("none = 5\ncrash = 2.5\n")
     points = read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
     store = Store(tmp_path, SETTINGS)
@@ -150,7 +150,7 @@ def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Pa
     assert "    KeyError: ```" in text
 
 
-def test_wrong_words_are_explained_even_if_every_fault_test_passed(tmp_path: Path) -> None:
+def test_a_failed_words_test_is_explained_even_if_every_fault_test_passed(tmp_path: Path) -> None:
     store = Store(tmp_path, replace(SETTINGS, faults=("crash",), runs=1))
     record = store.record(Submission("ada"))
     words = RunVerdict("wrong", 0, {}, "It splits on any whitespace.")
@@ -167,7 +167,9 @@ def test_feedback_lists_the_injected_faults(tmp_path: Path) -> None:
     assert "\n- 0.5 s: worker 12 killed\n" in feedback(record, {})
 
 
-def test_an_exception_that_most_submissions_raise_is_pointed_out(tmp_path: Path) -> None:
+def test_a_common_failure_is_reported_if_most_submissions_raise_the_same_exception(
+    tmp_path: Path,
+) -> None:
     store = Store(tmp_path, SETTINGS)
     records = [store.record(Submission(name)) for name in "abcde"]
     for line, name in enumerate("abc"):

@@ -39,7 +39,7 @@ def found(given: Path, scratch: Path) -> dict[str, Submission]:
 
 def test_every_submission_is_found_or_rejected_with_a_reason(tmp_path: Path) -> None:
     given = tmp_path / "given"
-    # Valid submissions, in many layouts.
+    # These submissions are valid, although their layouts differ.
     write(given / "plain")
     write(given / "deeper/labs/lab2")
     write(given / "Case", {"Worker.py": "pass", "Client.py": "pass"})
@@ -52,7 +52,7 @@ def test_every_submission_is_found_or_rejected_with_a_reason(tmp_path: Path) -> 
             member = tarfile.TarInfo(f"./{name}")
             member.size = len(text)
             archive.addfile(member, io.BytesIO(text.encode()))
-    # Ambiguous submissions, and files that are not submissions at all.
+    # These entries are either ambiguous or not submissions at all.
     write(given / "two/old")
     write(given / "two/new", {"worker.py": "other"})
     write(given / "hidden/old")

@@ -1,4 +1,4 @@
-"""The verdicts and explanations for hand-written outcomes."""
+"""The grader's verdicts and explanations, tested on made-up outcomes without a sandbox."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ def cause(counts: dict[str, int], ended: str = "", **found: Any) -> str:
     return judged.cause
 
 
-def test_exact_counts_are_correct() -> None:
+def test_a_run_with_exact_counts_is_judged_correct() -> None:
     assert verdict(RIGHT) == RunVerdict("correct", 0, {}, "")
 
 
-def test_files_counted_twice_or_not_at_all_are_named() -> None:
+def test_the_explanation_names_files_that_were_skipped_or_counted_twice() -> None:
     assert cause(TWICE_B).endswith("counted b more than once.")
     both = cause({"x": 5 - 3 + 1, "y": 5, "z": 4})
     assert "counted b more than once" in both
     assert "did not count a." in both
 
 
-def test_a_commit_is_only_called_non_atomic_if_the_grader_saw_a_separate_write() -> None:
+def test_a_commit_is_reported_as_non_atomic_only_if_the_grader_saw_a_separate_write() -> None:
     part = {"x": 6, "y": 6, "z": 2}
     assert cause(part).endswith("too high for 1 word and too low for 0 words.")
     assert "not atomic" in cause(part, single_write="ZINCRBY")
@@ -105,7 +105,7 @@ def test_the_explanation_starts_with_library_errors_and_exceptions() -> None:
     assert given.startswith("mylib.lua: line 1. worker.py, line 7: KeyError: 'fname'. all work")
 
 
-def test_a_timeout_while_still_working_is_unknown_unless_more_time_cannot_help() -> None:
+def test_a_timeout_gives_an_unknown_verdict_only_if_more_time_could_help() -> None:
     late: dict[str, Any] = {
         "ended": "The run timed out after 9 s",
         "at_work": True,
@@ -128,7 +128,7 @@ def test_printed_counts_alone_can_fail_a_run_but_not_pass_it() -> None:
     assert cause({}, complete=False).startswith("No counts")
 
 
-def test_a_run_is_unknown_if_its_fault_was_never_injected() -> None:
+def test_the_verdict_is_unknown_if_the_fault_was_never_injected() -> None:
     assert verdict(RIGHT, broken=[MISSED]).result == "unknown"
     assert verdict(RIGHT, broken=["2.0 s: worker 12 killed", MISSED_COMMIT]).result == "unknown"
 
@@ -137,7 +137,7 @@ def test_a_run_is_unknown_if_its_fault_was_never_injected() -> None:
     ("fault", "extra", "result"),
     [("crash", 0, "unknown"), ("crash", 1, "wrong"), ("none", 0, "wrong")],
 )
-def test_a_failure_that_the_server_may_have_caused_is_unknown(
+def test_the_verdict_is_unknown_if_the_server_may_have_caused_the_timeout(
     fault: str, extra: int, result: str
 ) -> None:
     fault_free = Outcome("", 1.0, counts=RIGHT, complete=True)
@@ -147,7 +147,7 @@ def test_a_failure_that_the_server_may_have_caused_is_unknown(
     assert (run.result, "Valkey 9" in run.cause) == (result, result == "unknown")
 
 
-def test_a_broken_top_fails_only_the_words_test() -> None:
+def test_a_broken_top_method_fails_only_the_words_test() -> None:
     outcome = Outcome("", 1.0, counts=RIGHT, complete=True, top_error="top() returned a str.")
     run, words = BaselineChecker().judge(FILES, "crash", outcome, lambda doubled: outcome)
     assert (run.result, words.result, words.cause) == ("correct", "wrong", outcome.top_error)
@@ -155,7 +155,9 @@ def test_a_broken_top_fails_only_the_words_test() -> None:
 
 @pytest.mark.parametrize(("name", "rule"), [("a.csv", 'str(text).split(" ")'), ("a", ".split()")])
 @pytest.mark.parametrize("counts", [{"x": 3}, {"x": 2}, {"x": 4}])
-def test_the_expected_word_rule_is_stated(name: str, rule: str, counts: dict[str, int]) -> None:
+def test_the_explanation_says_how_text_should_be_split_into_words(
+    name: str, rule: str, counts: dict[str, int]
+) -> None:
     outcome = Outcome("", 1.0, counts=counts, complete=True)
     assert rule in judge({name: Counter(x=2, X=1)}, outcome).cause
 
@@ -182,7 +184,7 @@ def test_keep_client_is_suggested_only_if_it_may_help(duty: str, found: dict[str
         (lambda text: text.split(" ")[1:], ""),
     ],
 )
-def test_a_different_tokenizer_is_described(
+def test_the_grader_describes_how_a_submissions_tokenizer_differs(
     split: Callable[[str], list[str]], description: str
 ) -> None:
     texts = ("One, two\nthree  four ", "nan", "Don't stop.")

@@ -30,12 +30,12 @@ from tests.grader.planted import (
 )
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
-#: These tests mostly wait for Redis to restart, so they run alongside the rest of the file.
+#: A marker for tests that mostly wait for Redis. They run in parallel with the rest of the file.
 redis_group = pytest.mark.xdist_group("grader-redis-faults")
 
 
 def correct_baseline(data: Data) -> BaselineChecker:
-    """Return a checker that has already seen a correct run without faults, to save running one."""
+    """Return a checker with a correct baseline already cached, which saves a fault-free run."""
     checker = BaselineChecker()
     outcome = Outcome("", 1.0, counts=sum(data.expected.values(), Counter()), complete=True)
     checker.judge(data.expected, "none", outcome, lambda doubled: outcome)
@@ -65,7 +65,7 @@ def assert_verdict(environment, all_files, ten_files, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("name", WITHOUT_FAULTS)
-def test_verdict_without_faults(assert_verdict, name):
+def test_each_variant_gets_its_expected_verdict_without_faults(assert_verdict, name):
     run = assert_verdict(WITHOUT_FAULTS[name])
     assert not run.outcome.at_work
     if name == "worker-raises":
@@ -73,7 +73,9 @@ def test_verdict_without_faults(assert_verdict, name):
 
 
 @pytest.mark.parametrize("name", UNDER_WORKER_FAULTS)
-def test_verdict_when_workers_crash_or_straggle(assert_verdict, name):
+def test_each_variant_gets_its_expected_verdict_when_workers_crash_or_straggle(
+    assert_verdict, name
+):
     run = assert_verdict(UNDER_WORKER_FAULTS[name])
     if name == "wrong-tokenizer":
         assert re.match("Unlike [^.]* splits on any whitespace", run.words.cause)
@@ -83,12 +85,12 @@ def test_verdict_when_workers_crash_or_straggle(assert_verdict, name):
 
 @redis_group
 @pytest.mark.parametrize("name", UNDER_REDIS_FAULTS)
-def test_verdict_when_redis_is_killed(assert_verdict, name):
+def test_each_variant_gets_its_expected_verdict_when_redis_is_killed(assert_verdict, name):
     assert_verdict(UNDER_REDIS_FAULTS[name])
 
 
 @redis_group
-def test_redis_is_rolled_back_to_just_after_each_step_of_a_commit(assert_verdict):
+def test_the_grader_tests_a_rollback_after_each_step_of_a_commit(assert_verdict):
     run = assert_verdict(TWO_STEP_COMMIT)
     assert [note.split()[-1] for note in run.outcome.broken] == ["FCALL", "EVAL"]
 
@@ -98,19 +100,19 @@ def test_a_non_atomic_commit_fails_under_crashes_but_passes_the_words_test(asser
     assert_verdict(planted, measure_baseline=True)
 
 
-def test_the_reference_survives_a_killed_worker_during_a_stream(assert_verdict):
+def test_the_reference_solution_passes_if_a_worker_is_killed_during_a_stream(assert_verdict):
     run = assert_verdict(Planted("stream", "correct", edits=(PACED,), deleted=OLDER_LAYOUT))
     assert run.outcome.abandoned == 1
 
 
-def test_a_slow_but_correct_solution_is_inconclusive(assert_verdict, all_files):
+def test_the_verdict_is_unknown_if_a_correct_solution_is_too_slow(assert_verdict, all_files):
     planted = Planted(
         "one-worker",
         "unknown",
         "^The run timed out after 2 s.* --timeout",
         words="unknown",
         edits=(seconds_per_file(1),),
-        # Treat the whole run as recent, however long a busy machine stalls it.
+        # Count any progress as recent, so that a busy machine cannot make the run look stuck.
         sandbox_edits=(("activity.py", "max(RECENT * seconds, RECENT_SECONDS)", "600"),),
     )
     assert_verdict(planted, data=all_files, timeout=2)

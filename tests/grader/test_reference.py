@@ -14,7 +14,7 @@ from tests.machine import require_root
 pytestmark = pytest.mark.cluster
 
 
-def test_files_that_redis_has_lost_are_added_again(tmp_path: Path) -> None:
+def test_the_reference_solution_enqueues_files_again_if_redis_loses_them(tmp_path: Path) -> None:
     require_root()
     client = """
 from mrds import IN, MyRedis

@@ -25,7 +25,7 @@ COUNTS = {"one": 3, "two": 2}
 
 @pytest.fixture
 def submission(tmp_path):
-    """The folder that `run` takes the submission from. It does not exist yet."""
+    """The path of the submission for the `run` fixture. Each test must create the folder."""
     return tmp_path / "submission"
 
 
@@ -54,7 +54,7 @@ def run(environment, submission, tmp_path):
 
 
 def test_an_unconventional_submission_is_judged_by_its_counts(run, submission):
-    """It has capitalized file names, a UTF-16 library, a custom key and no checkpoint.py.
+    """The submission has capitalized file names, UTF-16 Lua, a custom key and no checkpoint.py.
 
     It also prints and logs more than the sandbox can store.
     """
@@ -78,7 +78,7 @@ def test_an_unconventional_submission_is_judged_by_its_counts(run, submission):
 
 
 def test_malformed_counts_and_a_broken_library_are_reported(run, submission):
-    """The client also uses shared memory and cpulimit, which the sandbox has to provide."""
+    """The client needs shared memory and cpulimit, so this checks that the sandbox has both."""
     client = """
 import multiprocessing, os, time
 from multiprocessing.shared_memory import SharedMemory
@@ -108,13 +108,13 @@ redis.set("files", "not a stream")
     assert outcome.library_error.startswith("mylib.lua: Error compiling function: line 2: ")
 
 
-def test_a_missing_starter_file_is_reported_with_the_line_that_imports_it(run, submission):
+def test_the_error_for_a_missing_starter_file_names_the_line_that_imports_it(run, submission):
     copy_with_edits(REFERENCE, submission, NO_PANDAS)
     (submission / "base.py").unlink()
     assert "Line 10 of worker.py imports base.py, which is missing" in run().ended
 
 
-def test_a_file_that_cannot_be_copied_is_reported(run, submission):
+def test_the_outcome_names_a_file_that_cannot_be_copied(run, submission):
     submission.mkdir()
     os.mkfifo(submission / "pipe")
     assert "Cannot copy pipe " in run().ended
@@ -139,7 +139,7 @@ signal.pause()
     [(["sleep", "600"], False), (["sh", "-c", "while :; do :; done"], True)],
     ids=["idle", "busy"],
 )
-def test_only_a_process_that_uses_no_cpu_time_is_considered_stuck(
+def test_a_process_is_considered_stuck_only_if_it_uses_no_cpu_time(
     command, is_counting, monkeypatch
 ):
     now = 0.0

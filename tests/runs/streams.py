@@ -14,12 +14,12 @@ from tests.machine import hdrh
 
 Row = dict[str, Any]
 START, SECONDS, HOSTS = 1766085600.0, 120, ("h1", "h2", "h3")
-#: Each host's files per second, and how many can be in flight before backpressure starts.
+#: The files per second for each host, and the number in flight at which backpressure starts.
 RATE, BOUND = 42.0, 150
 #: When the slow worker and the partition start and end, in seconds.
 SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
-#: When a worker on h2 is killed, when its Redis is killed, how long Redis stays down, and when it
-#: has recovered its lost splits. All are in seconds.
+#: The timing of the kills on h2, in seconds: when a worker is killed, when Redis is killed, how
+#: long Redis stays down, and when Redis has recovered its lost splits.
 KILL_WORKER, KILL, DOWNTIME, REFILLED = 8.4, 95.0, 2.6, 104.0
 RANGE = hdrh().HdrHistogram(1, 3_600_000_000, 2)
 

@@ -16,7 +16,7 @@ def events_of(*rows: dict[str, Any]) -> list[tuple[str, float, float | None, str
     return [(one["kind"], one["at"], one["until"], one["text"]) for one in found]
 
 
-def test_a_worker_that_disappears_or_changes_its_pid_is_reported() -> None:
+def test_an_event_is_reported_when_a_worker_disappears_or_changes_its_pid() -> None:
     both, one = {"worker-0": 1, "worker-1": 2}, {"worker-0": 1}
     assert events_of({"workers": both}) == []
     assert events_of({"workers": both}, {"workers": one}, {"workers": {**both, "worker-1": 3}}) == [
@@ -42,7 +42,7 @@ def test_redis_outages_and_restarts_are_reported() -> None:
 
 
 def test_takeovers_are_reported_when_their_counter_increases() -> None:
-    """The counter can also decrease, if Redis rolls back to a checkpoint."""
+    """The counter decreases if Redis rolls back to a checkpoint, which is not an event."""
     taken = [{"stats": {"takeovers": count}} for count in (0, 2, 2, 1, 2)]
     assert events_of(*taken) == [
         ("takeover", 1, None, "2 splits taken over"),
@@ -58,7 +58,7 @@ def test_each_period_of_backpressure_is_one_event() -> None:
     ]
 
 
-def test_convergence_is_only_reported_after_a_lasting_difference() -> None:
+def test_convergence_is_reported_only_if_the_replicas_differed_for_several_seconds() -> None:
     """Replicas differ briefly whenever a split is counted, which is not worth reporting."""
     digests = {"h1": "aabcdddddee", "h2": "aaccdefffee"}
     rows = {
@@ -72,7 +72,7 @@ def test_convergence_is_only_reported_after_a_lasting_difference() -> None:
     assert list(events.of_digests({"h1": [{"at": 1}, {"at": 9, "replica": {}}]})) == []
 
 
-def test_digests_that_match_briefly_do_not_hide_the_final_convergence() -> None:
+def test_the_final_convergence_is_reported_even_if_the_digests_briefly_matched_earlier() -> None:
     rows = {
         host: [{"at": at, "replica": {"digest": digest}} for at, digest in enumerate(sequence)]
         for host, sequence in {"h1": "0abcde=fZ", "h2": "0vwxyz=gZ"}.items()

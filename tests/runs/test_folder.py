@@ -54,7 +54,7 @@ def test_runs_can_be_written_found_and_removed(runs: RunFolders) -> None:
     assert runs.find("old").verdict == "valid"
     assert runs.find("latest").name == "new"
     assert os.readlink(runs.path / "latest") == "new"
-    # The link moves to the previous run, and disappears with the last one.
+    # Removing a run moves the `latest` link to the previous run, or deletes it if none is left.
     runs.remove(runs.find("latest"))
     assert os.readlink(runs.path / "latest") == "old"
     runs.remove(runs.find("old"))
@@ -62,7 +62,7 @@ def test_runs_can_be_written_found_and_removed(runs: RunFolders) -> None:
 
 
 def test_pruning_removes_only_the_oldest_runs(runs: RunFolders) -> None:
-    """It spares the run that was just written, unrelated folders, and links to other places."""
+    """Pruning keeps the run that was just written, unrelated folders and symlinks."""
     for start in range(5):
         write(runs, f"run-{start}", start)
     for name, text in (("thesis", None), ("tracker", '{"epochs": 9}'), ("broken", "{")):
@@ -83,7 +83,7 @@ def test_pruning_keeps_invalid_runs_and_the_runs_of_an_active_command(runs: RunF
     for start, name in enumerate(("invalid", "old", "before")):
         write(runs, name, start)
     runs.write("invalid", {VERDICT: '{"verdict": "invalid"}'})
-    # A command's runs all survive, even beyond the limit, until a later command prunes them.
+    # All runs of one command are kept, even if they exceed the limit, until the next command.
     with runs.holding(keep=2):
         for start in (3, 4, 5):
             RunFolders(runs.path).prune(write(runs, str(start), start), keep=2)
@@ -101,7 +101,9 @@ def add_histories(path: Path, keep: int, offset: float) -> None:
 
 
 @pytest.mark.parametrize("keep", [0, 2])
-def test_processes_can_share_a_directory(runs: RunFolders, keep: int) -> None:
+def test_several_processes_can_add_runs_to_one_directory_at_once(
+    runs: RunFolders, keep: int
+) -> None:
     # The four processes' runs have the same name and start in the same seconds.
     with ProcessPoolExecutor(4) as pool:
         for added in [pool.submit(add_histories, runs.path, keep, n / 4) for n in range(4)]:
@@ -122,7 +124,7 @@ def public() -> Iterator[Path]:
 
 @needs_root
 def test_root_writes_runs_as_the_owner_of_the_directory(public: Path) -> None:
-    """This also stops the owner from using a symlink to make root write somewhere else."""
+    """The owner therefore cannot use a symlink to make root write somewhere else."""
     home, own = public / "home", public / "root"
     home.mkdir()
     own.mkdir(mode=0o755)

@@ -16,7 +16,7 @@ from provision.inventory.model import load
 
 
 def record(project: Path, value: int) -> Path:
-    """Record a run that writes 1 and reads ``value``. Its name is the same in every project."""
+    """Record a run that writes 1 and reads ``value``. The run always gets the same name."""
     project.mkdir()
     inventory = project / "inventory.toml"
     inventory.write_text(f'[cluster]\nname = "lookup"\n[runs]\nfolder = "{project}/runs"\n')
@@ -36,7 +36,9 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return record(tmp_path / "there", 1)
 
 
-def test_check_accepts_a_path(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_check_command_accepts_the_path_of_a_run(
+    run: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster = faultline.Cluster()
     # A path takes precedence over the local run with the same name.
     for path in (run, f"../there/runs/{run.name}/", "../there/runs/latest"):

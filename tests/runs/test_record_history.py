@@ -42,7 +42,7 @@ def rebooted(inventory: Path) -> Iterator[None]:
 
 
 @needs_root
-def test_an_unprovisioned_cluster_does_not_affect_the_verdict(inventory: Path) -> None:
+def test_a_history_can_be_valid_even_if_its_cluster_was_never_provisioned(inventory: Path) -> None:
     history = faultline.History()
     with history.write("x", 1):
         pass
@@ -60,8 +60,10 @@ def test_an_unprovisioned_cluster_does_not_affect_the_verdict(inventory: Path) -
 
 @needs_root
 @pytest.mark.usefixtures("rebooted")
-def test_an_invalid_history_is_recorded_without_its_hosts(inventory: Path, tmp_path: Path) -> None:
-    """The run lists the hosts whose faults could not be read, and `check` repeats its verdict."""
+def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
+    inventory: Path, tmp_path: Path
+) -> None:
+    """The run lists the hosts whose faults could not be read, and `check` gives the same result."""
     history = faultline.History()
     with history.write("x", 1):
         pass
@@ -79,7 +81,7 @@ def test_an_invalid_history_is_recorded_without_its_hosts(inventory: Path, tmp_p
     assert Path(cluster.timeline()["png"]).exists()
 
 
-def test_operations_become_timeline_events_and_rates() -> None:
+def test_operations_are_converted_to_timeline_events_and_rates() -> None:
     """Only a long wait and the operations in the witness get their own events."""
     operations = [
         Operation("client", "write", "x", 100 + n / 10, 100 + n / 10 + 0.01, OK, n)
@@ -100,8 +102,10 @@ def test_operations_become_timeline_events_and_rates() -> None:
 
 @needs_root
 @pytest.mark.usefixtures("rebooted")
-def test_a_history_without_its_faults_is_unknown(inventory: Path, tmp_path: Path) -> None:
-    """The history also spans a century, which must not make its timeline huge."""
+def test_the_verdict_is_unknown_if_the_faults_cannot_be_read_from_the_hosts(
+    inventory: Path, tmp_path: Path
+) -> None:
+    """The history spans a century, to check that its timeline stays reasonably small."""
     write = Operation("a", "write", "x", START, START + 1, OK, 1)
     read = Operation("a", "read", "x", START + 2, START + 3e9, OK, 1)
     (file := tmp_path / "long.jsonl").write_text(f"{write.line()}\n{read.line()}\n")

@@ -20,7 +20,7 @@ def table(*p99: float | None, oldest: dict[int, float] | None = None) -> list[di
 
 
 def test_recovery_includes_the_wait_for_a_killed_workers_files() -> None:
-    """The latency looks normal until those files are taken over, three seconds after the kill."""
+    """The latency looks normal until the files are taken over, three seconds after the kill."""
     rows = table(10, 12, 10, 10, 10, 3000, 10, 10, 10, oldest={4: 0.8, 5: 1.8})
     killed = event("h2", "kill-worker", "worker-1 killed", 103.2)
     (found,) = recoveries(rows, [killed], 100.0)
@@ -31,14 +31,14 @@ def test_recovery_includes_the_wait_for_a_killed_workers_files() -> None:
     )
 
 
-def test_a_fault_that_barely_affects_latency_needs_no_recovery() -> None:
+def test_the_recovery_time_is_zero_if_a_fault_barely_affects_latency() -> None:
     rows = table(10, 12, 14, 17, 10, 10)
     (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
     assert found["seconds"] == 0.0
     assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 17 ms)"
 
 
-def test_a_latency_spike_long_after_a_fault_is_not_blamed_on_it() -> None:
+def test_a_fault_is_not_blamed_for_a_much_later_latency_spike() -> None:
     rows = table(14, 14, 14, 14, 14, 14, 309, 14, 14, 14)
     (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
     assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 14 ms)"
@@ -51,7 +51,7 @@ def test_an_immediate_recovery_is_reported_as_within_a_second() -> None:
     assert line(found).endswith("from 10 ms to 500 ms, recovered within a second")
 
 
-def test_recovery_is_measured_from_the_end_of_a_fault_until_the_next_fault() -> None:
+def test_recovery_is_measured_between_the_end_of_one_fault_and_the_start_of_the_next() -> None:
     """Two hosts record the same partition. A straggler then lasts until the stream ends."""
     rows = table(10, 10, 500, 10, 10, 10, 800, 20, 10, 10, 10, 90, 90)
     events = [
@@ -67,18 +67,18 @@ def test_recovery_is_measured_from_the_end_of_a_fault_until_the_next_fault() -> 
     assert line(slow).endswith("no recovery observed")
 
 
-def test_a_fault_before_the_first_measurement_is_ignored() -> None:
+def test_a_fault_is_ignored_if_it_precedes_the_first_measurement() -> None:
     rows = table(None, 10, 10)
     assert recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 0.5)], 0.0) == []
 
 
-def test_a_fault_is_listed_if_another_follows_within_the_same_second() -> None:
+def test_a_fault_is_listed_even_if_another_follows_within_the_same_second() -> None:
     events = [event("h2", "kill-worker", "killed", 2.1), event("h1", "partition", "cut", 2.8, 4.0)]
     killed, _ = recoveries(table(10, 10, 20, 500, 10, 10, 10), events, 0.0)
     assert (killed["text"], killed["peak_ms"], killed["seconds"]) == ("h2 killed", 20, None)
 
 
-def test_repairs_are_not_faults() -> None:
+def test_repair_events_are_not_treated_as_faults() -> None:
     repairs = [event("h1", kind, "copied", 4.5) for kind in ("repair", "read-repair", "adoption")]
     events = [event("h1", "partition", "cut", 2.0, 4.0), *repairs]
     (cut,) = recoveries(table(10, 10, 500, 500, 500, 10, 10, 10), events, 0.0)

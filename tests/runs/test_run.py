@@ -1,11 +1,11 @@
-"""Which revision of its job a recorded run describes."""
+"""Matching a recorded run to a revision of its job."""
 
 from pathlib import Path
 
 from faultline.runs.run import Run
 
 
-def test_a_run_from_an_older_version_only_knows_whether_its_job_was_revised():
+def test_the_revised_flag_is_used_if_an_older_run_has_no_revision_number():
     original = Run(Path(), {"figures": {"revised": False}})
     revised = Run(Path(), {"figures": {"revised": True}})
     assert [original.has_revision(number) for number in (0, 2)] == [True, False]

@@ -22,7 +22,7 @@ def column(name: str, *hosts: list[dict[str, Any]], start: float = 1000.0) -> li
     return [line[name] for line in table]
 
 
-def test_the_counters_of_all_hosts_are_added_and_turned_into_rates() -> None:
+def test_rates_are_summed_over_all_hosts() -> None:
     one, two = [row(1, 4), row(2, 8), row(3, 12)], [row(1, 2), row(2, 4)]
     assert column("second", one, two) == [1, 2, 3]
     assert column("out", one, two) == [6, 6, 4]
@@ -60,20 +60,20 @@ def test_missing_measurements_are_tolerated() -> None:
     assert seconds({"h1": rows_since([], 1000.0)}) == []
 
 
-def test_a_change_is_not_shown_before_its_second() -> None:
+def test_a_change_in_the_number_of_workers_is_not_shown_before_it_happens() -> None:
     """A worker dies at 2.1 s, and rows are recorded 0.4 s after each full second."""
     rows = [row(at + 0.4, 0, workers=dict.fromkeys(range(2 if at < 2 else 1))) for at in range(5)]
     assert column("workers", rows) == [2, 2, 1, 1]
 
 
-def test_the_work_left_at_a_given_time_is_never_overestimated() -> None:
-    """It excludes inputs that were counted by the next row, and inputs that h2 only lost later."""
+def test_the_remaining_work_is_never_overestimated() -> None:
+    """An input is excluded if the next row shows it as counted, even if h2 loses it later."""
     one, two = [row(1, 2), row(2, 6), row(3, 10)], [row(1, 10), row(2, 5), row(3, 10)]
     rows = {name: rows_since(own, 1000.0) for name, own in (("h1", one), ("h2", two))}
     assert [left(rows, 1000 + at) for at in (-5, 0.5, 1.5, 2.5, 4)] == [8, 8, 4, 0, 0]
 
 
-def test_a_replica_is_missing_the_splits_that_other_replicas_have() -> None:
+def test_missing_splits_are_counted_by_comparing_the_replicas() -> None:
     """h3 is cut off for a second. In the last assertion, h2 has no replica at all."""
 
     def has(at: float, one: int, two: int) -> dict[str, Any]:

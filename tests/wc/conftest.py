@@ -12,7 +12,7 @@ from tests.wc.support.cluster import Cluster, ForkServer
 
 pytest.register_assert_rewrite("tests.wc.support.sample_job")
 
-#: How much longer than usual the processes in these tests wait for a replica.
+#: The factor by which these tests lengthen the timeouts for calls to a replica.
 TIMEOUT_SCALE = "15"
 
 
@@ -72,7 +72,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def compiled() -> ModuleType:
-    """The compiled kernel."""
+    """The C extension that counts words."""
     try:
         from wc.counts import c_kernel  # noqa: PLC0415 - it may not be built
     except ImportError as error:

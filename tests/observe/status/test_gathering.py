@@ -36,7 +36,7 @@ def job(
 
 
 def test_each_origin_shows_the_furthest_progress_on_any_replica() -> None:
-    """Each replica is behind on the other's splits, and does not know their total yet."""
+    """Each replica has only some of the other host's splits, and does not know their total."""
     one = job(h1=[5, 5, 0], h2=[None, 1, 0])
     two = job(h1=[None, 2, 0], h2=[4, 3, 0], published=False)
     found = _job("books", {"h1": state(one), "h2": state(two)})
@@ -57,7 +57,7 @@ def test_a_job_is_complete_if_all_splits_are_applied_and_none_failed() -> None:
     assert found["dead"] == {"h1/3": {"error": "not UTF-8"}}
 
 
-def test_a_job_that_no_replica_has_sealed_has_no_total() -> None:
+def test_a_job_has_no_total_until_a_replica_has_sealed_it() -> None:
     found = _job("books", {"h1": state(job(h1=[None, 0, 0]))})
     assert found is not None
     assert found["total"] is None
@@ -106,7 +106,7 @@ def test_a_cluster_without_jobs_has_no_latest_job() -> None:
         (False, {"words": 1, "distinct": 2}, "no"),
     ],
 )
-def test_the_published_column_shows_if_only_some_words_are_published(
+def test_the_published_column_shows_numbers_if_only_some_words_are_published(
     published: bool, extent: dict[str, int] | None, text: str
 ) -> None:
     assert tables.published({"published": published, "extent": extent}) == text
@@ -127,7 +127,9 @@ def test_the_published_column_shows_if_only_some_words_are_published(
         ),
     ],
 )
-def test_the_summary_of_background_repair(repairs: dict[str, tuple[int, ...]], text: str) -> None:
+def test_the_repair_summary_says_what_each_host_copied(
+    repairs: dict[str, tuple[int, ...]], text: str
+) -> None:
     names = ("missing", "copied", "bytes", "dropped")
     found = {host: dict(zip(names, row, strict=True)) for host, row in repairs.items()}
     assert tables._repair(found).plain == text

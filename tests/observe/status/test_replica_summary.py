@@ -1,4 +1,4 @@
-"""The summary of the replicas agrees with their rows, whenever each host was read."""
+"""The summary of the replicas stays accurate even if the hosts are read at different times."""
 
 from __future__ import annotations
 
@@ -50,14 +50,14 @@ def shown(render, *snapshots):
 
 
 @pytest.mark.parametrize("render", [screen.render, tables.render])
-def test_replicas_are_only_in_sync_if_their_digests_are_equal(render):
+def test_replicas_are_shown_as_in_sync_only_if_their_digests_are_equal(render):
     assert "replicas in sync" in shown(render, snapshot(10), snapshot(10), snapshot(10))
     text = shown(render, *(snapshot(splits, earlier=9) for splits in (10, 11, 12)))
     assert "in sync" not in text
     assert "The digests differ because new splits arrived" in text
 
 
-def test_the_same_splits_with_different_digests_are_a_real_difference():
+def test_replicas_differ_if_they_have_the_same_splits_but_different_digests():
     text = shown(screen.render, snapshot(10), snapshot(10), snapshot(10, digest="disputed"))
     assert "replicas differ" in text
 
@@ -68,7 +68,7 @@ def test_a_missing_retraction_counts_as_a_missing_split():
     assert status["job"]["missing"] == {"h1": 0, "h2": 2, "h3": 10}
 
 
-def test_a_replica_that_was_merely_read_first_is_not_missing_splits(monkeypatch):
+def test_a_replica_is_not_shown_as_behind_just_because_it_was_read_first(monkeypatch):
     first = {"h1": snapshot(10), "h2": snapshot(20), "h3": snapshot(5)}
     second = {"h1": snapshot(30), "h2": snapshot(31), "h3": snapshot(5)}
     monkeypatch.setattr(gathering.snapshot, "take", lambda host, *_: first[host.name])
@@ -94,7 +94,7 @@ def test_a_late_snapshot_does_not_show_as_missing_splits_on_the_dashboard(monkey
     collector.close()
 
 
-def test_counts_from_a_replica_that_has_just_lost_splits_are_not_complete():
+def test_counts_are_incomplete_if_their_replica_has_just_lost_splits():
     words = {"job": "books", "host": "h1", "complete": False, "applied": 5, "total": 9, "words": []}
     counts = with_job_state(words, job_state("books", {"h1": answer()}))
     assert (counts["complete"], counts["state"]) == (False, "converging")

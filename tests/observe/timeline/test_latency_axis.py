@@ -38,7 +38,7 @@ def test_labels_do_not_overlap(low: float, high: float, monkeypatch: pytest.Monk
                 boxes.append(label.get_window_extent())
 
     monkeypatch.setattr(Figure, "savefig", measure_instead_of_saving)
-    # Draw other panels too, because a single panel would be taller than usual.
+    # Draw several panels, because the latency panel would be taller than usual on its own.
     columns: Any = {name: [1, 2] for name in ("second", "out", "workers", "bytes", "lag")}
     png.draw(Timeline("run", "seconds", 2, ["h1"], columns | {"p99_ms": [low, high]}, []))
     assert len(boxes) >= 2

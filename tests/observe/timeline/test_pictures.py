@@ -90,7 +90,7 @@ def test_a_run_without_any_samples_can_still_be_drawn() -> None:
     assert "a run" in html.draw(empty)
 
 
-def test_text_from_clients_is_not_markup(
+def test_text_from_clients_is_not_interpreted_as_markup(
     browser: webdriver.Chrome,  # noqa: F811
     tmp_path: Path,
 ) -> None:

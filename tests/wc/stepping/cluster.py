@@ -1,4 +1,4 @@
-"""A cluster of real Redis servers whose workers, drivers and repair daemons are stepped."""
+"""A cluster with real Redis servers, whose other processes run one step at a time."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from wc.replication import anti_entropy
 from wc.stream import recorder
 from wc.worker import daemon as worker
 
-#: When the whole cluster runs, the clock advances by at least this many seconds at a time.
+#: The default step of the simulated clock while the whole cluster runs, in seconds.
 TICK = 0.1
 
 
@@ -61,7 +61,7 @@ class Worker(Process):
         """Count splits until there is nothing left to claim."""
         self.resume()
         self.run()
-        self.clock.advance(worker.IDLE_SECONDS)  # it may have been asleep when the splits arrived
+        self.clock.advance(worker.IDLE_SECONDS)  # wake the worker if it was already sleeping
         self.run()
 
 
@@ -76,7 +76,7 @@ class Driver(Process):
 
 @dataclass
 class Hold:
-    """A hold point that is being held on one host."""
+    """An active hold point on one host, and the processes that have reached it."""
 
     cluster: SteppedCluster
     point: str
@@ -91,9 +91,9 @@ class Hold:
 
 
 class SteppedCluster(Cluster):
-    """Hosts whose processes run inside the test, and only when it says so.
+    """A cluster whose processes run inside the test's own process, under the test's control.
 
-    Step one process with its own methods, or run all those that are not paused with `run`,
+    To step one process, call its methods. To run every process that is not paused, call `run`,
     `wait_until` or `wait`. Time is simulated, so waiting for a timeout costs almost nothing.
     """
 
@@ -135,7 +135,7 @@ class SteppedCluster(Cluster):
             self._patch.undo()
 
     def reset(self, **options: Any) -> None:
-        """Return to an empty cluster with these options. This is faster than starting a new one."""
+        """Empty the cluster and apply these options, which is faster than starting a new one."""
         for process in self.processes:
             process.kill()
         self.processes.clear()
@@ -204,7 +204,7 @@ class SteppedCluster(Cluster):
         ):
             command.run()
             self.wait_until(lambda: command.returncode is not None, f"{words[0]} finishes")
-        gc.enable()  # some commands disable it
+        gc.enable()  # some commands disable garbage collection
         return subprocess.CompletedProcess(
             words, command.returncode, out.getvalue(), err.getvalue()
         )
@@ -296,7 +296,7 @@ class _WakeupPipe(wakeup_pipe.WakeupPipe):
         return self._notified
 
     def close(self) -> None:
-        """The pipe is closed when the process exits."""
+        """Do nothing, because the pipe is closed when the stepped process exits."""
 
 
 class _HostLogs(logging.Handler):

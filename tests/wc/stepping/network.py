@@ -57,7 +57,7 @@ class Network:
 
     def _command(self, task: Task, send: Any, client: Any, *args: Any, **options: Any) -> Any:
         block = 0.0
-        if args[:2] == ("XREAD", b"BLOCK"):  # Redis would wait forever, as its clock stands still
+        if args[:2] == ("XREAD", b"BLOCK"):  # with a frozen clock, Redis would block forever
             block, args = int(args[2]) / 1000, ("XREAD", *args[3:])
         reply = self._round_trip(task, client, [args], lambda: send(client, *args, **options))
         if block and not reply:

@@ -24,13 +24,13 @@ from typing import Any
 import pytest
 from greenlet import GreenletExit, getcurrent, greenlet
 
-#: The simulated Unix time starts in 2096, so anything stamped with the real time is long past.
+#: The simulated Unix time at the start. It is in 2096, so every real timestamp is in the past.
 EPOCH = 4_000_000_000
 #: The simulated monotonic time at the start, in seconds.
 UPTIME = 1000
-#: How long a process may wait for a breakpoint, in simulated seconds.
+#: The timeout for a process to reach a breakpoint, in simulated seconds.
 PATIENCE = 60.0
-#: A process that makes this many round trips without sleeping is considered stuck.
+#: The number of round trips after which a process that never sleeps is considered stuck.
 LIVELOCK = 50_000
 
 
@@ -73,7 +73,7 @@ class Task(greenlet):
         return self.process.clock.monotonic() >= self.wake_at or bool(self.condition())
 
     def wait(self, seconds: float | None, until: Callable[[], object] = bool) -> bool:
-        """Suspend this thread until a condition holds or time runs out. Return the condition."""
+        """Suspend this thread until ``until()`` is true. Return False if the wait times out."""
         if not until():
             self.wake_at = math.inf if seconds is None else self.process.clock.monotonic() + seconds
             self.condition = until
@@ -108,16 +108,16 @@ class Process:
     def __init__(self, host: str, name: str, clock: Clock, main: Callable[[], int | None]) -> None:
         self.host, self.name, self.clock = host, name, clock
         self.test = getcurrent()
-        #: A paused process is skipped when the whole cluster runs, as if it had received SIGSTOP.
+        #: Whether the cluster skips this process when it runs, as if it had received SIGSTOP.
         self.paused = False
         self.returncode: int | None = None
         #: The hold point at which `run_to` will stop.
         self.target: str | None = None
-        #: Closes the process's connections when it exits.
+        #: The connections and pipes to close when the process exits.
         self.resources = ExitStack()
         self._main = Task(self, main)
         self.tasks = [self._main]
-        self._round_trips = 0  # how many more are allowed
+        self._round_trips = 0  # the number left before the process must stop
         self._at_breakpoint = False
 
     def run(self, round_trips: int = LIVELOCK) -> bool:
@@ -167,7 +167,7 @@ class Process:
         self.paused = False
 
     def kill(self, returncode: int = -9) -> None:
-        """End the process at once. Its `finally` blocks run, but cannot reach Redis."""
+        """End the process at once. Its `finally` blocks run, but cannot send anything to Redis."""
         if self.returncode is None:
             self.returncode = returncode
             while self.tasks:
@@ -199,7 +199,7 @@ class Process:
 
 
 class Lock:
-    """A replacement for a lock that a thread holds during a round trip."""
+    """A replacement for `threading.Lock` that lets other stepped threads run while one waits."""
 
     locked = False
 

@@ -29,7 +29,7 @@ JOB = "job"
 PROGRAMS = ("worker", "driver", "repair")
 #: The number of files that each host starts with.
 FILES = 3
-#: How far the clock advances each time that all processes have run, in seconds.
+#: How far the clock advances after every process has had a turn, in seconds.
 TICK = 0.5
 OPTIONS = {
     "lease_seconds": 2.0,
@@ -41,7 +41,7 @@ OPTIONS = {
 
 
 class Server(Twin):
-    """A twin whose checkpoints and crashes are real."""
+    """A replica and its model. Unlike a plain `Twin`, it really saves and kills Redis."""
 
     def __init__(self, simulation: Simulation, name: str) -> None:
         super().__init__(simulation.cluster, name, JOB, NAMES)
@@ -94,7 +94,7 @@ class Simulation:
         for twin in self.twins.values():
             twin.redis.close()
 
-    # Faults, other than those of the network and the servers.
+    # Faults in processes and hosts. See `Network` and `Server` for the other faults.
 
     def restart(self, host: str, program: str) -> None:
         """Kill a program and start it again, as supervisord would."""
@@ -121,7 +121,7 @@ class Simulation:
     # Commands that a user runs.
 
     def revise(self, retracted: Iterable[Dot], added_to: Iterable[str]) -> None:
-        """Delete some files and add one to each of the given hosts, as `start-job --update`."""
+        """Retract files and add one to each host in ``added_to``, like `start-job --update`."""
         files, revision = self.revisions[-1], len(self.revisions)
         retracted = {dot for dot in retracted if dot in files.positive} - files.negative
         added = [Dot(host, 1 + sum(d.origin == host for d in files.positive)) for host in added_to]
@@ -165,11 +165,11 @@ class Simulation:
     def _check(self, twin: Server) -> None:
         before, files, reading = twin.model, self.revisions[-1], twin.read()
         twin.model = now = reading.memory
-        # Only a crash can lose a split or a retraction, and only the user can create one.
+        # A replica only loses splits or retractions in a crash, and never invents any.
         assert before.counts <= now.counts <= files, describe_change(before, now, files)
-        # Only a deleted file can fail.
+        # A split can only fail if its file was deleted.
         assert {death.dot for death in now.dead} <= files.negative
-        # The counts and digests are those of exactly the splits that the replica lists.
+        # The counts and digests must match the splits that the replica claims to have.
         twin.check(reading)
         # Published counts are never partial.
         if reading.status.published:
@@ -177,7 +177,7 @@ class Simulation:
             assert self._is_complete(published), f"{twin.name} published {published}"
 
     def _is_complete(self, published: dict[str, int]) -> bool:
-        """Return True if these are the counts for some revision of each host's files."""
+        """Return True if ``published`` includes one whole revision of each host's files."""
         total: Counter[str] = Counter()
         for host in NAMES:
             found = {word for word in published if word.startswith(f"{host}-")}

@@ -1,6 +1,6 @@
 """The simulation, with a few fixed seeds. To run it for longer, use `scripts/soak --simulate`.
 
-A failure is printed as a test. Paste it at the end of this file.
+A failing schedule is printed as a regression test, which you can paste at the end of this file.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tests.wc.support.machine import Schedules, run
 
 pytestmark = pytest.mark.cluster
 
-#: Prints every round trip of a few schedules.
+#: A script that runs a few schedules and prints their round trips to Redis.
 TRACE = """
 from tests import random_examples
 from tests.wc.stepping.cluster import stepped_cluster
@@ -53,7 +53,7 @@ def test_the_simulation_catches_a_deliberate_bug(stepped, monkeypatch, bug):
         run(lambda: Schedules(stepped), runs=200, seed=1, shrink=False)
 
 
-def test_a_failure_is_shrunk_and_printed_as_a_test(stepped, monkeypatch):
+def test_a_failing_schedule_is_shrunk_to_a_short_regression_test(stepped, monkeypatch):
     mutants.PROCESSES[0].plant(monkeypatch)
     with pytest.raises(AssertionError) as caught:
         run(lambda: Schedules(stepped), runs=200, seed=1)

@@ -1,4 +1,4 @@
-"""The stepping tools themselves. The first test is the example in CONTRIBUTING.md."""
+"""Tests of the stepped cluster itself. The first test is the example in CONTRIBUTING.md."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from wc.worker.crash_points import INCREMENTS
 
 pytestmark = pytest.mark.cluster
 
-#: These points need a non-atomic commit method, or a real process.
+#: The hold points that these tests skip, because they need a non-atomic commit or a real process.
 NOT_REACHED = (*INCREMENTS, "before-exit")
 
 

@@ -50,7 +50,7 @@ SECONDS = 120.0
 
 
 def eventually(check: Callable[[], Any], what: str, seconds: float = SECONDS) -> Any:
-    """Poll until ``check`` returns a true value, and return it. ``what`` describes the wait."""
+    """Poll until ``check`` returns a true value, and return it. ``what`` names the condition."""
     deadline, pause = time.monotonic() + seconds, 0.002
     while True:
         asked = time.monotonic()
@@ -185,7 +185,7 @@ class Node:
         """Kill Redis without letting it save."""
         assert self.server is not None
         savers = []
-        with suppress(FileNotFoundError, ProcessLookupError):  # it may be exiting
+        with suppress(FileNotFoundError, ProcessLookupError):  # Redis may already be exiting
             savers = children(self.server.pid) if self.server.poll() is None else []
         self.server.kill()
         self.server.wait()
@@ -214,11 +214,11 @@ class Node:
 
 
 class Cluster:
-    """Nodes h1..hn with a shared set of passwords."""
+    """A cluster of hosts named h1, h2 and so on, which share one set of passwords."""
 
     #: The function library that is loaded into Redis.
     library = functions.STREAMS
-    #: Runs the commands of every cluster in the test session. It is started on first use.
+    #: The fork server that runs the commands of all clusters. It is started on first use.
     fork_server: ForkServer | None = None
 
     def __init__(self, folder: Path, nodes: int = 3, **options: Any) -> None:
@@ -360,7 +360,7 @@ class Cluster:
         log = node.folder / f"{module}-{len(node.processes)}.log"
         arguments = ["--config", str(node.config_path), *options]
         process: Process
-        # Workers read these variables at import time, so they need a new interpreter.
+        # A worker reads its environment at import time, so changing it needs a new interpreter.
         if self.environment and module == "worker":
             with log.open("wb") as output:
                 process = subprocess.Popen(

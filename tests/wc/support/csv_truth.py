@@ -1,4 +1,4 @@
-"""The reference behaviour for CSV files, as defined by pandas, and strategies for such files."""
+"""Hypothesis strategies for CSV files, and the words that pandas finds in them."""
 
 import io
 

@@ -1,8 +1,8 @@
 """Three real replicas, kept in lockstep with their models.
 
-Each operation is applied to both, and the results are compared. If an operation is interrupted or
-races with another, the model cannot tell how far it got. The model is then updated from the replica
-(see `absorb`), which must not have lost anything or gained anything that nobody had.
+Each operation is applied to a replica and to its model, and the results are compared. If an
+operation is interrupted or races with another, the model cannot tell how far it got. `absorb` then
+updates the model from the replica, after checking that no splits were lost or invented.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from wc.replication.bases.next_base import BaseChanged
 from wc.replication.bases.shared_compaction import SharedCompaction
 from wc.replication.read_repair import Repair, Report
 
-#: A placeholder for queue entries. No worker reads it.
+#: A placeholder split for queue entries. Its file is never read.
 SPLIT = FileSplit("/x", 0, 1, 1, 0, "none")
 
 _jobs = itertools.count(1)
@@ -194,7 +194,7 @@ class Lockstep:
                 )
 
     def lose_counts(self, name: str, origin: str, kind: str, seqs: Iterable[int]) -> None:
-        """Delete a key or some deltas from a replica, and check that it notices."""
+        """Delete a key or some deltas from a replica, and check that the loss is detected."""
         twin = self.twins[name]
         store, model, keys = twin.store, twin.model, twin.store.keys
         separate = dots(origin, store.delta_seqs(origin))
@@ -276,7 +276,10 @@ class Lockstep:
         ).run()
 
     def absorb(self, offered: PNCounter, among: Iterable[str] = NAMES) -> None:
-        """Update the models from the replicas. Those in ``among`` may have gained ``offered``."""
+        """Update the models from the replicas, which may only have gained splits in ``offered``.
+
+        Replicas that are not listed in ``among`` must not have gained any splits.
+        """
         among = set(among)
         dead = frozenset().union(*(m.dead for m in self.models()))
         for twin in self.twins.values():
@@ -354,7 +357,7 @@ class Lockstep:
         self.compact_all()
 
     def compact_all(self) -> None:
-        """Check that compacting replicas that are in sync removes every delta inside a base."""
+        """Compact the converged replicas, and check that no compacted delta is left behind."""
         for host in NAMES:
             self.compact(host)
         for host in NAMES:
@@ -367,7 +370,7 @@ class Lockstep:
 
 
 class SharingLockstep(Lockstep):
-    """A lockstep whose drivers share the compaction, and keep their partial sums between steps."""
+    """A `Lockstep` whose drivers use shared compaction, and keep partial sums between steps."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)

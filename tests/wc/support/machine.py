@@ -1,7 +1,7 @@
 """The Hypothesis state machine that generates random steps for one job on three real replicas.
 
-`Machine` has the rules for the servers, and the reference model checks every step. It is extended
-at two levels:
+`Machine` has the rules for the servers, and the reference model checks every step. It has two
+subclasses:
 
 - `Histories` calls the Redis functions, repair and compaction directly, with any arguments.
 - `Schedules` is the simulation. It interleaves real workers, drivers and repair daemons, while it
@@ -40,7 +40,8 @@ from wc.backends.redis import result_store
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.pn_counter import Dot, apply
 
-#: Split numbers are mostly small, so that they collide, but can reach a bitmap's fourth byte.
+#: Strategies for the start and length of a range of splits. The numbers are mostly small, so that
+#: ranges overlap, but some are large enough to use a bitmap's fourth byte.
 FIRST = st.one_of(st.integers(1, 4), st.integers(1, 20))
 LENGTH = st.one_of(st.integers(1, 3), st.integers(1, 10))
 
@@ -54,7 +55,7 @@ few = st.builds(
 #: The round trip before which an operation is interrupted.
 moments = st.integers(0, 14)
 programs = st.sampled_from(PROGRAMS)
-#: The Redis functions whose replies are worth losing.
+#: The Redis functions that write data. The simulation can drop a reply from any of them.
 WRITES = ("wc_claim", "wc_commit", "wc_enqueue", "wc_apply", "wc_rebase", "wc_retract")
 
 #: The maximum number of steps in one run.
@@ -62,7 +63,7 @@ STEPS = 40
 
 
 def run(new: Callable[[], Machine], runs: int, seed: int, *, shrink: bool = True) -> None:
-    """Run up to ``runs`` random sequences of steps, each on a ``new`` machine.
+    """Run up to ``runs`` random sequences of steps, calling ``new`` to create each machine.
 
     Raises the first failure. Its notes list the steps, which are shrunk unless ``shrink`` is false.
     """
@@ -84,7 +85,7 @@ def run(new: Callable[[], Machine], runs: int, seed: int, *, shrink: bool = True
     try:
         run_state_machine_as_test(machine, settings=options)
     except Exception as error:
-        if isinstance(error.__context__, KeyboardInterrupt):  # Hypothesis can call this flaky
+        if isinstance(error.__context__, KeyboardInterrupt):  # Hypothesis can report it as flaky
             raise error.__context__ from None
         notes = getattr(error, "__notes__", [])
         if any(note.startswith("state.start(") for note in notes):
@@ -145,7 +146,7 @@ class Schedules(Machine):
         compact_bytes=st.sampled_from((1 << 40, 1)),
     )
     def start(self, head_start: int | None, **options: Any) -> None:
-        """``head_start`` is a number of rounds, or None to begin with a finished job."""
+        """Submit the job and run ``head_start`` rounds. If it is None, let the job finish."""
         self.all = Simulation(self.cluster, **options)
         for _ in range(head_start or 0):
             self.run_all(8)
@@ -156,7 +157,7 @@ class Schedules(Machine):
 
     @rule(round_trips=st.integers(1, 16))
     def run_all(self, round_trips: int) -> None:
-        """Give every process a short turn, which leaves most of them in the middle of something."""
+        """Give every process a short turn, which stops most of them partway through a task."""
         for process in self.cluster.processes:
             if not process.paused:
                 process.run(round_trips if "worker" in process.name else 6 * round_trips)
@@ -229,14 +230,14 @@ class Schedules(Machine):
     def heal(self) -> None:
         self.all.heal()
 
-    # Each compacted split is archived on two hosts, so the job survives the loss of only one.
+    # Each compacted split is archived on two hosts, so at most one host may be replaced.
     @precondition(lambda self: not self.all.has_replaced_a_host and self.all.is_finished())
     @rule(host=one)
     def replace_host(self, host: str) -> None:
         self.all.replace_host(host)
         self.all.check()
 
-    # The user.
+    # Commands that a user runs.
 
     @rule(origin=one, retracted=st.lists(st.integers(1, 5), max_size=2), adds=st.booleans())
     def revise(self, origin: str, retracted: list[int], adds: bool) -> None:
@@ -296,7 +297,7 @@ class Histories(Machine):
         large=st.sampled_from([0, result_store.LARGE_BYTES]),
     )
     def count_and_commit(self, names: Any, dot: Dot, worker: str, large: int) -> None:
-        """Claim a split and commit it twice to each of some replicas."""
+        """Claim a split, and commit it twice to its origin and to each replica in ``names``."""
         twin = self.all.twins[dot.origin]
         known = twin.model.counts
         queue = WorkQueue(twin.redis, self.all.job, dot.origin)
@@ -388,7 +389,7 @@ class Histories(Machine):
 
     @rule(receivers=some)
     def deliver_base(self, receivers: Any) -> None:
-        """Deliver the last base that was fetched, however old, and possibly a second time."""
+        """Deliver the last base that was fetched, even if it is outdated or already delivered."""
         if self.base:
             self.all.rebase(receivers, *self.base)
             self.all.check(receivers)

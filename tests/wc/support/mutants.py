@@ -1,6 +1,6 @@
 """Deliberate bugs in the Lua and Python code, which the random tests must catch.
 
-If one survives, the tests no longer reach that situation, or their checks are too weak.
+If a bug goes undetected, the tests no longer exercise that code, or their checks are too weak.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from wc.backends.redis import functions
 
 @dataclass(frozen=True)
 class LuaBug:
-    """Replaces ``old``, which must occur exactly once in the function library, with ``new``."""
+    """A bug that replaces the only occurrence of ``old`` in the Lua library with ``new``."""
 
     name: str
     old: str
@@ -31,7 +31,7 @@ class LuaBug:
 
 @dataclass(frozen=True)
 class PythonBug:
-    """Replaces ``old`` with ``new`` in the source of a function, given as "module:Class.name"."""
+    """A bug that replaces ``old`` with ``new`` in a function, given as "module:Class.name"."""
 
     name: str
     function: str
@@ -48,7 +48,7 @@ class PythonBug:
 
 
 def _replace_once(text: str, old: str, new: str) -> str:
-    # This is not an assertion, because the tests would mistake that for catching the bug.
+    # Raise ValueError, because an AssertionError would look as if a test had caught the bug.
     if text.count(old) != 1:
         raise ValueError(f"The code has changed: expected {old!r} once, found {text.count(old)}.")
     return text.replace(old, new)
@@ -180,7 +180,7 @@ LUA = (
     ),
 )
 
-#: Bugs in code that random histories call directly.
+#: Bugs in the Python code that the `Histories` state machine calls directly.
 PYTHON = (
     PythonBug(
         "repair does not copy retractions",
@@ -214,7 +214,7 @@ PYTHON = (
     ),
 )
 
-#: Bugs in the worker and the driver, which only the simulation runs.
+#: Bugs in the worker and the driver. Only the simulation runs this code.
 PROCESSES = (
     PythonBug(
         "a worker commits a batch's counts in the wrong order",

@@ -46,7 +46,7 @@ def look_up(store: ResultStore, words: list[str]) -> dict[str, int]:
 
 
 class ReplicatedJob:
-    """Methods that take ``*hosts`` act on all three replicas by default."""
+    """One job on three replicas. Methods that take ``*hosts`` act on all three by default."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         self.cluster = cluster

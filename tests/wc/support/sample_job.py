@@ -12,7 +12,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
 
-#: While waiting, the clock advances by this many seconds at a time. Larger steps mean less polling.
+#: The step of the simulated clock during a wait, in seconds. Larger steps mean less polling.
 TICK = 0.3
 
 
@@ -144,7 +144,7 @@ class SampleJob:
     def revise(self, **changes):
         """Prepare and activate the next revision, and return each host's answer.
 
-        The keywords are host names, and the values come from ``change``.
+        Each keyword is a host name, and its value is the result of calling `change`.
         """
         revision = self.folder("h1").manifest().revision + 1
         answers = {

@@ -25,7 +25,7 @@ SERVICE = "test"
 NEVER = 600.0
 #: How long a server must be silent before `fail_over` treats it as down, in seconds.
 DOWN_AFTER = 0.3
-#: A value for ``down_after`` that makes our own programs stop waiting almost at once.
+#: A value for ``down_after`` that makes our Sentinel scripts stop waiting almost at once.
 IMPATIENT = 0.001
 
 
@@ -72,7 +72,7 @@ class SentinelCluster(Cluster):
         self.write_setup(node)
 
     def write_setup(self, node: Node, down_after: float = NEVER) -> Path:
-        """Write a host's servers.json. Our own programs scale their waits by ``down_after``."""
+        """Write a host's servers.json. Our Sentinel scripts scale waits by ``down_after``."""
         folder, members = node.folder, self.members()
         setup = {
             "service": SERVICE, "host": node.name, "etc": str(folder / "etc"), "quorum": 2,
@@ -182,7 +182,7 @@ class SentinelCluster(Cluster):
         The other Sentinels only vote, so the election cannot end in a tie.
         """
         old = self.primary()
-        self.write_setup(self.nodes[0], IMPATIENT)  # the notification script reads this
+        self.write_setup(self.nodes[0], IMPATIENT)  # the notification script reads this file
         self._configure_sentinel(DOWN_AFTER, failover_timeout=1.5, quorum=1)
         try:
             eventually(lambda: self.primary() is not old, "a replica is promoted")

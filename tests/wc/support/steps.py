@@ -18,7 +18,7 @@ from wc.backends.redis.client import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config
 
-#: Rewrites a command's arguments before they are sent.
+#: A function that rewrites a Redis command's arguments before they are sent.
 Words = Callable[[Sequence[Any]], Sequence[Any]]
 
 
@@ -30,7 +30,7 @@ class Died(Unavailable):
 
 
 class Steps:
-    """Counts round trips, and runs an event before one of them."""
+    """Counts round trips, and calls a function just before a chosen one."""
 
     def __init__(self) -> None:
         self._left = 0
@@ -50,7 +50,7 @@ class Steps:
             self._event = None
 
     def before(self, *commands: Sequence[Any]) -> None:
-        """Called before every round trip."""
+        """Count the round trip that is about to be made, and run the event if it is due."""
         if self._event is None:
             return
         if self._command is not None and not any(self._command in c[:2] for c in commands):
@@ -63,7 +63,7 @@ class Steps:
             self._left -= 1
 
     def die(self) -> None:
-        """An event that makes this round trip and all later ones fail."""
+        """Make this round trip and all later ones fail. Pass this method to `interrupted`."""
         self._left, self._event, self._command = 0, self.die, None
         raise Died
 

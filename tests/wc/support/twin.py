@@ -28,7 +28,7 @@ ORIGINS = ("h1", "h2")
 
 @cache
 def counts(dot: Dot) -> Mapping[str, int]:
-    """Return a split's words: two that other splits share, and a unique one. Some have none."""
+    """Return a split's counts: two shared words and a unique one. Every sixth split is empty."""
     if dot.seq % 6 == 0:
         return {}
     return {"the": dot.seq, f"w{dot.seq % 3}": 1, f"{dot.origin}-{dot.seq}": 300}
@@ -77,7 +77,7 @@ class Memory:
 
     @property
     def known(self) -> tuple[Any, ...]:
-        """The applied and retracted splits. Digests are equal exactly when these are."""
+        """The applied and retracted splits, which together determine the replica's digest."""
         return frozenset(self.counts.positive), self.counts.negative
 
     def join(self, more: PNCounter) -> Memory:
@@ -117,7 +117,7 @@ def join(states: Iterable[PNCounter]) -> PNCounter:
 
 
 def digest(origin: str, known: PNCounter) -> str:
-    """Compute an origin's digest from the protocol's definition. It is "" without any splits."""
+    """Compute an origin's digest as the protocol defines it, or "" if it has no splits."""
     texts = [
         f"{origin}/{s}/".encode() + packed(Dot(origin, s))[4:20]
         for s in seqs_of(known.positive, origin)
@@ -224,7 +224,7 @@ class Twin:
         assert self.value() == model.counts.value(), self.name
 
     def watch(self) -> None:
-        """Update a running sum, which must match unless it includes splits that were since lost."""
+        """Update the running sum, and compare it with the model unless splits have been lost."""
         self.view.refresh(self.store)
         if self.seen <= self.model.counts:
             assert dict(self.view.tally.items()) == self.model.counts.value(), self.name
