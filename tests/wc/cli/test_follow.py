@@ -24,7 +24,7 @@ def host(make_stepped):
 @pytest.fixture
 def folder(host, monkeypatch):
     """The directory of a job that has been submitted to a host without a driver or worker."""
-    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)  # in case the machine is busy
+    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)  # stays fresh on a busy machine
     return submit_job(host).folder("h1")
 
 
@@ -37,18 +37,18 @@ def write_stale_progress(folder):
     os.utime(folder.path / "progress.json", (1, 1))
 
 
-def test_fresh_progress_is_reported_without_asking_redis(host, folder):
+def test_watch_reads_a_fresh_progress_file_without_querying_redis(host, folder):
     host.node("h1").kill_redis()
     folder.write_progress(PROGRESS)
     assert next(watch(host)) == PROGRESS
 
 
-def test_a_new_job_is_reported_as_waiting_without_asking_redis(host, folder):
+def test_watch_reports_a_new_job_as_waiting_without_querying_redis(host, folder):
     host.node("h1").kill_redis()
     assert next(watch(host)) == {"origin": "h1", "phase": "waiting"}
 
 
-def test_the_replica_is_asked_if_the_progress_file_is_stale(host, folder, monkeypatch):
+def test_watch_queries_the_replica_if_the_progress_file_is_stale(host, folder, monkeypatch):
     monkeypatch.setattr(follow, "FRESH_SECONDS", 0.0)
     write_stale_progress(folder)
     progress = next(watch(host))
@@ -73,13 +73,13 @@ def test_a_missing_job_is_reported_as_deleted_only_if_it_has_a_tombstone(host, f
     assert list(watch(host)) == [{"origin": "h1", "phase": "deleted"}]
 
 
-def test_a_finished_job_reports_its_last_progress_however_old_it_is(host, folder):
+def test_watch_uses_a_stale_progress_file_if_the_job_has_finished(host, folder):
     write_stale_progress(folder)
     folder.write_outcome(OUTCOME)
     assert list(watch(host)) == [PROGRESS | {"phase": "done", "outcome": OUTCOME}]
 
 
-def test_a_finished_job_without_a_progress_file_gets_its_progress_from_the_replica(host, folder):
+def test_watch_queries_the_replica_if_a_finished_job_has_no_progress_file(host, folder):
     folder.write_outcome(OUTCOME)
     (progress,) = watch(host)
     assert (progress["phase"], progress["splits"]) == ("done", 3)

@@ -23,7 +23,7 @@ from wc.jobs.spec import JobSpec
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory):
-    """A host's directory, laid out as provisioning does it. Redis is running."""
+    """A directory with the same layout as a provisioned host's, and a running Redis server."""
     folder = tmp_path_factory.mktemp("host")
     with Cluster(tmp_path_factory.mktemp("redis"), nodes=1) as cluster:
         settings = json.loads(cluster.node("h1").config_path.read_text())
@@ -73,7 +73,7 @@ def start_watching(host, job):
         pytest.param(["names"], "", 0, id="uses Redis"),
     ],
 )
-def test_the_output_and_exit_code_are_the_same_as_without_the_server(
+def test_the_fork_server_does_not_change_the_output_or_exit_code_of_a_command(
     host, server, capsys, monkeypatch, arguments, stdin, exit_code
 ):
     (host / "naïve.txt").write_text("one two")
@@ -110,7 +110,7 @@ def test_the_client_reports_that_its_command_was_killed(host, server):
 
 
 @pytest.mark.cluster
-def test_a_command_outlives_the_server(host, server):
+def test_a_command_keeps_running_after_the_fork_server_stops(host, server):
     with start_watching(host, "server-stopped") as client:
         server.terminate()
         server.wait()
@@ -121,7 +121,7 @@ def test_a_command_outlives_the_server(host, server):
 
 @pytest.fixture
 def fake_server(tmp_path):
-    """A socket that listens where the fork server for tmp_path/etc/wc.json would."""
+    """A socket that listens at the address of the fork server for tmp_path/etc/wc.json."""
     (tmp_path / "jobs").mkdir()
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         listener.bind(fork_client.socket_path(f"{tmp_path}/etc/wc.json"))
@@ -130,7 +130,9 @@ def fake_server(tmp_path):
 
 
 @pytest.mark.parametrize("greeting", [b"", b"0 /usr"], ids=["exiting", "other environment"])
-def test_the_client_does_not_use_a_server_with_the_wrong_greeting(tmp_path, fake_server, greeting):
+def test_the_client_does_not_use_a_server_that_sends_the_wrong_greeting(
+    tmp_path, fake_server, greeting
+):
     def greet():
         with fake_server.accept()[0] as connection:
             connection.send(greeting)

@@ -51,6 +51,6 @@ def test_union_intersection_and_difference_match_the_set_operations(
 
 
 @given(numbers, st.integers(0, 80))
-def test_truncated_and_bits_up_to_include_the_last_number(a: set[int], last: int) -> None:
+def test_the_upper_bound_of_a_bitmap_range_is_inclusive(a: set[int], last: int) -> None:
     assert bitmap.truncated(of(a), last) == of({seq for seq in a if seq <= last})
     assert bitmap.bits_up_to(last) == of(set(range(1, last + 1)))

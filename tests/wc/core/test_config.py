@@ -17,7 +17,7 @@ def test_settings_are_converted_to_their_types(tmp_path):
     assert loaded.secrets == {"worker": Path("/d/etc/secrets/worker")}
 
 
-def test_settings_that_older_versions_did_not_write_have_defaults(tmp_path):
+def test_repair_settings_have_defaults_if_an_older_config_file_omits_them(tmp_path):
     loaded = load_config(tmp_path)
     assert (loaded.repair_interval_seconds, loaded.repair_bytes_per_second) == (5.0, 8 << 20)
     assert load_config(tmp_path, repair_interval_seconds=0).repair_interval_seconds == 0
@@ -42,7 +42,7 @@ def test_a_missing_file_is_reported(tmp_path):
         config.load(tmp_path / "nothing.json")
 
 
-def test_a_file_in_a_newer_format_is_refused_before_its_fields_are_checked(tmp_path):
+def test_a_newer_config_format_is_refused_before_any_fields_are_checked(tmp_path):
     with pytest.raises(ConfigError, match=r"faultline 3.1 .*format 2.*up to 1"):
         load_config(tmp_path, format=2, version="3.1", jobs=None)
     assert load_config(tmp_path, format=1, version="0.1.0") == load_config(tmp_path)

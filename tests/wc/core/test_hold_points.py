@@ -1,4 +1,4 @@
-"""Hold points in real processes. tests/wc/stepping/test_stepping.py visits each of the points."""
+"""Hold points pause real processes. tests/wc/stepping/test_stepping.py covers every point."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from wc.core import hold_points
 
 
 @pytest.mark.cluster
-def test_a_held_driver_waits_until_it_is_released(make_cluster, tmp_path):
+def test_a_driver_waits_at_a_hold_point_until_it_is_released(make_cluster, tmp_path):
     cluster = make_cluster(nodes=1)
     expected = write_files(tmp_path / "in", files=2, repeat=3)
     with cluster.hold("h1", "before-publish") as held:
@@ -21,7 +21,7 @@ def test_a_held_driver_waits_until_it_is_released(make_cluster, tmp_path):
     assert cluster.counts("job") == [expected]
 
 
-def test_a_hold_file_that_is_no_longer_locked_is_ignored(tmp_path, monkeypatch):
+def test_a_hold_file_is_ignored_if_it_is_no_longer_locked(tmp_path, monkeypatch):
     file = hold_points.path(tmp_path / "jobs", "before-publish")
     file.parent.mkdir()
     file.touch()

@@ -6,9 +6,10 @@ from wc.core import work_log, worker_files
 from wc.core.work_log import BATCHES, Work, WorkLog
 
 
-def test_the_log_stays_small_and_its_totals_survive_restarts_and_partial_lines(
+def test_the_work_log_keeps_its_totals_despite_restarts_and_partial_lines(
     tmp_path: Path,
 ) -> None:
+    """The log must also stay small, however many entries are added to it."""
     worker_files.write(tmp_path, "worker-0", 1)
     for _ in range(3):
         log = WorkLog(tmp_path, "worker-0")

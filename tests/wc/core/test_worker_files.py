@@ -17,7 +17,7 @@ from wc.core import worker_files
 
 @pytest.fixture
 def jobs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A jobs directory. The path of tmp_path would be too long for a worker to use it."""
+    """A jobs directory in /tmp, because a path under tmp_path is too long for a worker's TMPDIR."""
     monkeypatch.setenv("TMPDIR", "/tmp")
     with TemporaryDirectory(dir="/tmp") as name:
         yield Path(name)
@@ -36,7 +36,9 @@ def test_a_workers_temporary_files_are_removed_when_that_worker_restarts(jobs: P
     assert worker_files.live_workers(jobs) == {}
 
 
-def test_tmpdir_is_unchanged_if_the_path_would_be_too_long_for_a_socket(jobs: Path) -> None:
+def test_tmpdir_is_unchanged_if_the_new_path_is_too_long_to_contain_a_unix_socket(
+    jobs: Path,
+) -> None:
     worker_files.take_temporary_folder(jobs / ("x" * worker_files.MAX_PATH_BYTES), "worker-0")
     assert os.environ["TMPDIR"] == "/tmp"
 

@@ -58,7 +58,9 @@ def bad_offsets(data):
 
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
-def test_the_counts_of_all_splits_add_up_to_the_whole_file(data, split, piece):
+def test_splitting_a_file_does_not_change_the_counts_of_the_whitespace_tokenizer(
+    data, split, piece
+):
     tally = counting.new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, errors="replace"))
@@ -68,7 +70,7 @@ def test_the_counts_of_all_splits_add_up_to_the_whole_file(data, split, piece):
 
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
-def test_splits_also_add_up_with_the_letters_tokenizer(data, split, piece):
+def test_splitting_a_file_does_not_change_the_counts_of_the_letters_tokenizer(data, split, piece):
     tally = counting.new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, "letters", "replace"))
@@ -76,7 +78,7 @@ def test_splits_also_add_up_with_the_letters_tokenizer(data, split, piece):
 
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
-def test_an_invalid_byte_only_fails_the_split_that_contains_it(data, split, piece):
+def test_a_split_fails_only_if_it_contains_an_invalid_byte(data, split, piece):
     bad = bad_offsets(data)
     for start, stop in split_regions(data, split):
         in_split = [offset for offset in bad if start <= offset < stop]
@@ -121,8 +123,8 @@ def test_a_read_error_is_propagated():
 
 
 def test_memory_use_does_not_grow_with_the_input():
-    """Counting 16 MB of text with few distinct words must take less than 8 MB."""
-    piece = b"".join(b"%063d " % n for n in range(1024))  # few long words keep this fast
+    """Counting 16 MB of text with few distinct words must use less than 8 MB of memory."""
+    piece = b"".join(b"%063d " % n for n in range(1024))  # long words keep the test fast
     tracemalloc.start()
     try:
         counting.count(repeat(piece, 256), "whitespace")
@@ -162,7 +164,7 @@ def test_top_uses_the_same_order_as_redis_zrevrange(counts, k):
 
 
 def test_top_breaks_ties_by_utf8_bytes():
-    """UTF-16 would put these two characters in the opposite order."""
+    """Sorting by UTF-16 code units would put these two characters in the opposite order."""
     tally = counting.new_tally()
     tally.add(delta.pack({"\uffff": 1, "\U00010000": 1}))
     assert tally.top(0) == [("\U00010000", 1), ("\uffff", 1)]

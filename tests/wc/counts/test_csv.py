@@ -1,4 +1,4 @@
-"""Both kernels read CSV like pandas, and report the same errors however the input is chunked."""
+"""Both kernels read CSV as pandas does, and report the same errors for any chunk size."""
 
 from collections import Counter
 from types import ModuleType
@@ -51,20 +51,24 @@ def csv_bytes(draw: st.DrawFn) -> bytes:
 @example(b'\n "a\nb",text\n1,"a\n"\n', 1, "strict")
 @example(b'\n"a\nb",text\n1,"a\n"\n', 1, "strict")
 @example(b"sep=\t\n\t\n", 1, "strict")
-def test_the_kernels_agree(compiled: ModuleType, data: bytes, size: int, errors: str) -> None:
+def test_the_kernels_agree_on_arbitrary_csv_files(
+    compiled: ModuleType, data: bytes, size: int, errors: str
+) -> None:
     for name in ("tweets-csv", "tweets-csv-3", "tweets-csv-4"):
         outcome(compiled, data, size, name, errors)
 
 
 @given(st.sampled_from(["id,text\n", "id,text,n\n", '\ufeff"text",id\n']), csv_truth.raw)
 @example("", csv_truth.missing_or_not + "0,NA\0\n,\n")
-def test_the_words_match_pandas(compiled: ModuleType, header: str, records: str) -> None:
+def test_the_kernels_find_the_same_words_as_pandas(
+    compiled: ModuleType, header: str, records: str
+) -> None:
     data = f"{header}{records}\nend".encode()
     found, expected = outcome(compiled, data, 7), csv_truth.words(data)
     assert isinstance(found, str) if expected is None else found == Counter(expected)
 
 
-def test_words_that_contain_whitespace_are_normalized(compiled: ModuleType) -> None:
+def test_words_are_normalized_to_nfc_even_if_they_contain_whitespace(compiled: ModuleType) -> None:
     words = ["e\u0301\nx", "é\nx", "", "a\u2000b", "\u2001", "a\ufeffb", "\u0301"]
     data = f'text\n"{" ".join(words)}"\n'.encode()
     assert outcome(compiled, data, 1) == Counter(normalize("NFC", word) for word in words)
@@ -81,7 +85,9 @@ def test_trailing_empty_rows_are_only_dropped_in_the_last_split(
     assert found == {"a": 1, "nan": missing}
 
 
-def test_the_word_limit_is_exact(compiled: ModuleType) -> None:
+def test_a_word_in_a_csv_file_may_reach_the_length_limit_but_not_exceed_it(
+    compiled: ModuleType,
+) -> None:
     word = "é" * (LONGEST_WORD // 2)
     assert outcome(compiled, f"text\na {word}\nb".encode(), 3_000_001) == {"a": 1, word: 1, "b": 1}
     error = outcome(compiled, f"text\na\n\n{word}x\n1,2\n".encode(), 3_000_001)
@@ -89,7 +95,7 @@ def test_the_word_limit_is_exact(compiled: ModuleType) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 33, 100])
-def test_the_record_limit_is_exact(
+def test_a_csv_record_may_reach_the_length_limit_but_not_exceed_it(
     compiled: ModuleType, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     record = b'"%b",a\n' % (b"x" * 95)

@@ -87,7 +87,7 @@ def test_any_corrupt_byte_is_detected():
                 delta.unpack(packed[:at] + bytes([value]) + packed[at + 1 :])
 
 
-def test_a_corrupt_delta_with_a_valid_checksum_is_only_accepted_if_canonical():
+def test_a_noncanonical_delta_is_refused_even_if_its_checksum_is_valid():
     packed = delta.pack(SAMPLE)
     for at in range(20, len(packed)):
         for bit in range(8):
@@ -101,7 +101,7 @@ def test_a_corrupt_delta_with_a_valid_checksum_is_only_accepted_if_canonical():
             assert delta.pack(counts) == forged
 
 
-def test_every_truncation_and_trailing_bytes_are_refused():
+def test_a_delta_is_refused_if_it_is_truncated_or_has_trailing_bytes():
     packed = delta.pack(SAMPLE)
     for wrong in [*(packed[:n] for n in range(len(packed))), packed + b"\0", packed + packed]:
         with pytest.raises(delta.DeltaError):

@@ -57,7 +57,7 @@ def characters() -> list[str]:
 
 
 def character_sample() -> list[str]:
-    """Return characters(), thinning out long runs of a single category, such as the CJK blocks."""
+    """Return a subset of characters() that skips most of each long run, such as the CJK blocks."""
     sample = []
     for _, group in groupby(characters(), category):
         run = list(group)
@@ -96,7 +96,7 @@ def test_the_kernels_agree_on_which_characters_are_letters(
     assert compiled.count(pieces, tokenizer) == python_kernel.count(pieces, tokenizer)
 
 
-def test_non_ascii_words_are_lowercased_in_batches(
+def test_non_ascii_words_are_lowercased_correctly_across_several_batches(
     compiled: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second piece repeats words from the first, whose batch has already been processed."""
@@ -172,7 +172,9 @@ def test_the_kernels_reject_the_same_corrupt_deltas(
     assert tally.pack() == damaged
 
 
-def test_adding_deltas_together_is_the_same_as_adding_them_one_by_one(compiled: ModuleType) -> None:
+def test_adding_several_deltas_at_once_is_the_same_as_adding_them_one_by_one(
+    compiled: ModuleType,
+) -> None:
     words = [f"{n:x}{'-with-a-long-suffix-too' * (n % 3 == 0)}" for n in range(12_000)]
     deltas = [
         delta.pack({word: len(word) + start for word in words[start::step]})
@@ -215,7 +217,7 @@ def disorder(tally: Any) -> float:
 
 
 @pytest.mark.parametrize("suffix", ["", "-with-a-long-suffix-too"])
-def test_words_crafted_to_collide_are_counted_exactly_in_bounded_memory(
+def test_a_hash_collision_attack_causes_neither_wrong_counts_nor_excessive_memory_use(
     compiled: ModuleType, suffix: str
 ) -> None:
     words = [f"{n}{suffix}" for n in range(100_000)]
@@ -256,7 +258,7 @@ def test_numbered_words_are_not_mistaken_for_a_collision_attack(compiled: Module
     assert disorder(tally) < 0.3
 
 
-def test_counts_can_use_64_bits_but_not_overflow(compiled: ModuleType) -> None:
+def test_a_tally_raises_an_error_only_if_its_total_exceeds_64_bits(compiled: ModuleType) -> None:
     tally = compiled.Tally()
     tally.add(delta.pack({"many": 2**40, "few": 1}))
     tally.add(delta.pack({"many": 2**40}))
@@ -295,7 +297,7 @@ def test_very_long_words_are_counted_with_any_piece_size(compiled: ModuleType) -
 @pytest.mark.parametrize(
     ("tokenizer", "character"), [("whitespace", "é"), ("letters", "x"), ("letters", "é")]
 )
-def test_the_limit_on_word_length_is_exact(
+def test_a_word_may_reach_the_length_limit_but_not_exceed_it(
     compiled: ModuleType, tokenizer: str, character: str
 ) -> None:
     word = character.encode() * (LONGEST_WORD // len(character.encode()))

@@ -33,7 +33,7 @@ def test_a_lookup_adds_and_subtracts_deltas(
 
 
 @pytest.mark.parametrize("guesses", [lookup.GUESSES, 0, 1])
-def test_every_word_in_a_large_delta_is_found_despite_hash_collisions(
+def test_a_lookup_finds_every_word_in_a_large_delta_despite_hash_collisions(
     monkeypatch: pytest.MonkeyPatch, guesses: int
 ) -> None:
     monkeypatch.setattr(lookup, "GUESSES", guesses)

@@ -49,7 +49,7 @@ def test_words_with_the_same_hash_are_ordered_by_their_bytes(
     assert tally.pack() == packed
 
 
-def test_a_delta_with_colliding_words_in_the_wrong_order_is_rejected(
+def test_a_delta_is_rejected_if_words_with_the_same_hash_are_out_of_order(
     compiled: ModuleType,
 ) -> None:
     first, second = (word.encode() for word in SHORT_COLLISIONS[:2])
@@ -66,7 +66,9 @@ def test_a_delta_with_colliding_words_in_the_wrong_order_is_rejected(
         assert len(tally) == 0
 
 
-def test_a_delta_in_an_older_format_is_rejected_with_advice(compiled: ModuleType) -> None:
+def test_the_error_says_to_rerun_the_job_if_a_delta_has_an_older_format(
+    compiled: ModuleType,
+) -> None:
     packed = delta.pack({"a": 1})
     for tally in (python_kernel.Tally(), compiled.Tally()):
         with pytest.raises(delta.DeltaError, match=r"supports version 2\. Run the job again"):

@@ -29,14 +29,14 @@ states = st.builds(
 )
 #: Lists of operations that apply ("P") or retract ("N") a dot, in any order and with repeats.
 histories = st.lists(st.tuples(st.sampled_from("PPPN"), any_dot), max_size=30)
-# All examples share the same servers, but each one creates its own job.
+# Hypothesis examples can share the Redis servers, because each example creates its own job.
 on_servers = settings(
     max_examples=settings().max_examples // 5,
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 
 
-# The Python model.
+# These tests cover the Python model.
 
 
 @given(states, states, states)
@@ -69,7 +69,7 @@ def test_each_applied_dot_counts_once_unless_it_is_retracted(history: list[Any])
     assert all(number > 0 for number in state.value().values())
 
 
-def test_a_dot_retracted_before_it_is_applied_never_counts() -> None:
+def test_a_dot_is_not_counted_if_it_was_retracted_before_it_was_applied() -> None:
     dot = Dot("h1", 1)
     state = retract(dot).merge(apply(dot, {"late": 1}))
     assert dot in state.positive
@@ -82,7 +82,7 @@ def test_merging_different_counts_for_the_same_dot_is_a_conflict() -> None:
         apply(dot, {"a": 1}).merge(apply(dot, {"a": 2}))
 
 
-# The Lua functions, on real Redis servers.
+# These tests cover the Lua functions, on real Redis servers.
 
 
 @pytest.fixture
@@ -102,7 +102,7 @@ def new_job(servers: Cluster, tmp_path: Path) -> Iterator[Any]:
 
 
 def put(job: Lockstep, name: str, state: PNCounter) -> None:
-    """Load a state into a replica. Retractions go first, because that is the harder order."""
+    """Load a state into a replica. Retract dots before applying them, which is the harder case."""
     for dot in sorted(state.negative):
         job.retract([name], [dot], [])
     for dot in sorted(state.positive):
@@ -141,7 +141,7 @@ def test_redis_merges_states_like_the_model(
     for name, state in zip(NAMES, given_states, strict=True):
         put(job, name, state)
     assert tuple(exported(store) for store in stores) == given_states
-    # Each replica merges the other two states in a different order, and one of them twice.
+    # Each replica merges the other two states in a different order, and merges one of them twice.
     for at, store in enumerate(stores):
         for turn in (1, 2, 1):
             merge_into(store, given_states[(at + turn) % 3])

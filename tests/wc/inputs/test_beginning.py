@@ -66,7 +66,7 @@ def rejection(path: Path, errors: str) -> str:
     ids=lambda value: value if isinstance(value, str) else "file",  # gzip data has a timestamp
 )
 @pytest.mark.parametrize("errors", ["strict", "replace"])
-def test_a_file_that_is_not_text_is_rejected_with_the_reason(
+def test_planning_explains_why_a_file_cannot_be_read_as_text(
     tmp_path: Path, content: bytes, reason: str, errors: str
 ) -> None:
     (tmp_path / "a").write_bytes(content)
@@ -104,7 +104,9 @@ def test_binary_data_formats_are_recognized(tmp_path: Path, start: str, name: st
 @pytest.mark.parametrize(
     "start", ["PAR1 ", "ARROW1\n", "FEA1", "ORC\n", "Obj", "SQLite format 3\n", "Mallard DUCK"]
 )
-def test_text_may_start_like_a_binary_format(tmp_path: Path, start: str) -> None:
+def test_a_text_file_is_accepted_even_if_it_starts_like_a_binary_format(
+    tmp_path: Path, start: str
+) -> None:
     (tmp_path / "a").write_text(start + RUSSIAN)
     assert expand(f"{tmp_path}/a", Reading())
 
@@ -156,7 +158,7 @@ def test_unusual_text_files_are_accepted(tmp_path: Path, content: bytes) -> None
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_an_invalid_byte_late_in_a_file_is_reported_with_its_line_number(
+def test_the_error_gives_the_line_number_of_an_invalid_byte_far_into_a_file(
     tmp_path: Path, pack: Callable[[bytes], bytes]
 ) -> None:
     path, before = tmp_path / "a", TEXT.encode() * 4000

@@ -20,7 +20,7 @@ from wc.jobs.reading import Reading
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 @pytest.mark.parametrize("codec", ["cp1252", "utf-16", "utf-8-sig"])
 @pytest.mark.parametrize("rows", [1, 3000])
-def test_skipped_rows_are_counted(
+def test_planning_reports_how_many_title_rows_and_empty_rows_are_skipped(
     tmp_path: Path, pack: Callable[[bytes], bytes], codec: str, rows: int
 ) -> None:
     """With 3,000 rows, the title and the empty rows are longer than planning's first read."""
@@ -38,8 +38,8 @@ def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
     return input_notes.report(findings, listener)
 
 
-def test_files_too_large_to_check_for_empty_rows_are_listed(tmp_path: Path) -> None:
-    """Planning can afford to decompress one of these two files, but not both."""
+def test_planning_lists_the_files_that_it_could_not_check_for_empty_rows(tmp_path: Path) -> None:
+    """The limit on how much planning decompresses is enough for only one of the two files."""
     text = b"id,text\n" + b"1,hello\n" * (UNPACKED_BYTES // 12) + b",\n,\n"
     for name in "ab":
         (tmp_path / name).write_bytes(gzip.compress(text, 1))
@@ -48,7 +48,7 @@ def test_files_too_large_to_check_for_empty_rows_are_listed(tmp_path: Path) -> N
     assert len({*notes["skipped_rows"], *notes["unchecked_ends"]}) == 2
 
 
-def test_an_unclear_header_gets_a_warning(tmp_path: Path) -> None:
+def test_planning_warns_if_two_lines_could_each_be_the_header(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("Export,text,all\n\nid,user,text\n1,ann,hi there\n")
     notes = notes_on(f"{tmp_path}/a", listener := Listener())
     assert notes == {"unclear_headers": {f"{tmp_path}/a": (1, 3)}}
@@ -74,7 +74,7 @@ def test_a_csv_file_with_a_text_column_is_detected(
     assert bool(findings.table) == is_table
 
 
-def test_a_csv_file_is_detected_after_many_other_files(tmp_path: Path) -> None:
+def test_a_csv_file_is_detected_even_if_many_other_files_precede_it(tmp_path: Path) -> None:
     for number in range(200):
         (tmp_path / f"{number}.txt").write_text("words")
     (tmp_path / "a.csv").write_text("id,text\n1,hello\n")

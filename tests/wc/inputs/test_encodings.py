@@ -84,7 +84,7 @@ def test_any_split_size_gives_the_same_words_and_lines(
     assert [whole for _, whole in read(parts, "file", option)] == [chunks]
 
 
-def test_small_files_are_decoded_separately(tmp_path: Path) -> None:
+def test_small_files_with_different_encodings_are_each_decoded_correctly(tmp_path: Path) -> None:
     for number, codec in enumerate(["cp1252", "utf-16", "cp1252", "utf-8-sig"]):
         (tmp_path / str(number)).write_text("café", codec)
     parts = splits(tmp_path / "*", "cp1252")
@@ -97,7 +97,7 @@ def test_small_files_are_decoded_separately(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("codec", "bad"), [("utf-16", b"\0\xd8 \0"), ("utf-16", b"x"), ("cp1252", b"\x81")]
 )
-def test_errors_give_the_offset_in_the_file(
+def test_a_decoding_error_gives_the_offset_in_the_original_file(
     tmp_path: Path, codec: str, bad: bytes, pack: Callable[[bytes], bytes]
 ) -> None:
     """The invalid bytes come after the sample that planning reads."""
@@ -132,7 +132,9 @@ def test_planning_rejects_the_wrong_encoding(
         splits(tmp_path / "a", option)
 
 
-def test_utf8_is_recognized_after_a_long_stretch_of_ascii(tmp_path: Path) -> None:
+def test_a_utf8_file_is_not_read_as_cp1252_even_if_it_starts_with_a_lot_of_ascii(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "a"
     path.write_text(f"{FILLER}café", "utf-8")
     with pytest.raises(WrongEncoding, match="looks like UTF-8"):

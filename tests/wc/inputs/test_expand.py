@@ -15,7 +15,7 @@ from wc.jobs.reading import Reading
 SYS_BYTES = os.sysconf("SC_PAGESIZE")
 
 
-def test_a_file_that_matches_several_globs_is_listed_once(tmp_path: Path) -> None:
+def test_a_file_is_listed_once_even_if_it_matches_several_globs(tmp_path: Path) -> None:
     for name in ("b.txt", "a.txt", "c.md"):
         (tmp_path / name).write_text("x")
     files = expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/[ac].*"], Reading())
@@ -67,7 +67,7 @@ def test_a_dangling_symlink_is_reported(tmp_path: Path) -> None:
         names(tmp_path, "*")
 
 
-def test_control_characters_in_a_rejected_file_name_are_escaped(tmp_path: Path) -> None:
+def test_the_error_escapes_control_characters_in_a_file_name(tmp_path: Path) -> None:
     (tmp_path / "a\x1b.txt").write_bytes(b"PK\x03\x04 and so on")
     with pytest.raises(InputError) as caught:
         names(tmp_path, "*")
@@ -75,7 +75,7 @@ def test_control_characters_in_a_rejected_file_name_are_escaped(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("path", ["/proc/cpuinfo", "/sys/class/net/lo/address"])
-def test_a_virtual_file_that_reports_the_wrong_size_is_rejected(path: str) -> None:
+def test_a_virtual_file_is_rejected_if_it_reports_the_wrong_size(path: str) -> None:
     if not os.path.exists(path):
         pytest.skip(f"{path} does not exist")
     size = os.stat(path).st_size
@@ -83,7 +83,8 @@ def test_a_virtual_file_that_reports_the_wrong_size_is_rejected(path: str) -> No
         expand.expand(path, Reading())
 
 
-def test_an_ordinary_file_of_exactly_one_page_is_accepted(tmp_path: Path) -> None:
+def test_a_page_sized_file_is_not_mistaken_for_a_virtual_file(tmp_path: Path) -> None:
+    """Files in /sys always report a size of one memory page, but an ordinary file can too."""
     (tmp_path / "a").write_bytes(b"x" * SYS_BYTES)
     assert [file.size for file in expand.expand(f"{tmp_path}/a", Reading())] == [SYS_BYTES]
 
@@ -95,7 +96,9 @@ def test_a_named_pipe_is_rejected_without_blocking(tmp_path: Path, pattern: str)
         names(tmp_path, pattern)
 
 
-def test_the_number_of_files_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_glob_is_rejected_if_it_matches_too_many_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(expand, "MAX_FILES", 3)
     monkeypatch.setattr(expand, "PROGRESS_FILES", 1)
     seen: list[int] = []

@@ -45,7 +45,7 @@ def test_batches_contain_whole_records(tmp_path: Path, line_end: str, begin: str
 @pytest.mark.parametrize(
     "codec", ["utf-8-sig", "utf-16", "utf-32", "utf-16-be", "cp1251", "cp932", "iso2022_jp"]
 )
-def test_a_spreadsheet_export_is_batched_in_any_encoding(
+def test_a_spreadsheet_export_gives_the_same_batches_in_any_encoding(
     tmp_path: Path, codec: str, line_end: str
 ) -> None:
     """In cp932, the second byte of "л" is the same as the separator, "|"."""
@@ -58,7 +58,9 @@ def test_a_spreadsheet_export_is_batched_in_any_encoding(
     assert batches == [{"чай": 1, "л\nл": 1, "nan": 1}, {'л"': 1}]
 
 
-def test_records_that_cannot_be_decoded_separately_are_rejected(tmp_path: Path) -> None:
+def test_a_csv_file_cannot_be_streamed_if_its_records_cannot_be_decoded_separately(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "tweets.csv"
     path.write_bytes("text\n차\n차\n".encode("iso2022_kr"))
     with pytest.raises(kernel.BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):

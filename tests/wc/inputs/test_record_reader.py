@@ -28,7 +28,7 @@ EXAMPLES = 100
 
 @pytest.fixture
 def rng(monkeypatch):
-    """Return a seeded generator, and shrink the reads so that searches span several blocks."""
+    """Return a seeded random generator, and make boundary searches read very small blocks."""
     monkeypatch.setattr(record_boundaries, "FIRST_READ", 2)
     monkeypatch.setattr(record_boundaries, "LARGEST_READ", 16)
     return random.Random(1)
@@ -75,14 +75,14 @@ def noise(rng, separator=",", line_end="\n", most=40):
     return "".join(rng.choices(pieces, weights, k=rng.randrange(most)))
 
 
-def test_misplaced_quotes_are_read_as_in_pandas(rng, save):
+def test_splits_agree_with_pandas_on_files_with_misplaced_quotes(rng, save):
     for _ in range(EXAMPLES):
         data = f"id,text,a,b,c\n1,first\n{noise(rng)}last".encode()
         expected, counts = csv_truth.words(data), count_splits(save(data), rng.randint(1, 20))
         assert isinstance(counts, list) if expected is None else counts == Counter(expected), data
 
 
-def test_quoted_fields_that_look_like_records_are_not_split(rng, save):
+def test_a_quoted_field_is_not_split_even_if_its_contents_look_like_records(rng, save):
     for _ in range(EXAMPLES // 5):
         sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])
         texts = [noise(rng, sep, end, 12).replace('"', '""') for _ in range(5)]
@@ -100,7 +100,9 @@ def test_quoted_fields_that_look_like_records_are_not_split(rng, save):
 
 
 @pytest.mark.parametrize("longest", [30, csv_buffer.LONGEST_RECORD])
-def test_splits_agree_with_the_whole_file_in_every_dialect(rng, save, monkeypatch, longest):
+def test_splitting_a_csv_file_does_not_change_its_counts_in_any_dialect(
+    rng, save, monkeypatch, longest
+):
     for module in (csv_buffer, record_boundaries, record_reader):
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
@@ -135,14 +137,14 @@ def test_workers_agree_on_boundaries_even_after_a_record_that_is_too_long(rng, m
             assert reused.find(offset, len(data)) == expected, data
 
 
-def test_ordinary_tweets_need_only_a_few_kilobytes_of_context():
+def test_finding_a_record_boundary_in_ordinary_tweets_reads_only_a_few_kilobytes():
     data, reads = b"id,text\n" + b'1,"green,\ntea"\n2,tea\n' * 100_000, []
     boundaries(data, reads).find(len(data) // 2, len(data))
     assert sum(reads) < 20_000
 
 
 @pytest.mark.parametrize("row", [b"1,tea\n", b'1,""\n', b'"\n', b'"', b"tea ", b",\n"])
-def test_files_with_ambiguous_quotes_are_searched_in_linear_time(row):
+def test_finding_record_boundaries_takes_linear_time_even_if_quotes_are_ambiguous(row):
     data, reads = b"id,text\n" + row * (500_000 // len(row)), []
     search = boundaries(data, reads)
     for offset in range(0, len(data), 5000):
@@ -155,7 +157,9 @@ def test_files_with_ambiguous_quotes_are_searched_in_linear_time(row):
     ("bad", "message"),
     [(b"1,2,3", "has 3 fields"), (b'1,"tea', "closing quote"), (b"1,\xff", "byte 419")],
 )
-def test_errors_give_the_position_in_the_file(save, size, bad, message):
+def test_a_csv_error_gives_its_position_in_the_file_rather_than_in_the_split(
+    save, size, bad, message
+):
     data = b"\xef\xbb\xbfTitle\nid,text\n" + b'1,"a\nb"\n' * 50 + bad + b"\n2,tea" * 50
     [error] = count_splits(save(data), size)
     assert "line 103" in error
@@ -166,7 +170,7 @@ def test_an_invalid_byte_in_the_header_is_an_error(save):
     assert "byte 1," in count_splits(save(b"i\xff,text\n1,tea\n"), 5)[0]
 
 
-def test_a_file_replaced_with_the_same_size_and_mtime_is_examined_again(save):
+def test_the_header_is_read_again_if_a_file_is_rewritten_with_the_same_size_and_mtime(save):
     path = save(b"id,text\na,b\n")
     before = path.stat()
     assert count_splits(path, 5) == {"b": 1}

@@ -35,7 +35,7 @@ DENIED = 403, "AccessDenied"
 @dataclass
 class Bucket:
     name: str
-    #: Returns the status and error code for a request that should fail.
+    #: A function that returns the status and error code to fail a request with, or None.
     refuse: Callable[[Request], tuple[int, str] | None] = lambda _: None
 
     def url(self, key: str) -> str:
@@ -94,8 +94,10 @@ def parts(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("key", ["in//x.log", "in/./x.log", "in/../x.log", "in/c\t.log", "/x.log"])
-def test_an_unsupported_key_only_fails_globs_that_match_it(bucket: Bucket, key: str) -> None:
-    """obstore rejects these keys, which must not hide the other keys in the listing."""
+def test_a_glob_fails_on_an_unsupported_key_only_if_it_matches_that_key(
+    bucket: Bucket, key: str
+) -> None:
+    """obstore rejects these keys, but the other keys in the bucket must still be listed."""
     good = [f"in/{name}.txt" for name in ("!", "a b+c", "a%20", "b", "d", "e", "sub/f", "é")]
     bucket.put(key, "in/", *good)
     assert bucket.glob("**/*.txt") == good
@@ -134,14 +136,18 @@ def test_the_error_explains_how_to_provide_missing_credentials(
 
 
 @pytest.mark.parametrize(("method", "action"), [("PUT", "write to"), ("GET", "list")])
-def test_access_is_checked_before_the_job(bucket: Bucket, method: str, action: str) -> None:
+def test_access_to_the_output_is_checked_before_the_job_starts(
+    bucket: Bucket, method: str, action: str
+) -> None:
     bucket.refuse = lambda request: DENIED if request.method == method else None
     with pytest.raises(OSError, match=rf"--output .* 403 .*AccessDenied.* {action} this path"):
         require_available(bucket.url("out"))
 
 
 @pytest.mark.parametrize("checks_md5", [True, False])
-def test_permission_to_delete_is_optional(bucket: Bucket, parts: Path, checks_md5: bool) -> None:
+def test_output_can_be_published_without_permission_to_delete(
+    bucket: Bucket, parts: Path, checks_md5: bool
+) -> None:
     def refuse(request: Request) -> tuple[int, str] | None:
         if request.method == "DELETE" or "delete" in request.args:
             return DENIED
@@ -155,7 +161,7 @@ def test_permission_to_delete_is_optional(bucket: Bucket, parts: Path, checks_md
     assert digests(bucket.url("out")) == digests(str(parts))
 
 
-def test_an_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> None:
+def test_an_interrupted_upload_can_be_retried(bucket: Bucket, parts: Path) -> None:
     """_SUCCESS must not appear until a second attempt has uploaded the last part."""
     url = bucket.url("out/")
     require_available(url)
@@ -175,7 +181,9 @@ def test_an_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> N
             require_available(bucket.url(spelling))
 
 
-def test_uploads_left_by_a_killed_attempt_are_aborted(bucket: Bucket, parts: Path) -> None:
+def test_publishing_aborts_the_unfinished_uploads_of_an_earlier_attempt(
+    bucket: Bucket, parts: Path
+) -> None:
     client = boto3.Session(region_name="us-east-1").client("s3")
     for key in ("my out/part-00002", "other/part-00002"):
         client.create_multipart_upload(Bucket=bucket.name, Key=key)
@@ -184,7 +192,7 @@ def test_uploads_left_by_a_killed_attempt_are_aborted(bucket: Bucket, parts: Pat
     assert [upload["Key"] for upload in uploads] == ["other/part-00002"]
 
 
-def test_only_downloads_time_out_when_the_server_is_silent(
+def test_the_stall_timeout_applies_to_downloads_but_not_uploads(
     bucket: Bucket, parts: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """During an upload over a slow link, the server is silent until a whole chunk has arrived."""
@@ -200,7 +208,9 @@ def test_only_downloads_time_out_when_the_server_is_silent(
 
 
 @pytest.mark.parametrize("key", ["out", "out/notes", "out//x", "out/part-00001", "out/part-00003"])
-def test_other_data_is_never_overwritten(bucket: Bucket, parts: Path, key: str) -> None:
+def test_publishing_never_overwrites_unrelated_objects(
+    bucket: Bucket, parts: Path, key: str
+) -> None:
     def run() -> None:
         require_available(bucket.url("out"))
         publish(parts, bucket.url("out"))

@@ -31,10 +31,10 @@ def shared(folder: Path, contents: list[bytes]) -> SharedSplit:
 @pytest.mark.parametrize("tokenizer", ["whitespace", "letters"])
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(contents=st.lists(strategies.nasty_bytes, min_size=2, max_size=5))
-def test_the_counts_of_a_shared_split_are_the_sum_of_its_files(
+def test_a_shared_split_gives_the_same_counts_as_its_files_counted_separately(
     tmp_path: Path, tokenizer: str, contents: list[bytes]
 ) -> None:
-    """A file may end in the middle of a word or character, which must not join the next file."""
+    """A partial word or character at the end of a file must not be joined to the next file."""
     expected: Counter[str] = Counter()
     for content in contents:
         expected.update(delta.unpack(kernel.count([content], tokenizer, "replace")))
@@ -62,7 +62,8 @@ def test_an_invalid_byte_is_traced_to_its_file_and_offset(
     assert pieces.place(caught.value.offset) == bad[0]
 
 
-def test_small_files_are_joined_into_pieces_and_closed_immediately(tmp_path: Path) -> None:
+def test_small_files_are_joined_into_larger_pieces(tmp_path: Path) -> None:
+    """The reader must not keep any file open between pieces."""
     contents = [b"x" * size for size in (0, 1000, 300_000, *[3000] * 200, 0)]
     pieces = SharedSplitReader(shared(tmp_path, contents))
     read = [next(pieces)]

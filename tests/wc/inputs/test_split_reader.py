@@ -55,7 +55,8 @@ def test_the_splits_of_a_file_add_up_to_the_whole_file(tmp_path, data, size):
     assert dict(tally.items()) == Counter(data.decode(errors="replace").split())
 
 
-def test_pieces_are_small_and_the_file_is_closed(tmp_path):
+def test_a_split_is_read_in_pieces_of_a_fixed_size(tmp_path):
+    """Closing the reader partway through a split must also close the file."""
     path = tmp_path / "input"
     path.write_bytes(b"word " * 400_000)
     open_files = Path("/proc/self/fd")
@@ -86,7 +87,7 @@ def test_a_missing_file_is_an_error(tmp_path):
         list(SplitReader(gone, Reading()))
 
 
-def test_an_invalid_byte_in_a_later_split_is_traced_to_its_file_offset(tmp_path):
+def test_an_invalid_byte_is_traced_to_its_file_offset_even_in_the_second_split(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"ab " * 100 + b"\xff" + b" cd" * 100)
     pieces = SplitReader(splits(whole_file(path), 200)[1], Reading())
@@ -95,7 +96,7 @@ def test_an_invalid_byte_in_a_later_split_is_traced_to_its_file_offset(tmp_path)
     assert pieces.start + caught.value.offset == 300
 
 
-def test_a_split_within_a_long_word_reads_only_its_own_bytes(tmp_path, monkeypatch):
+def test_a_split_inside_a_long_word_does_not_read_to_the_end_of_the_word(tmp_path, monkeypatch):
     """The file is a single 1 GiB word, so searching for the end of the word would read it all."""
     path = tmp_path / "input"
     path.touch()
@@ -114,7 +115,7 @@ def test_a_split_within_a_long_word_reads_only_its_own_bytes(tmp_path, monkeypat
 
 @pytest.mark.parametrize("compression", ["none", "gzip"])
 @pytest.mark.parametrize("change", ["size", "mtime_ns"])
-def test_a_file_that_changed_after_planning_is_rejected(tmp_path, compression, change):
+def test_a_file_is_rejected_if_it_changed_after_planning(tmp_path, compression, change):
     path = tmp_path / "input"
     path.write_bytes(gzip.compress(b"a b") if compression == "gzip" else b"a b")
     now = whole_file(path, compression)
@@ -127,7 +128,7 @@ def test_a_file_that_changed_after_planning_is_rejected(tmp_path, compression, c
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip"])
-def test_a_file_that_changes_while_being_read_is_rejected(tmp_path, compression):
+def test_a_file_is_rejected_if_it_changes_while_being_read(tmp_path, compression):
     path = tmp_path / "input"
     content = os.urandom(2 * PIECE_BYTES) + b" "
     path.write_bytes(gzip.compress(content) if compression == "gzip" else content)
@@ -138,7 +139,7 @@ def test_a_file_that_changes_while_being_read_is_rejected(tmp_path, compression)
         list(pieces)
 
 
-def test_a_file_that_is_truncated_while_being_read_is_rejected(tmp_path):
+def test_a_file_is_rejected_if_it_is_truncated_while_being_read(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"word " * 100_000)
     pieces = SplitReader(whole_file(path), Reading())
@@ -261,14 +262,16 @@ def test_a_byte_order_mark_is_not_part_of_the_first_word(tmp_path, size):
     )
     assert read == "The éarth \ufeff and the".encode()
     assert count_file(str(path), marked=True) == Counter(read.decode().split())
-    # Jobs that were planned by older versions do include the mark in the word.
+    # In jobs that older versions planned, the byte order mark is part of the first word.
     assert "\ufeffThe" in count_file(str(path))
 
 
 @pytest.mark.parametrize(
     ("compression", "tokenizer"), [("gzip", "letters"), ("none", "tweets-csv")]
 )
-def test_a_partial_split_of_an_unsplittable_file_is_rejected(tmp_path, compression, tokenizer):
+def test_a_split_is_rejected_if_it_covers_only_part_of_an_unsplittable_file(
+    tmp_path, compression, tokenizer
+):
     part = FileSplit("f", 5, 5, 10, 0, compression)
     with pytest.raises(ValueError, match=r"must be read whole.* bytes 5 to 10"):
         next(SplitReader(part, Reading(tokenizer)))

@@ -68,9 +68,10 @@ def url() -> Iterator[str]:
     server.server_close()
 
 
-def test_a_file_on_a_web_server_is_split_and_checked_for_changes(
+def test_a_file_on_a_web_server_can_be_read_in_splits(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """A file that is missing, or whose ETag has changed since planning, must be reported."""
     manifest = Manifest(17, expand(url, Reading()))
     splits = [split for _, split in manifest.splits(1, manifest.total)]
     texts = [b"".join(SplitReader(split, Reading())) for split in splits]  # type: ignore[arg-type]
@@ -83,7 +84,9 @@ def test_a_file_on_a_web_server_is_split_and_checked_for_changes(
         expand(url.replace("a.txt", "b.txt"), Reading())
 
 
-def test_a_remote_csv_file_is_split_at_records(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_remote_csv_file_is_split_at_record_boundaries(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     record, reading = b'1,"green\n2,tea"\n', Reading("tweets-csv-4")
     monkeypatch.setitem(globals(), "TEXT", b"id,text\n" + record * 5)
     manifest, texts = Manifest(len(record), expand(url, reading)), []
@@ -108,7 +111,7 @@ def test_a_signed_link_is_read_without_revealing_its_signature(url: str) -> None
     assert "secret" not in "".join([key, split.describe(), *format_exception(caught.value)])
 
 
-#: Reads a URL and exits while the storage client's background thread is still running Python code.
+#: A program that reads a URL, and exits while the storage client's thread is running Python code.
 EXIT_DURING_CALLBACK = """
 import sys, threading, time, types
 from fsspec.asyn import get_loop
@@ -149,7 +152,7 @@ def test_a_glob_is_expanded_in_an_fsspec_file_system() -> None:
 
 
 @pytest.mark.parametrize("scheme", ["", "file://", "memory://"])
-def test_a_glob_means_the_same_in_every_scheme(tmp_path: Path, scheme: str) -> None:
+def test_a_glob_matches_the_same_files_with_any_url_scheme(tmp_path: Path, scheme: str) -> None:
     for name in ("a1", "a[1]", ".hidden", ".old/a1", "lab[2]/b", "lab2/c"):
         with fsspec.open(f"{scheme}{tmp_path}/{name}", "w") as file:
             file.write("x")

@@ -17,7 +17,7 @@ from wc.inputs.split_reader import require_unchanged
 from wc.inputs.storage import StorageError
 from wc.jobs.reading import Reading
 
-#: Takes a request's path and query, and returns the response's status, headers and body.
+#: A function that takes a request's path and query, and returns a status, headers and a body.
 Answer = Callable[[str, dict[str, list[str]]], tuple[int, dict[str, str], bytes]]
 
 
@@ -27,7 +27,7 @@ def serve() -> Iterator[Callable[[Answer], str]]:
 
     def start(answer: Answer) -> str:
         class Handler(BaseHTTPRequestHandler):
-            protocol_version = "HTTP/1.1"  # connections stay open
+            protocol_version = "HTTP/1.1"  # HTTP/1.1 lets clients reuse connections
 
             def do_GET(self) -> None:
                 url = urlsplit(self.path)
@@ -87,9 +87,10 @@ def test_s3_folder_markers_are_skipped_but_empty_files_are_not(
         server.stop()
 
 
-def test_connections_are_reused_and_a_forbidden_object_is_reported(
+def test_planning_reuses_connections_to_s3(
     serve: Callable[[Answer], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """If S3 denies access to one of the objects, the error must name that object."""
     changed = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
     rows = (f"<Contents><Key>{n}.txt</Key><Size>3</Size>{changed}</Contents>" for n in range(500))
     listing = f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()

@@ -31,7 +31,7 @@ ROWS = "1,green tea,en\n2,tea,en\n"
         ('[{"text": "tea"}]\n', r"jq -r '\.\[\] \| \[.text\] \| @csv'"),
     ],
 )
-def test_an_invalid_csv_file_is_rejected_with_the_reason(
+def test_planning_explains_why_a_csv_file_is_invalid(
     tmp_path: Path, text: str, reason: str
 ) -> None:
     path = tmp_path / "tweets.csv"
@@ -46,7 +46,7 @@ def test_a_quoted_tweet_may_contain_crlf_and_a_line_of_commas(tmp_path: Path) ->
     assert [file.path for file in expand(str(path), Reading("tweets-csv-3"))] == [str(path)]
 
 
-def test_new_jobs_accept_title_rows_and_empty_rows(tmp_path: Path) -> None:
+def test_version_4_of_the_csv_tokenizer_accepts_title_rows_and_empty_rows(tmp_path: Path) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text("Our tweets\n\nid,body,lang\n" + ROWS + ",,\n")
     [file] = expand(str(path), Reading("tweets-csv-4", column="body"))

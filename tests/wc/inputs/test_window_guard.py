@@ -26,7 +26,7 @@ decompressed(sys.stdin.buffer, sys.argv[1]).read()
 
 
 def with_large_window(kind: str, text: bytes) -> bytes:
-    """Compress text and then enlarge the declared window, which saves the compressor's memory."""
+    """Compress text and patch its header to declare a large window, without allocating one."""
     if kind == "zstd":
         compressor = zstd.ZstdCompressor()
         data = bytearray(compressor.compress(text) + compressor.flush())
@@ -39,7 +39,9 @@ def with_large_window(kind: str, text: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(("kind", "needed"), WINDOWS)
-def test_a_large_window_only_needs_memory_for_the_actual_text(kind, needed, monkeypatch) -> None:
+def test_a_file_with_a_large_window_is_decompressed_if_its_text_fits_in_memory(
+    kind, needed, monkeypatch
+) -> None:
     text = b"one two " * 2 * MIB
     small, large = with_large_window(kind, b"one "), with_large_window(kind, text)
     # There is less free memory than the window needs, but enough for the text.
@@ -68,7 +70,9 @@ def test_the_window_of_a_single_segment_zstd_frame_is_its_content_size(size: int
     ("controller", "limit", "usage", "prefix"),
     [("", "max", "current", ""), ("memory", "limit_in_bytes", "usage_in_bytes", "total_")],
 )
-def test_free_memory_respects_a_parent_cgroup(tmp_path: Path, controller, limit, usage, prefix):
+def test_free_memory_is_capped_by_the_limit_of_a_parent_cgroup(
+    tmp_path: Path, controller, limit, usage, prefix
+):
     assert free_memory(tmp_path) == sys.maxsize
     (tmp_path / "proc/self").mkdir(parents=True)
     (tmp_path / "proc/meminfo").write_text("MemAvailable:   8 kB\n")

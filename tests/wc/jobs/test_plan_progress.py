@@ -15,7 +15,8 @@ def test_progress_is_available_only_during_planning(tmp_path, monkeypatch):
     assert plan_progress.read(tmp_path) is None
 
 
-def test_a_stale_progress_file_from_a_killed_command_is_ignored(tmp_path):
+def test_a_stale_progress_file_is_ignored(tmp_path):
+    """A command that is killed during planning leaves its progress file behind."""
     (tmp_path / plan_progress.NAME).write_text('{"files": 7}')
     assert plan_progress.read(tmp_path) == 7
     os.utime(tmp_path / plan_progress.NAME, (1, 1))

@@ -8,7 +8,7 @@ from wc.inputs import shared_split_reader
 pytestmark = pytest.mark.cluster
 
 
-def test_a_crash_between_the_files_of_a_shared_split_counts_each_file_once(
+def test_each_file_is_counted_once_if_a_worker_crashes_partway_through_a_shared_split(
     make_stepped, monkeypatch
 ):
     monkeypatch.setattr(shared_split_reader, "PIECE_BYTES", 1)  # read one file at a time
@@ -24,11 +24,11 @@ def test_a_crash_between_the_files_of_a_shared_split_counts_each_file_once(
     assert (outcome["splits"], job.stat("takeovers")) == (2, 1)
 
 
-def test_a_bad_file_fails_its_shared_split_until_a_revision_fixes_it(stepped):
+def test_a_revision_fixes_a_shared_split_that_failed_because_of_one_bad_file(stepped):
     # Each host has one split of four files.
     files = {f"{number:02}.txt": b"words in file%d" % number for number in range(12)}
     job = submit_job(stepped, files=files | {"01.txt": b"good " * 1000 + b"\xff bad"}, share=4)
-    _, bad, deleted, changed, *_ = job.paths  # on h2, h3 and h1
+    _, bad, deleted, changed, *_ = job.paths  # these files are on h2, h3 and h1, respectively
     changed.write_text("changed words")
     stepped.start()
 

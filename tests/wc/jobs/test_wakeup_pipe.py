@@ -20,7 +20,7 @@ def test_a_notification_interrupts_the_wait(tmp_path, pipe):
     assert pipe.wait(120)
 
 
-def test_earlier_notifications_are_delivered_as_one(tmp_path, pipe):
+def test_several_pending_notifications_cause_only_one_wakeup(tmp_path, pipe):
     for _ in range(3):
         notify(tmp_path)
     assert pipe.wait(0)
@@ -42,7 +42,7 @@ def test_notifying_does_not_block_when_the_pipe_is_full(tmp_path, pipe):
     assert pipe.wait(0)
 
 
-def test_a_regular_file_in_the_place_of_the_pipe_is_replaced(tmp_path):
+def test_the_pipe_replaces_a_regular_file_with_the_same_name(tmp_path):
     (tmp_path / NAME).write_text("not a pipe")
     notify(tmp_path)
     with closing(WakeupPipe(tmp_path)) as pipe:

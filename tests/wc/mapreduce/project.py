@@ -29,9 +29,9 @@ def run(
     code=0,
     warns=None,
 ):
-    """Run an app in ``directory``. Returns the output, or the error message if ``code`` is set.
+    """Run an app in ``directory``. Return its output, or its error if ``code`` is not zero.
 
-    If ``warns`` is given, the job must have one warning that contains each of its strings.
+    If ``warns`` is given, the job must give exactly one warning for each string in it, in order.
     """
     write(directory, {app: source})
     (directory / "in").write_bytes(text if isinstance(text, bytes) else text.encode())

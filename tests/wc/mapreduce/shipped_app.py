@@ -1,4 +1,4 @@
-"""An app with its own module, data file and package, which every engine must run identically."""
+"""A sample app that needs a module, a data file and a package. Every engine must support it."""
 
 import os
 import subprocess
@@ -28,13 +28,13 @@ def reduce(key, values):
     yield *values, UNIT, hash(UNIT), tinywheel.__name__
 """
 HELPER = "import json\n\ndef parse(line):\n    return tuple(json.loads(f'[{line}]'))\n"
-#: The key 4 appears in every file, sometimes as a float.
+#: The app's input files. The key 4 appears in every file, sometimes as a float.
 INPUTS = {"0.txt": "4,10\n10,1\n4,0.5\n", "1.txt": "4.0,3\n2.5,7\n", "2.txt": "4,99\n4,2.5\n"}
 OPTIONS = ("--arg", "unit=kg", "--maps", "3")
 
 
 def create(directory: Path, input_directory: Path) -> Path:
-    """Write the app and its input, and return the app's path. Its name clashes with our package."""
+    """Write the app and its input. Return the app's path, wc.py, which clashes with our package."""
     project.write(directory, {"wc.py": SOURCE, "helper.py": HELPER, "data/skip.txt": "4,99\n"})
     project.write(input_directory, INPUTS)
     return directory / "wc.py"

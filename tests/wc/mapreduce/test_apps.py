@@ -1,4 +1,4 @@
-"""The bundled apps, compared with other programs that do the same job."""
+"""The bundled apps produce the expected output, or the same output as standard tools."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def lines(output: Path) -> list[bytes]:
     return [line for part in parts for line in part.read_bytes().splitlines(keepends=True)]
 
 
-def test_wordcount_gives_the_same_parts_in_one_process_or_several(
+def test_wordcount_writes_the_same_files_with_the_sequential_and_processes_engines(
     bible: Path, tmp_path: Path
 ) -> None:
     expected = Counter("".join(c if c.isalpha() else " " for c in bible.read_text()).split())
@@ -84,7 +84,7 @@ def test_sort_agrees_with_the_sort_command(bible: Path, output: Path) -> None:
     assert merged.stdout == expected.stdout
 
 
-def test_sort_leaves_tabs_and_backslashes_alone(tmp_path: Path, output: Path) -> None:
+def test_the_sort_app_does_not_escape_tabs_or_backslashes(tmp_path: Path, output: Path) -> None:
     (tmp_path / "paths").write_text("b\tC:\\new\na\n")
     run("sort", tmp_path / "paths", output)
     assert lines(output) == [b"a\n", b"b\tC:\\new\n"]
@@ -121,7 +121,9 @@ def test_weblog_adds_up_requests_by_path_and_status(tmp_path: Path, output: Path
     ]  # fmt: skip
 
 
-def test_top_keeps_the_highest_counts(tmp_path: Path, output: Path) -> None:
+def test_the_top_app_outputs_the_words_with_the_highest_counts(
+    tmp_path: Path, output: Path
+) -> None:
     (tmp_path / "words.txt").write_text("a\t3\nb\t20\nc\t5\n")
     run("top", tmp_path / "words.txt", output, "--arg", "count=2", "--maps", "2")
     assert lines(output) == [b"\tb\t20\n", b"\tc\t5\n"]

@@ -54,12 +54,12 @@ def test_a_correct_combiner_causes_no_warning(tmp_path, value, combine, reduce):
         ("x", "yield max(v)", "yield sum(v)"),
     ],
 )
-def test_a_combiner_that_changes_a_number_is_refused(tmp_path, value, combine, reduce):
+def test_a_combiner_is_refused_if_it_changes_a_numeric_result(tmp_path, value, combine, reduce):
     message = run(tmp_path, app(value, combine, reduce), text=TEXT, code=1)
     assert "combine() changes the result" in message
 
 
-def test_the_builtin_sum_is_checked_too(tmp_path):
+def test_the_builtin_sum_is_refused_as_a_combiner_if_it_changes_the_result(tmp_path):
     source = app("int(x)", "pass", "yield statistics.mean(v)") + "combine = sum"
     assert "combine() changes the result" in run(tmp_path, source, text=TEXT, code=1)
 
@@ -69,24 +69,24 @@ def test_a_combiner_that_yields_its_key_is_refused(tmp_path):
     assert "combine() yields its key" in run(tmp_path, source, text=TEXT, code=1)
 
 
-def test_a_combiner_that_may_be_an_approximation_gets_a_warning(tmp_path):
+def test_a_combiner_only_causes_a_warning_if_it_might_be_a_deliberate_approximation(tmp_path):
     source = app("x", "yield from list(v)[::2]", "yield sum(v)")
     run(tmp_path, source, text=TEXT, warns=["combine() changes the result"])
 
 
-def test_a_wrong_combiner_is_found_in_an_input_that_is_larger_than_the_sample(tmp_path):
+def test_a_wrong_combiner_is_detected_even_if_only_part_of_the_input_is_sampled(tmp_path):
     text = "".join(f"key {number**2} {'padding' * 200}\n" for number in range(300))
     message = run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
     assert "combine() changes the result" in message
 
 
-def test_the_sample_grows_if_keys_rarely_repeat(tmp_path):
+def test_a_wrong_combiner_is_detected_even_if_keys_rarely_repeat(tmp_path):
     text = "".join(f"k{number % 2000} {number**2}\n" for number in range(6000))
     run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
 
 
 @pytest.mark.parametrize("engine", ["sequential", "processes"])
-def test_the_check_does_not_affect_the_state_of_the_app(tmp_path, engine):
+def test_checking_the_combiner_does_not_change_the_global_state_of_the_app(tmp_path, engine):
     source = app("1", "yield sum(v)", "sum(v); yield next(ROWS)") + "ROWS = iter(range(999))"
     found = run(tmp_path, source, f"--engine={engine}", text="a 1\na 2\nb 3\n", warns=[])
     assert found == "a\t0\nb\t1\n"

@@ -29,7 +29,7 @@ LOOPBACK = ("--host", "127.0.0.1", "--no-dashboard", "--dashboard-address", "127
 
 
 class DaskCluster:
-    """A scheduler and at most one worker. Either is restarted on demand if a test has killed it."""
+    """A Dask scheduler and at most one worker, which tests can kill and start again."""
 
     def __init__(self, directory: Path, variables: dict[str, str]) -> None:
         self.venv = directory / "venv"
@@ -58,7 +58,7 @@ class DaskCluster:
             poll(lambda: "Registered to" in (self.worker_home / "log").read_text())
 
     def kill(self, name: str) -> None:
-        """Kill the scheduler or the worker. Task processes must exit without our help."""
+        """Kill the scheduler or the worker, but not its task processes, which must then exit."""
         if process := self._processes.pop(name, None):
             process.kill()
             process.wait()
@@ -73,7 +73,7 @@ class DaskCluster:
         inherited = ("PATH", "HOME", "PYTHONPYCACHEPREFIX")
         environment = {key: os.environ[key] for key in inherited if key in os.environ}
         environment |= self._variables | {"TMPDIR": str(home), "WORKER_HOME": str(home)}
-        # The profiler would otherwise use CPU time even while the cluster is idle.
+        # Disable Dask's profiler, which uses CPU time even while the cluster is idle.
         environment["DASK_DISTRIBUTED__WORKER__PROFILE__ENABLED"] = "False"
         command = [self.venv / "bin/python", "-m", f"distributed.cli.dask_{name}", *LOOPBACK]
         with (home / "log").open("w") as log:
@@ -120,7 +120,7 @@ def cluster(shared_cluster: DaskCluster) -> DaskCluster:
     return shared_cluster
 
 
-def test_jobs_wait_for_a_worker_share_it_and_survive_its_death(
+def test_a_job_finishes_even_if_its_worker_starts_late_and_is_then_killed(
     without_workers: DaskCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, options = without_workers, without_workers.options
@@ -135,7 +135,7 @@ def test_jobs_wait_for_a_worker_share_it_and_survive_its_death(
         cluster.start_worker()
         task = job.wait_for_task()
 
-        # A second job on the same worker uses its own helper.py. Its first attempt fails.
+        # A second job on the same worker uses its own helper.py, and retries a task that fails.
         convert = "1 / 0 if is_first_call() else word.lower()"
         output = run_app(tmp_path / "lower", convert, "Ab\n", *options)
         assert output == workers.expected_output({"ab": 1}, cluster.venv)
@@ -150,14 +150,17 @@ def test_jobs_wait_for_a_worker_share_it_and_survive_its_death(
     poll(lambda: not workers.has_app_files(cluster.worker_home))
 
 
-def test_a_failed_job_is_reported_and_leaves_no_files(cluster: DaskCluster, tmp_path: Path) -> None:
+def test_a_crashed_task_is_reported_with_its_worker_and_exit_code(
+    cluster: DaskCluster, tmp_path: Path
+) -> None:
+    """The worker must also delete its copy of the app's files."""
     message = run_app(tmp_path, "os._exit(3)", "a\n", *cluster.options, code=1)
     assert "on worker tcp://127.0.0.1" in message
     assert "exit code 3 while running map task 0" in message
     poll(lambda: not workers.has_app_files(cluster.worker_home))
 
 
-def test_a_missing_dependency_is_reported_with_the_worker_that_lacks_it(
+def test_the_error_names_the_worker_that_lacks_a_dependency(
     cluster: DaskCluster, tmp_path: Path
 ) -> None:
     hidden = (cluster.packages / "msgspec").rename(cluster.venv / "hidden")
@@ -201,7 +204,7 @@ def reduce(word, counts):
     assert project.run(tmp_path, second, input="s3://shuffle/words") == "1\t3\n3\t1\n"
 
 
-def test_the_worker_cleans_up_if_the_command_is_killed(
+def test_the_worker_cleans_up_if_the_mapreduce_command_is_killed(
     cluster: DaskCluster, tmp_path: Path
 ) -> None:
     with BackgroundJob(tmp_path, "hang_once()", "a\n", *cluster.options) as job:
@@ -219,7 +222,7 @@ def test_the_job_and_its_tasks_stop_if_the_scheduler_is_killed(
         cluster.kill("scheduler")
         poll(lambda: has_exited(task))
         job.finish(2)
-    (message,) = job.log.splitlines()  # without any of Dask's own tracebacks
+    (message,) = job.log.splitlines()  # the log must not contain Dask's tracebacks
     assert f"scheduler at {cluster.address} disconnected" in message
 
 

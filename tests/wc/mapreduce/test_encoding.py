@@ -34,7 +34,7 @@ def test_encoded_values_sort_like_the_originals(pair: tuple[Any, Any]) -> None:
         assert encode((one, "a")) < encode((other, "x"))
 
 
-def test_values_of_different_types_have_a_fixed_order() -> None:
+def test_encoded_values_of_different_types_sort_in_a_fixed_order() -> None:
     values = [b"z", "a", "a\0", "a\0b", "aa", (), ("a",), ("a", 1), ("b",), -math.inf, -1e99]
     values += [-(2**99), -1, -0.5, 0, 0.5, 7, 7.0, 2.0**64, 2**64 + 1, 2**99, math.inf, math.nan]
     assert sorted(map(encode, reversed(values))) == list(map(encode, values))

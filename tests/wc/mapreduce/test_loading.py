@@ -25,7 +25,7 @@ from wc.mapreduce.loading.source import AppSource
         "arguments = {'n': '1'}\nfrom settings import N",
     ],
 )
-def test_module_level_code_sees_the_arguments(tmp_path, setup):
+def test_module_level_code_in_an_app_sees_arguments_from_the_command_line(tmp_path, setup):
     write(tmp_path, {"settings.py": "import counting\nN = int(counting.arguments['n'])"})
     source = f"{setup}\ndef map(place, line, n=arguments['n']): yield n, N\n{REDUCE}"
     try:
@@ -47,8 +47,10 @@ def test_module_level_code_sees_the_arguments(tmp_path, setup):
         ("map", "return key, (1, 2)"),
     ],
 )
-def test_returning_a_single_result_is_refused(tmp_path, function, body):
-    """The app is at fault rather than the record, so --skip-bad-records must not hide this."""
+def test_an_app_is_refused_if_it_returns_a_single_result_instead_of_yielding_it(
+    tmp_path, function, body
+):
+    """The mistake is in the app, not in a record, so --skip-bad-records must not hide it."""
     source = f"{MAP}{REDUCE}def {function}(key, value):\n    if not key: return []\n    {body}"
     message = run(tmp_path, source, "--skip-bad-records", "5", code=1)
     assert message.startswith(f"{tmp_path}/app.py, line 7: {function}() returned")
@@ -56,7 +58,7 @@ def test_returning_a_single_result_is_refused(tmp_path, function, body):
 
 
 @pytest.mark.parametrize("result", ["pairs", "iter(pairs)", "tuple(pairs)", "dict(pairs).items()"])
-def test_returning_a_collection_works(tmp_path, result):
+def test_map_and_reduce_may_return_a_collection_instead_of_yielding(tmp_path, result):
     source = (
         f"def map(place, line):\n    pairs = [('a', 1), ('b', 2)]\n    return {result}\n"
         "reduce = lambda key, values: [sum(values)]"
@@ -79,38 +81,38 @@ def test_an_app_that_defines_map_can_still_call_the_builtin_map(tmp_path):
         ("200", "404", "int(404 == int(A)), A", []),
     ],
 )
-def test_using_a_string_argument_as_a_bool_or_number_gets_a_warning(
+def test_a_job_warns_if_the_app_uses_a_string_argument_as_a_bool_or_number(
     tmp_path, default, value, use, warns
 ):
     source = f"arguments = dict(a={default})\nA = arguments['a']\n{MAP}"
     run(tmp_path, f"{source}def reduce(key, values): yield {use}", f"--arg=a={value}", warns=warns)
 
 
-def test_a_relative_path_to_an_undeclared_file_in_an_argument_gets_a_warning(tmp_path):
+def test_a_job_warns_if_an_argument_is_the_relative_path_of_an_undeclared_file(tmp_path):
     write(tmp_path, {"stop": "", "declared": ""})
     source = f"files = ['declared']\narguments = dict(a='', b='')\n{MAP}{REDUCE}"
     run(tmp_path, source, "--arg=a=stop", "--arg=b=declared", warns=[f"pass {tmp_path}/stop"])
 
 
 @pytest.mark.parametrize("module", ["random", "msgspec", "wc"])
-def test_a_local_module_that_is_hidden_by_one_of_our_imports_gets_a_warning(tmp_path, module):
+def test_a_job_warns_if_a_module_that_faultline_imports_shadows_a_local_module(tmp_path, module):
     write(tmp_path, {f"{module}.py": "", "json.py": "", "mine.py": f"import {module}"})
     run(tmp_path, f"import mine\n{MAP}{REDUCE}", warns=[f"instead of {tmp_path}/{module}.py"])
 
 
-def test_pinning_another_version_of_one_of_our_dependencies_gets_a_warning(tmp_path):
+def test_a_job_warns_if_the_app_pins_a_different_version_of_a_faultline_dependency(tmp_path):
     write(tmp_path, {"site/msgspec-0.1.dist-info/METADATA": "Name: msgspec\nVersion: 0.1\n"})
     source = f"pip = ['msgspec==0.1']\n{MAP}{REDUCE}"
     run(tmp_path, source, "--packages=site", warns=["instead of 0.1"])
 
 
-def test_an_ambiguous_path_in_an_argument_is_refused(tmp_path):
+def test_an_argument_is_refused_if_it_could_refer_to_two_different_files(tmp_path):
     write(tmp_path, {"stop": "mine", "src/stop": "default"})
     source = f"files = ['stop']\narguments = dict(stop='')\n{MAP}{REDUCE}"
     assert "absolute" in run(tmp_path, source, "--arg", "stop=stop", app="src/app.py", code=2)
 
 
-def test_yielding_a_two_letter_string_is_not_mistaken_for_a_pair(tmp_path):
+def test_a_two_letter_string_from_map_is_not_mistaken_for_a_key_value_pair(tmp_path):
     source = "def map(place, line): yield line\ndef reduce(key, values): yield from values"
     assert "yield key, value" in run(tmp_path, source, text="NY\n", code=1)
 
@@ -128,7 +130,7 @@ def test_the_hash_seed_and_unrelated_files_do_not_affect_a_job(tmp_path, engine)
     assert (tmp_path / "out/part-00000").read_text() == f"{hash_with_seed_zero('a')}\t1\n"
 
 
-def test_an_app_with_files_runs_in_a_copy_of_them(tmp_path):
+def test_an_app_that_declares_files_runs_in_a_copy_of_its_directory(tmp_path):
     """The copy has the files that the app declares, imports or mentions, but not the file `y`."""
     files = {"data/x": "", "lib/__init__.py": "def f(n):\n return 1 // int(n)", "stop": "", "y": ""}
     write(tmp_path / "src", files)
@@ -158,18 +160,18 @@ def map(place, line):
         ("pip = ['pytest', 'no-such-package']", "not installed: no-such-package."),
     ],
 )
-def test_invalid_declarations_are_refused(tmp_path, declaration, reason):
+def test_invalid_files_and_pip_declarations_are_refused(tmp_path, declaration, reason):
     write(tmp_path, {"statistics.py": ""})
     assert reason in run(tmp_path, f"{declaration}\n{MAP}{REDUCE}", code=1)
 
 
-def test_an_error_in_a_module_from_the_working_directory_names_that_module(tmp_path):
+def test_an_error_names_the_failing_module_if_it_was_imported_from_the_working_directory(tmp_path):
     write(tmp_path, {"parsing.py": "def map(place, line):\n    yield int(line), 1"})
     message = run(tmp_path, f"from parsing import map\n{REDUCE}", app="src/app.py", code=1)
     assert message.startswith(f"{tmp_path}/parsing.py, line 2: map() failed")
 
 
-def test_ordinary_variables_can_be_named_files_and_pip(tmp_path):
+def test_an_app_may_use_files_and_pip_as_ordinary_variable_names(tmp_path):
     source = f"files = ['left']\npip = 0.5\ndef map(place, line): yield files[0], pip\n{REDUCE}"
     assert run(tmp_path, source) == "left\t0.5\n"
 
@@ -181,8 +183,8 @@ def test_the_versions_and_extras_of_required_packages_are_checked(tmp_path, monk
     assert packages.missing(["Demo>=2", "demo<2", "demo[fast]"]) == ["demo<2", "demo[fast]"]
 
 
-def test_a_worker_that_lacks_an_undeclared_file_explains_how_to_declare_it(tmp_path):
-    """This app would otherwise run without its file, and silently give a different result."""
+def test_the_error_explains_how_to_declare_a_file_that_is_missing_on_a_worker(tmp_path):
+    """Without the error, this app would run without its file and give a different result."""
     text = "from pathlib import Path\nSTOP = (Path(__file__).parent / 'data' / 'stop').exists()\n"
     write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
     app = AppSource.read(f"{tmp_path}/app.py")

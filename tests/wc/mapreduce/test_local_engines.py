@@ -17,8 +17,8 @@ def test_an_exception_in_a_task_process_is_reported(tmp_path):
     assert "ValueError" in message
 
 
-def test_a_crash_is_noticed_even_if_a_fork_of_the_task_lives_on(tmp_path):
-    """The fork keeps the task's connection open, so the engine cannot wait for it to close."""
+def test_a_crashed_task_is_detected_even_if_its_forked_child_is_still_running(tmp_path):
+    """The child keeps the task's connection open, so the engine never sees it close."""
     convert = "os._exit(3) if os.fork() else time.sleep(3600)"
     assert "exit code 3" in run_app(tmp_path, convert, "a\n", "--engine=processes", code=1)
 
@@ -28,7 +28,7 @@ def test_empty_input_gives_empty_output(tmp_path):
 
 
 @pytest.mark.cluster
-def test_tasks_die_with_the_command(tmp_path):
+def test_task_processes_exit_if_the_mapreduce_command_is_killed(tmp_path):
     with BackgroundJob(tmp_path, "hang_once()", "a\n", "--engine=processes") as job:
         task = job.wait_for_task()
         job.process.kill()

@@ -43,7 +43,7 @@ def first(items):
         ("v = iter(v)\n for a in v: break\n yield sum(v)", "8"),
     ],
 )
-def test_each_pass_over_the_values_restarts_or_continues_as_expected(
+def test_reduce_can_use_its_values_as_either_a_collection_or_an_iterator(
     tmp_path, monkeypatch, batch, body, expected
 ):
     monkeypatch.setattr(values, "BATCH", batch)
@@ -60,12 +60,15 @@ def test_each_pass_over_the_values_restarts_or_continues_as_expected(
         ("next(v)\n yield sum(v) + sum(v)", "app.py, line 5"),
     ],
 )
-def test_an_ambiguous_second_pass_continues_the_first_with_a_warning(tmp_path, body, where):
+def test_a_job_warns_if_it_is_unclear_whether_a_second_loop_should_restart_the_values(
+    tmp_path, body, where
+):
+    """In that case, the second loop continues from where the first one stopped."""
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[where]) == "8\n"
 
 
-def test_values_that_do_not_fit_in_memory_can_be_read_twice(tmp_path, monkeypatch):
+def test_values_can_be_read_twice_even_if_they_do_not_fit_in_memory(tmp_path, monkeypatch):
     monkeypatch.setattr(values, "MEMORY_BYTES", 100_000)
     tracemalloc.start()
     try:

@@ -24,10 +24,10 @@ from tests.wc.mapreduce.workers import run_app
 from tests.wc.support.cluster import Port
 from wc.mapreduce.engines import spark_driver
 
-#: Spark is too large for the test environment, so scripts/test installs it in this directory.
+#: The directory where scripts/test installs Spark, which is too large for the test environment.
 SPARK = os.environ.get("FAULTLINE_SPARK", "")
 VARIABLES = {
-    # The -XX options make short-lived Java processes cheaper.
+    # The -XX options reduce the CPU time that short-lived Java processes use.
     "JDK_JAVA_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+IgnoreUnrecognizedVMOptions"
     " -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
     " -Dspark.ui.enabled=false -Dspark.master.rest.enabled=false",
@@ -137,7 +137,7 @@ def test_a_job_on_a_cluster_survives_a_killed_python_worker(java: Java, tmp_path
     poll(lambda: not workers.has_app_files(java.home))
 
 
-def test_an_address_without_a_port_is_reported(tmp_path: Path) -> None:
+def test_a_spark_address_is_rejected_if_it_has_no_port(tmp_path: Path) -> None:
     options = ("--engine=spark", "--address=spark://127.0.0.1")
     assert "spark://HOST:PORT" in run_app(tmp_path, "word", "a\n", *options, code=2)
 

@@ -75,7 +75,7 @@ def test_sorted_runs_can_be_written_and_read_back(
     assert found == [sorted(part) for part in parts]
 
 
-def test_many_runs_are_merged_in_several_passes(
+def test_sorted_runs_are_merged_correctly_if_there_are_too_many_for_one_pass(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runs, "MAX_RUNS", 3)
@@ -89,7 +89,7 @@ def test_many_runs_are_merged_in_several_passes(
     assert merged == expected
 
 
-def test_a_corrupt_or_truncated_run_never_yields_wrong_pairs(tmp_path: Path) -> None:
+def test_a_corrupt_or_truncated_sorted_run_never_yields_wrong_pairs(tmp_path: Path) -> None:
     path = tmp_path / "run"
     file = BytesIO()
     runs.write(file, [[(b"key", b"value")], [(b"more", b"")]])
@@ -106,8 +106,8 @@ def test_a_corrupt_or_truncated_run_never_yields_wrong_pairs(tmp_path: Path) -> 
         assert set(found) < {(b"key", b"value"), (b"more", b"")}
 
 
-def test_only_map_tasks_with_lost_or_corrupt_output_are_rerun(tmp_path: Path) -> None:
-    """This must work even if the app's reduce function catches every exception."""
+def test_a_map_task_is_rerun_only_if_its_output_is_lost_or_corrupt(tmp_path: Path) -> None:
+    """The damage must be detected even if the app's reduce function catches every exception."""
     (tmp_path / "text").write_text("a b\nb c\nc d\nd a\n")
     source = """
 def map(place, line):
@@ -160,13 +160,13 @@ def test_tildes_and_braces_in_paths_are_expanded(
     assert lines(home / "out") == [b"a\t1\n", b"b\t1\n"]
 
 
-def test_a_compressed_file_is_one_chunk(tmp_path: Path) -> None:
+def test_the_chunk_reader_reads_a_compressed_file(tmp_path: Path) -> None:
     (tmp_path / "text").write_bytes(gzip.compress("\ufeffa b\na\n".encode()))
     run("wordcount", tmp_path / "text", tmp_path / "out", "--reader", "chunk")
     assert lines(tmp_path / "out") == [b"a\t2\n", b"b\t1\n"]
 
 
-def test_a_repeated_task_detects_a_nondeterministic_app(tmp_path: Path) -> None:
+def test_rerunning_a_map_task_detects_a_nondeterministic_app(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("a\n")
     source = "import time\ndef map(p, line): yield line, time.monotonic_ns()\nreduce = map"
     (split,) = (
@@ -196,7 +196,7 @@ def test_tasks_recover_from_a_power_cut(tmp_path: Path, monkeypatch: pytest.Monk
     for name in ("0", "notes/0"):
         (job.folder / name).write_bytes(b"")
     assert job.notes() == {}
-    # The second attempt replaces them, and does not report the app as nondeterministic.
+    # A second attempt replaces the empty files, and does not report the app as nondeterministic.
     job.map("0")
     assert [(one["same"], one["again"]) for one in job.notes()["0"]] == [(True, True)]
     # A reduce task syncs the output directory before it finishes.
@@ -205,7 +205,7 @@ def test_tasks_recover_from_a_power_cut(tmp_path: Path, monkeypatch: pytest.Monk
     assert (job.output / "part-00000").read_text() == "a\t1\n"
 
 
-def test_map_output_that_does_not_fit_in_memory_is_spilled(
+def test_results_are_correct_if_map_output_is_spilled_to_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(map_output, "MAX_BYTES", 1000)
@@ -215,7 +215,7 @@ def test_map_output_that_does_not_fit_in_memory_is_spilled(
     assert [line.decode() for line in lines(tmp_path / "sorted")] == ["w\t95\n"]
     run("sort", tmp_path / "words", tmp_path / "lines")
     assert b"".join(lines(tmp_path / "lines")).decode().split() == sorted(words)
-    # This combiner drops every value, and would fail if it were called again with none.
+    # This combiner drops every value. It would fail if it were called again with no values.
     (tmp_path / "app.py").write_text(
         "def map(p, line): yield line, 'x' * 600\nreduce = map\n"
         "def combine(key, values): return [] if next(values) else 0"
@@ -224,7 +224,9 @@ def test_map_output_that_does_not_fit_in_memory_is_spilled(
     assert main([*given, "--output", f"{tmp_path}/none"]) == 0
 
 
-def test_small_files_share_map_tasks_alongside_a_compressed_file(tmp_path: Path) -> None:
+def test_small_files_share_map_tasks_even_if_the_input_includes_a_compressed_file(
+    tmp_path: Path,
+) -> None:
     for number in range(100):
         (tmp_path / f"{number:03}.txt").write_text(f"n{number % 3} all\n")
     (tmp_path / "more.txt").write_bytes(gzip.compress(b"all\n" * 50))
@@ -234,7 +236,7 @@ def test_small_files_share_map_tasks_alongside_a_compressed_file(tmp_path: Path)
     assert (found[b"all\n"], found[b"n0 all\n"], found.total()) == (50, 34, 150)
 
 
-def test_a_bad_record_is_reported_with_its_position_or_skipped(
+def test_a_bad_record_fails_the_job_unless_skipping_is_enabled(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "app.py").write_text(
@@ -327,7 +329,7 @@ def test_unusual_but_valid_apps_run(tmp_path: Path, source: str) -> None:
 
 
 @pytest.mark.parametrize("combine", ["", "\ncombine = sum"])
-def test_a_skipped_record_leaves_no_pairs(tmp_path: Path, combine: str) -> None:
+def test_all_pairs_from_a_skipped_record_are_discarded(tmp_path: Path, combine: str) -> None:
     """The record `b` yields a valid pair before it yields an invalid one."""
     (tmp_path / "app.py").write_text(
         "def map(place, line):\n    yield line, 1\n    yield line, None if line == 'b' else 2\n"
@@ -340,7 +342,7 @@ def test_a_skipped_record_leaves_no_pairs(tmp_path: Path, combine: str) -> None:
 
 
 def test_printing_in_an_app_does_not_corrupt_the_json_result(tmp_path: Path) -> None:
-    """This also checks that --folder can be on a different file system from the output."""
+    """The job uses a --folder on a different file system from its output, which must also work."""
     (tmp_path / "app.py").write_text(
         "import os\nprint('one')\ndef map(place, line): yield line, os.system('echo two')\n"
         "def reduce(line, codes): yield from codes"
@@ -386,7 +388,7 @@ def test_an_existing_or_unwritable_output_is_rejected(tmp_path: Path) -> None:
     assert "/proc/no: No such file" in answer["error"]["message"]
 
 
-def test_another_jobs_folder_is_not_deleted_if_it_has_the_same_pid(tmp_path: Path) -> None:
+def test_a_job_does_not_delete_the_folder_of_another_job_with_the_same_pid(tmp_path: Path) -> None:
     """Jobs in different containers can share a process ID and an output directory."""
     theirs = tmp_path / f".out.{os.getpid()}" / "notes"
     theirs.mkdir(parents=True)
@@ -394,7 +396,9 @@ def test_another_jobs_folder_is_not_deleted_if_it_has_the_same_pid(tmp_path: Pat
     assert theirs.exists()
 
 
-def test_keep_writes_intermediate_files_with_the_names_from_the_mit_lab(tmp_path: Path) -> None:
+def test_the_keep_option_names_intermediate_files_as_the_mit_mapreduce_lab_does(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "text").write_text("b a\nb\n")
     options = ("--maps", "2", "--reduces", "2", "--keep", f"{tmp_path}/kept")
     run("wordcount", tmp_path / "text", tmp_path / "out", *options)
@@ -419,8 +423,8 @@ print(sum(1 for _ in runs.merge(made, folder)))
 """
 
 
-def test_many_runs_of_tiny_pairs_need_little_memory(tmp_path: Path) -> None:
-    """Sorting a large text produces millions of these pairs, one for each empty line."""
+def test_merging_many_sorted_runs_of_tiny_pairs_needs_little_memory(tmp_path: Path) -> None:
+    """Sorting a large text can produce millions of tiny pairs, one for each empty line."""
     pairs = [(encode(""), encode(()))] * 12_000
     for number in range(190):
         with (tmp_path / str(number)).open("wb") as file:
@@ -442,7 +446,7 @@ def test_a_pickled_job_does_not_depend_on_the_version_of_python(tmp_path: Path) 
     assert Unpickler(BytesIO(pickle.dumps(job))).load() == job
 
 
-def test_skipping_every_record_is_an_error(tmp_path: Path) -> None:
+def test_a_job_fails_if_it_skips_most_records_and_has_no_output(tmp_path: Path) -> None:
     source = f"def map(place, line):\n    if place[1] and int(line): yield 1, 1\n{project.REDUCE}"
     message = project.run(tmp_path, source, "--skip-bad-records=9", text="header\na\nb\n", code=1)
     assert "skipped 2 records" in message
@@ -467,13 +471,13 @@ def test_invalid_bytes_can_be_skipped_or_replaced(
     assert found == "a\ufffd\t1\nb\t1\né\t1\n\ufffd\t1\n"
 
 
-def test_a_skipped_line_keeps_its_number(tmp_path: Path) -> None:
+def test_skipping_a_line_does_not_change_the_numbers_of_later_lines(tmp_path: Path) -> None:
     source = f"def map(place, line): yield line, place[1]\n{project.REDUCE}"
     options = ("--reader=numbered-lines", "--skip-bad-records=1")
     assert project.run(tmp_path, source, *options, text=b"a\n\xff\nb\n") == "a\t1\nb\t3\n"
 
 
-def test_options_without_an_effect_are_reported(tmp_path: Path) -> None:
+def test_an_option_that_has_no_effect_causes_an_error_or_a_warning(tmp_path: Path) -> None:
     source = project.MAP + project.REDUCE
     assert "--engine sequential" in project.run(tmp_path, source, "--address=local[2]", code=2)
     project.run(tmp_path, source, "--maps=4", text=gzip.compress(b"a\n"), warns=["--maps 4"])

@@ -35,7 +35,7 @@ def test_ints_and_floats_are_grouped_and_sorted_by_value(tmp_path, monkeypatch, 
     assert sorted(found.splitlines()) == sorted(expected)
 
 
-def test_equal_numbers_in_tuples_are_one_key(tmp_path):
+def test_tuple_keys_are_grouped_together_if_their_numbers_are_equal(tmp_path):
     source = f"def map(place, line): yield ('n', eval(line)), 1\n{REDUCE}combine = sum"
     found = run(tmp_path, source, text="10\n4\n4.0\n-0.0\n0.0\n2.5\n")
     assert found == "n\t0.0\t2\nn\t2.5\t1\nn\t4.0\t2\nn\t10\t1\n"
@@ -43,19 +43,19 @@ def test_equal_numbers_in_tuples_are_one_key(tmp_path):
 
 @given(st.lists(st.text("\\\t\n\r\0\ufeffnx0é") | st.binary(), min_size=1))
 @example(["C:\new", "C:\\new", "a\tb", b"\xff"])
-def test_escapes_can_be_reversed(items):
+def test_parsing_an_escaped_row_returns_the_original_fields(items):
     text = rows.line(items[0], tuple(items[1:])).decode().removesuffix("\n")
     assert not set(text) & set("\n\r\0\ufeff")
     found = [field.encode("utf-8", "surrogateescape") for field in rows.parse(text)]
     assert found == [item if isinstance(item, bytes) else item.encode() for item in items]
 
 
-def test_unescaped_fields_do_not_break_lines():
+def test_a_row_stays_on_one_line_even_if_escaping_is_disabled():
     assert rows.raw_line("a\tb\n", ("c\td", 1)) == rb"a\tb\n" + b"\tc\td\t1\n"
     assert rows.raw_line(r"a\tb", 1) == rb"a\tb" + b"\t1\n"
 
 
-def test_one_jobs_output_is_the_next_jobs_input(tmp_path):
+def test_the_output_of_one_job_can_be_used_as_the_input_of_another(tmp_path):
     """The first output has special characters in its fields and name, and some empty parts."""
     pairs = [["C:\new", "a\tb"], ["C:\\new", "end\r"], ["\ufeff", ""]]
     first = f"{FROM_JSON}def reduce(key, values): yield tuple(values)"
@@ -86,22 +86,22 @@ def test_a_truncated_output_is_rejected_as_input(tmp_path, source):
 FIELDS = f"reader = 'fields'\ndef map(place, row): yield len(row[0]), 1\n{REDUCE}"
 
 
-def test_the_fields_reader_leaves_unescaped_output_alone(tmp_path):
+def test_the_fields_reader_keeps_backslashes_if_the_previous_job_disabled_escaping(tmp_path):
     run(tmp_path, f"escape = False\n{MAP}{REDUCE}", text=r"C:\new\dir", output="first")
     assert run(tmp_path, FIELDS, input="first", warns=[]) == "10\t1\n"
 
 
-def test_a_newline_in_unescaped_output_is_reported(tmp_path):
+def test_a_job_warns_if_a_field_contains_a_newline_and_escaping_is_disabled(tmp_path):
     run(tmp_path, f"escape = False\nreader = 'file'\n{MAP}{REDUCE}", warns=["cannot be read back"])
 
 
 @pytest.mark.parametrize(("key", "warns"), [("a-b", []), (r"a\nb", ["backslashes in"])])
-def test_older_output_is_still_readable(tmp_path, key, warns):
+def test_the_fields_reader_accepts_output_from_older_versions(tmp_path, key, warns):
     write(tmp_path, {"old/_SUCCESS": "", "old/part-00000": f"{key}\t1\n"})
     assert run(tmp_path, FIELDS, input="old", warns=warns) == "3\t1\n"
 
 
-def test_named_tuples_keep_their_class(tmp_path):
+def test_named_tuples_keep_their_class_from_map_to_reduce(tmp_path):
     source = """
 import collections, typing
 Place = collections.namedtuple("OtherName", "city")
@@ -130,6 +130,6 @@ def reduce(place, rows):
         ("yield key[0].upper(), key[1]", []),
     ],
 )
-def test_a_reduce_function_that_yields_its_key_is_reported(tmp_path, body, warns):
+def test_a_job_warns_if_reduce_yields_its_own_key(tmp_path, body, warns):
     source = f"def map(place, line): yield (line, 1), (line, 1, 2)\ndef reduce(key, values): {body}"
     run(tmp_path, source, "--reduces=3", text="a\nb\n", warns=warns)

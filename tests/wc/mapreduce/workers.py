@@ -16,7 +16,7 @@ from tests.netns import CHECKOUT, poll
 from tests.wc.mapreduce import project
 from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
 
-#: Counts words, and describes the process that it runs in. helper.py converts each word.
+#: An app that counts words and describes its own process. It converts each word with helper.py.
 APP = """\
 import os, sys
 import helper
@@ -26,7 +26,7 @@ def map(place, line):
 def reduce(word, counts):
     yield sum(counts), hash("a"), sys.prefix, int(__file__.startswith(os.environ["WORKER_HOME"]))
 """
-#: Functions for `convert` to call. The first call to either of them creates the file `task-pid`.
+#: The template for helper.py. The first call to is_first_call() saves the PID in `task-pid`.
 HELPER = """\
 import os, signal, time
 
@@ -77,7 +77,7 @@ def run_app(directory: Path, convert: str, text: str, *options: str, code: int =
 
 
 def expected_output(counts: dict[str, int], worker_venv: Path) -> str:
-    """Return the output of tasks that use hash seed 0, and the worker's Python and app files."""
+    """Return APP's output if it runs with hash seed 0, in the worker's venv and home directory."""
     process = f"{hash_with_seed_zero('a')}\t{worker_venv}\t1"
     return "".join(f"{word}!\t{count}\t{process}\n" for word, count in counts.items())
 

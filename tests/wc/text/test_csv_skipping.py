@@ -62,7 +62,9 @@ def test_a_title_is_not_mistaken_for_the_header(title: str, header: str) -> None
         ("Note\n" * (MOST_TITLES + 1) + TABLE, "up to 20 title rows"),
     ],
 )
-def test_an_uncertain_header_is_rejected(text: str, message: str) -> None:
+def test_a_csv_file_is_rejected_if_its_header_cannot_be_identified_with_certainty(
+    text: str, message: str
+) -> None:
     with pytest.raises(BadRecord, match=message):
         words(text)
 
@@ -78,7 +80,7 @@ def test_an_uncertain_header_is_rejected(text: str, message: str) -> None:
         ('id,text\n1,"\n,\n"\n2, \n', ["\n,\n", "", ""]),
     ],
 )
-def test_records_that_resemble_titles_or_empty_rows_are_counted(
+def test_a_record_is_counted_even_if_it_resembles_a_title_or_an_empty_row(
     text: str, expected: list[str]
 ) -> None:
     assert words(text) == expected
@@ -98,7 +100,7 @@ def test_records_that_resemble_titles_or_empty_rows_are_counted(
     ],
 )
 @pytest.mark.parametrize(("separator", "ending"), [(",", "\n"), (";", "\r\n")])
-def test_a_record_may_contain_the_name_of_the_column(
+def test_a_record_is_not_mistaken_for_the_header_if_it_contains_the_column_name(
     table: str, expected: str, separator: str, ending: str
 ) -> None:
     text = table.replace(",", separator).replace("\n", ending)
@@ -118,7 +120,7 @@ def test_a_record_may_contain_the_name_of_the_column(
         "user,text\nann,a b\n",
     ],
 )
-def test_a_title_that_could_be_the_header_is_detected(table: str) -> None:
+def test_a_second_possible_header_is_detected_if_the_first_might_be_a_title(table: str) -> None:
     text = f"Export,text,all\n{table}"
     rival = find_rival(text, read_header([text.encode()])[0], "text")
     assert rival
@@ -132,11 +134,11 @@ def test_an_exact_column_name_resolves_an_ambiguous_header() -> None:
     assert words(text, "Text") == ["hi"]
 
 
-def test_any_column_can_be_chosen() -> None:
+def test_the_column_option_selects_which_column_is_counted() -> None:
     assert words("Report\n" + TABLE, "User") == ["ann"]
 
 
-def test_older_jobs_skip_nothing() -> None:
+def test_version_3_of_the_csv_tokenizer_does_not_skip_titles_or_empty_rows() -> None:
     assert words(TABLE + ",,\n", rules=3) == ["a", "b", "nan"]
     with pytest.raises(BadRecord, match="no column named 'text'"):
         words("Report\n" + TABLE, rules=3)

@@ -69,12 +69,12 @@ def test_a_word_belongs_to_the_split_in_which_it_starts(text, size):
 
 
 @given(strategies.nasty_bytes)
-def test_boundary_never_decreases(data):
+def test_a_later_offset_never_gives_an_earlier_boundary(data):
     found = [boundary(data, x) for x in range(-1, len(data) + 2)]
     assert found == sorted(found)
 
 
-def test_a_multibyte_space_is_found_across_a_block_boundary():
+def test_a_multibyte_space_is_found_even_if_it_spans_two_blocks():
     for shift in range(-4, 5):
         data = b"x" * (split_boundaries.BLOCK_BYTES + shift) + "\u3000y".encode()
         end = split_boundaries.BLOCK_BYTES + shift
@@ -87,7 +87,7 @@ def test_a_word_that_spans_several_splits_belongs_to_the_first():
 
 
 def test_the_search_for_a_boundary_reports_its_position_after_each_block():
-    """This lets a reader stop early instead of scanning to the end of a very long word."""
+    """A reader uses these positions to stop early, instead of scanning all of a very long word."""
     data = b"x" * 1_000_000
     places = list(split_boundaries.find_boundary(reader(data), len(data), 7))
     assert places == sorted(set(places))

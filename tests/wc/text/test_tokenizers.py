@@ -90,7 +90,7 @@ def test_every_code_point_is_classified_by_its_unicode_category():
         ("\ufeffThe end.\ufeffThe \ufeff mill", "the end the mill", "The end. The mill"),
     ],
 )
-def test_newer_versions_handle_combining_marks_and_byte_order_marks(
+def test_newer_tokenizer_versions_handle_combining_marks_and_byte_order_marks(
     text: str, letters: str, whitespace: str | None, size: int
 ) -> None:
     for rules in (2, 3):
@@ -137,14 +137,14 @@ def test_a_field_with_many_escaped_quotes_is_parsed_in_linear_time():
     assert tweets(f'text\n"{field}"\n', 1000) == ['a"' * 300_000]
 
 
-def test_complete_csv_records_are_returned_without_waiting_for_the_next():
+def test_the_csv_tokenizer_returns_the_words_of_a_record_as_soon_as_it_is_complete():
     state = tokenizer("tweets-csv").start()
     state.feed("text\n")
     assert [len(state.feed("b c\n" * 10 + '"b"')) for _ in range(5)] == [20] * 5
 
 
 @given(csv_truth.rows, strategies.piece_sizes)
-def test_well_formed_csv_is_read_like_pandas(rows, size):
+def test_the_csv_tokenizer_agrees_with_pandas_on_well_formed_csv(rows, size):
     file = io.StringIO()
     writer = csv.writer(file, lineterminator="\n")
     writer.writerows([["id", "text", "n"], *rows])
@@ -159,9 +159,9 @@ def test_well_formed_csv_is_read_like_pandas(rows, size):
 @example("text,id\n", "\t", 1)
 @example("text,id\n", " \t\n\n \r\n", 2)
 @example("id,text,n\n", "1\n2,\n,x y", 3)
-@example("id,text\n", '\r,,"', 1000)  # too many fields, if the quote is misread
+@example("id,text\n", '\r,,"', 1000)  # misreading the quote would give too many fields
 @example("text\n", '"a""\n""\n"\n"', 3)
-def test_malformed_csv_is_read_like_pandas(header, text, size):
+def test_the_csv_tokenizer_agrees_with_pandas_on_malformed_csv(header, text, size):
     data = header + text
     assert tweets(data, size) == csv_truth.words(data.encode())
 
@@ -202,7 +202,7 @@ def test_common_csv_dialects_give_the_same_words(lines, line_end, size):
 
 
 @pytest.mark.parametrize("size", [1, 65536])
-def test_missing_values_are_the_same_as_in_pandas(size):
+def test_the_csv_tokenizer_recognizes_the_same_missing_values_as_pandas(size):
     data = csv_truth.missing_or_not
     assert tweets(data, size) == csv_truth.words(data.encode())
 
@@ -231,12 +231,12 @@ def test_csv_errors_give_the_line_and_the_reason(data, message, size):
 
 
 def test_the_original_csv_tokenizer_is_unchanged():
-    """Old and new workers can share a job, so it must still treat CR as ordinary text."""
+    """Old and new workers can share a job, so this tokenizer must keep treating CR as text."""
     assert words("tweets-csv", "id,text,n\r\n1,a b,x\r\n\r\n2,c\r\n", 1) == ["a", "b", "nan", "c\r"]
     with pytest.raises(BadRecord, match=r"no column named 'text'.* \['id;text'\]"):
         words("tweets-csv", "id;text\n1;a\n", 9)
 
 
-def test_a_text_column_of_numbers_is_not_converted():
-    """pandas would turn these into 1.5 and 7.0."""
+def test_numbers_in_the_text_column_are_kept_as_written():
+    """By default, pandas converts 1.50 and 007 to 1.5 and 7.0."""
     assert tweets("text\n1.50\n007\n", 4) == ["1.50", "007"]

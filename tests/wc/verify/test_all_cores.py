@@ -1,4 +1,4 @@
-"""Recounting in several processes gives the same counts as one, and reports any failure."""
+"""Recounting in several processes gives the same counts as in one, and reports any failure."""
 
 import gzip
 import os
@@ -26,8 +26,8 @@ def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
     return all_cores.count(files, tokenizer, "strict", folder, progress)
 
 
-def test_plain_and_compressed_files_are_counted_with_progress(tmp_path):
-    """A helper needs several lines of output to report 7,000 distinct words."""
+def test_a_parallel_recount_counts_plain_and_compressed_files_exactly(tmp_path):
+    """With 7,000 distinct words, a helper process must send its counts in several lines."""
     text = " ".join(f"\xe9{number % 7000}" for number in range(20_000))
     contents = [text.encode(), gzip.compress(text.encode()), b"", b'"\\ \0']
     progress = []
@@ -44,14 +44,14 @@ def test_csv_files_are_not_split_between_processes(tmp_path):
 
 
 @pytest.mark.parametrize("bad", range(3))
-def test_an_invalid_file_is_named_whichever_process_reads_it(tmp_path, bad):
+def test_the_error_names_the_invalid_file_no_matter_which_process_reads_it(tmp_path, bad):
     contents = [b"a" * 99 + (b"\xff" if number == bad else b"a") for number in range(3)]
     with pytest.raises(ValueError, match="can't decode byte 0xff") as caught:
         count(tmp_path, contents)
     assert f"{bad}.txt" in all_cores.reason(caught.value)
 
 
-def test_a_killed_helper_is_an_error(tmp_path):
+def test_a_recount_fails_if_a_helper_process_is_killed(tmp_path):
     """The helpers block on a named pipe, so they cannot finish before they are killed."""
     (tmp_path / "text").write_bytes(b"a")
     os.mkfifo(tmp_path / "pipe")

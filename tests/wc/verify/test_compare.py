@@ -27,7 +27,7 @@ def counted(tmp_path_factory):
             cluster.submit(name, f"{folder}/*.txt", publish=publish)
             cluster.wait(name)
         for process in cluster.processes:
-            process.kill()  # so that no driver repairs the damage that the tests do
+            process.kill()  # a running driver would repair the data that the tests corrupt
         yield cluster
 
 
@@ -40,7 +40,7 @@ def test_one_host_can_recount_the_files_of_all_hosts(counted, tmp_path):
 
 
 def test_recounting_from_an_outdated_manifest_is_refused(counted, tmp_path):
-    # Tell h1 about a newer revision of h2's file list than the copy that it has.
+    # Make h1's copy of h2's manifest outdated, by telling h1 that a newer revision exists.
     ResultStore(counted.client("h1"), "old").seal("h2", 1, 1, 0)
     options = ("--job", "old", "--out", str(tmp_path / "table"), "--sum", "h1", "h2")
     with pytest.raises(AssertionError, match="h2's manifest is out of date"):
@@ -51,7 +51,7 @@ def test_recounting_from_an_outdated_manifest_is_refused(counted, tmp_path):
 @pytest.mark.parametrize(
     "change", [{}, {"a": 5}, {"c": 3}, {"\xe9": 0}, {"new": 1}, {"\xe9": 0, "new": 1}]
 )
-def test_compare_finds_the_same_differences_in_a_table_as_in_a_json_object(
+def test_compare_accepts_the_expected_counts_as_either_a_table_or_a_json_object(
     counted, tmp_path, monkeypatch, job, change
 ):
     monkeypatch.setattr(word_table, "LINE_WORDS", 2)
@@ -65,7 +65,7 @@ def test_compare_finds_the_same_differences_in_a_table_as_in_a_json_object(
     assert merged == [[word, change[word], WORDS[word]] for word in sorted(change)]
 
 
-def test_publishing_the_wrong_one_of_two_tied_words_is_detected(counted, tmp_path):
+def test_compare_detects_a_publication_that_breaks_a_tie_incorrectly(counted, tmp_path):
     """The words c and d have the same count, but only d belongs in the top three."""
     store = ResultStore(counted.client("h3"), "top")
     swap = counted.client("h3").pipeline()

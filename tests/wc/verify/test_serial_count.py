@@ -33,7 +33,7 @@ def test_the_recount_shares_no_code_with_the_workers():
         assert "wc" not in " ".join(imported)
 
 
-def test_regex_whitespace_is_the_same_as_str_split_whitespace():
+def test_the_re_module_and_str_split_agree_on_which_characters_are_whitespace():
     text = "".join(map(chr, range(0x110000)))
     assert re.findall(r"\S+", text) == text.split()
 
@@ -93,7 +93,9 @@ def test_words_that_cross_chunk_boundaries_are_counted_whole(tmp_path, space):
 )
 @example(b"\xef\xbb\xbfa \xef\xbb\xbfb \x1f\x8b \xe2\x82 ", 1, "whitespace", True)
 @example(gzip.compress(b"a b c", mtime=0x20202020), 1, "whitespace", False)
-def test_the_parts_of_a_file_add_up_to_the_whole_file(tmp_path, data, size, tokenizer, marked):
+def test_counting_a_file_in_parts_gives_the_same_result_as_counting_it_whole(
+    tmp_path, data, size, tokenizer, marked
+):
     path = tmp_path / "input"
     path.write_bytes(data)
     parts = serial_count.cut(serial_count.Part(str(path), marked), tokenizer, size)
@@ -111,7 +113,7 @@ def tweets(path, data):
 
 @on_disk
 @given(csv_truth.headers, csv_truth.raw)
-def test_malformed_csv_is_read_like_pandas(tmp_path, header, text):
+def test_the_recount_agrees_with_pandas_on_malformed_csv(tmp_path, header, text):
     data = (header + text).encode()
     expected = csv_truth.words(data)
     counts = tweets(tmp_path / "input", data)
@@ -120,7 +122,7 @@ def test_malformed_csv_is_read_like_pandas(tmp_path, header, text):
 
 @on_disk
 @given(csv_truth.other_headers, csv_truth.raw)
-def test_other_csv_dialects_agree_with_the_kernel(tmp_path, header, text):
+def test_the_recount_agrees_with_the_kernel_on_nonstandard_csv_dialects(tmp_path, header, text):
     """pandas cannot detect these dialects, so the kernel is the only available reference."""
     data = (header + text).encode()
     with suppress(ValueError):
@@ -130,7 +132,7 @@ def test_other_csv_dialects_agree_with_the_kernel(tmp_path, header, text):
 
 @on_disk
 @given(csv_truth.rows)
-def test_well_formed_csv_is_read_like_pandas(tmp_path, rows):
+def test_the_recount_agrees_with_pandas_on_well_formed_csv(tmp_path, rows):
     file = io.StringIO()
     csv.writer(file, lineterminator="\n").writerows([["id", "text", "n"], *rows])
     data = file.getvalue().encode()
@@ -139,12 +141,12 @@ def test_well_formed_csv_is_read_like_pandas(tmp_path, rows):
     assert counts == (None if expected is None else Counter(expected))
 
 
-def test_missing_values_are_the_same_as_in_pandas(tmp_path):
+def test_the_recount_recognizes_the_same_missing_values_as_pandas(tmp_path):
     data = csv_truth.missing_or_not.encode()
     assert tweets(tmp_path / "input", data) == Counter(csv_truth.words(data))
 
 
-def test_bad_bytes_are_refused_and_the_file_is_named(tmp_path):
+def test_the_error_names_the_file_that_contains_invalid_utf8(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"a \xff")
     with pytest.raises(UnicodeDecodeError) as caught:
@@ -157,7 +159,7 @@ def test_an_unknown_tokenizer_is_rejected(tmp_path):
         serial_count.count_file(str(tmp_path), "x")
 
 
-def test_several_files_are_counted_with_progress_in_bytes_on_disk(tmp_path):
+def test_the_recount_measures_the_progress_of_a_compressed_file_by_its_compressed_size(tmp_path):
     plain, zipped = tmp_path / "plain", tmp_path / "zipped"
     plain.write_bytes(b"a b\n" * 1_000_000)
     zipped.write_bytes(gzip.compress(b"b c\n" * 10) + gzip.compress(b"d"))
@@ -171,7 +173,7 @@ def test_several_files_are_counted_with_progress_in_bytes_on_disk(tmp_path):
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 @pytest.mark.parametrize("codec", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", ""])
-def test_a_byte_order_mark_takes_precedence_over_the_encoding(tmp_path, codec, pack):
+def test_a_byte_order_mark_overrides_the_specified_encoding(tmp_path, codec, pack):
     path = tmp_path / "input"
     path.write_bytes(pack("\ufeff€ é €".encode(codec) if codec else "€ é €".encode("cp1252")))
     whole = file_text.Part(str(path), bool(codec) and pack is bytes, encoding="cp1252")
@@ -180,14 +182,14 @@ def test_a_byte_order_mark_takes_precedence_over_the_encoding(tmp_path, codec, p
 
 
 def test_a_zstd_file_with_a_2_gib_window_is_read(tmp_path):
-    """`zstd --long=31` declares such a window. This frame has a single uncompressed block."""
+    """`zstd --long=31` declares a 2 GiB window. The test file has a single uncompressed block."""
     path = tmp_path / "input"
     path.write_bytes(b"\x28\xb5\x2f\xfd\x00\xa8\x29\x00\x00a b a")
     assert serial_count.count_file(str(path)) == {"a": 2, "b": 1}
 
 
 @pytest.mark.parametrize("module", [bz2, lzma, file_text.zstd])
-def test_a_stream_that_expands_to_several_chunks_is_read_completely(tmp_path, module):
+def test_a_compressed_file_is_read_completely_if_it_expands_to_several_chunks(tmp_path, module):
     path = tmp_path / "input"
     path.write_bytes(module.compress(b"a " * 2 * file_text.CHUNK) * 2)
     assert serial_count.count_file(str(path)) == {"a": 4 * file_text.CHUNK}

@@ -25,7 +25,7 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.mark.parametrize("content", ["é", "é".encode()])
-def test_the_content_is_synced_before_the_rename_and_the_folder_after(
+def test_a_write_syncs_the_file_then_renames_it_and_then_syncs_the_folder(
     tmp_path: Path, synced: list[str], content: str | bytes
 ) -> None:
     atomic_file.write(tmp_path / "a.json", content)
@@ -71,7 +71,7 @@ def test_preparing_a_job_syncs_its_folder_first_and_its_specification_last(
     ]
 
 
-def test_activating_and_finishing_a_job_are_synced_to_disk(
+def test_a_job_is_synced_to_disk_when_it_is_activated_and_when_it_finishes(
     tmp_path: Path, synced: list[str]
 ) -> None:
     folder = JobFolder(tmp_path / "job")

@@ -20,7 +20,7 @@ def test_no_rows_are_appended_if_the_disk_fills_up_partway(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("damaged", [b"[2", b"\0" * 8], ids=["truncated", "zeros"])
-def test_a_row_that_was_damaged_by_a_power_cut_is_skipped(tmp_path: Path, damaged: bytes) -> None:
+def test_a_row_is_skipped_if_a_power_cut_damaged_it(tmp_path: Path, damaged: bytes) -> None:
     path = tmp_path / "rows"
     path.write_bytes(b"[1]\n" + damaged)
     json_lines.append(path, [[3]])

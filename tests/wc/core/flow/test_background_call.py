@@ -17,7 +17,7 @@ def background() -> Iterator[BackgroundCall]:
     call.close()
 
 
-def test_a_call_runs_in_the_background_and_the_next_call_waits_for_it(
+def test_background_calls_run_one_at_a_time(
     background: BackgroundCall,
 ) -> None:
     may_end, done = threading.Event(), []
@@ -35,7 +35,7 @@ def test_a_call_runs_in_the_background_and_the_next_call_waits_for_it(
     assert done == ["first", "second"]
 
 
-def test_an_exception_from_a_call_is_raised_in_the_caller_only_once(
+def test_wait_raises_the_exception_from_a_background_call_only_once(
     background: BackgroundCall,
 ) -> None:
     def fail() -> None:

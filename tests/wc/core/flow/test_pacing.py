@@ -16,7 +16,7 @@ def _no_timeout_scale(monkeypatch):
 
 
 def clock(durations):
-    """Return a clock on which successive pairs of readings are these durations apart."""
+    """Return a fake clock that makes each timed operation take the next of ``durations``."""
     return chain.from_iterable((0.0, seconds) for seconds in durations).__next__
 
 
@@ -29,10 +29,10 @@ def clock(durations):
         pytest.param([400] * 9, 8, id="capped"),
     ],
 )
-def test_intervals_and_timeouts_follow_the_speed_of_the_host(milliseconds, factor, monkeypatch):
+def test_poll_intervals_and_timeouts_are_longer_on_a_slow_host(milliseconds, factor, monkeypatch):
     thread_time = clock(sample / 1000 for sample in milliseconds)
     monkeypatch.setattr(host_speed, "time", SimpleNamespace(thread_time=thread_time))
-    measured = host_speed.slowdown.__wrapped__()  # leave the real, cached measurement alone
+    measured = host_speed.slowdown.__wrapped__()  # bypass the cache of the real measurement
     monkeypatch.setattr(host_speed, "slowdown", lambda: measured)
     assert pacing.interval(1.0, replicas=3) == pytest.approx(factor)
     assert options("worker", "password", 4.0)["socket_timeout"] == pytest.approx(4 * factor)
@@ -55,7 +55,7 @@ def test_an_invalid_timeout_scale_is_refused(value, monkeypatch):
         host_speed.timeout(1.0)
 
 
-def test_ticks_back_off_only_while_polls_are_slow(monkeypatch):
+def test_the_interval_between_ticks_is_longer_only_after_a_slow_poll(monkeypatch):
     monkeypatch.setattr(pacing, "time", SimpleNamespace(monotonic=clock([0.1, 2, 120, 0.1])))
     waits = []
 

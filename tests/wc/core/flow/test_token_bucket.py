@@ -7,7 +7,7 @@ import pytest
 from wc.core.flow.delta_batches import batches
 from wc.core.flow.token_bucket import TokenBucket
 
-#: In bytes per second, and in bytes.
+#: The bucket's refill rate in bytes per second, and its capacity in bytes.
 RATE, BURST = 5, 10
 
 
@@ -25,7 +25,7 @@ def clock() -> Clock:
     return Clock()
 
 
-def test_a_new_bucket_holds_exactly_one_burst(clock: Clock) -> None:
+def test_a_new_bucket_starts_full(clock: Clock) -> None:
     bucket = TokenBucket(RATE, BURST, clock)
     assert bucket.left() == 10
     bucket.take(10)
@@ -43,7 +43,7 @@ def test_a_bucket_refills_at_its_rate_up_to_the_burst_size(clock: Clock) -> None
     assert bucket.left() == 10
 
 
-def test_an_overdrawn_bucket_first_pays_its_debt(clock: Clock) -> None:
+def test_an_overdrawn_bucket_stays_empty_until_its_debt_is_repaid(clock: Clock) -> None:
     bucket = TokenBucket(RATE, BURST, clock)
     bucket.take(30)
     clock.now += 4  # just enough to repay 20 bytes
@@ -79,7 +79,7 @@ def test_batches_of_deltas_stay_within_the_budget(clock: Clock) -> None:
     assert sum(len(batch) for batch in batches(range(1, 101), fetch, bucket.left)) == 4
     assert asked == [[1], [2, 3], [4]]
 
-    # Nothing more is fetched until those 5 bytes have been repaid.
+    # Nothing more is fetched until the 5 overdrawn bytes have been repaid.
     clock.now += 5
     assert not list(batches(range(5, 101), fetch, bucket.left))
     clock.now += 1

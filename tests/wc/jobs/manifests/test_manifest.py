@@ -15,7 +15,7 @@ from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError
 from wc.jobs.manifests.small_files import SHARED_BYTES, group_small_files
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, split_from_json
 
-#: Files, each described by its size and by whether it must be read as a whole.
+#: A strategy for lists of files, each given as its size and whether it must be read whole.
 SHAPES = st.lists(st.tuples(st.integers(0, 60), st.booleans()), max_size=25)
 SPLIT_BYTES, MOST = st.integers(1, 50), st.integers(1, 6)
 
@@ -25,7 +25,7 @@ def input_files(shapes: list[tuple[int, bool]], numbers: count[int]) -> list[Inp
 
 
 def covered(files: Manifest, seqs: range | list[int]) -> Counter[tuple[str, int]]:
-    """Count how often these splits cover each (path, offset). Offset -1 stands for the file."""
+    """Count how often the splits cover each (path, offset). Offset -1 means the file itself."""
     found: Counter[tuple[str, int]] = Counter()
     for seq in seqs:
         split = files.split(seq)
@@ -96,7 +96,7 @@ def test_revisions_never_change_an_existing_split(
         assert sorted(now.live) == sorted(wanted)
         assert now.total_bytes == sum(f.size for f in wanted)
 
-        # Only the removed files, and the files that shared a split with them, are retracted.
+        # The revision retracts only the removed files and the files that shared a split with them.
         newly = set(now.retracted()) - set(before.retracted())
         assert {path for path, _ in covered(now, sorted(newly))} == gone | recounted
 
@@ -136,8 +136,8 @@ def test_a_manifest_survives_a_round_trip_through_a_file(tmp_path: Path) -> None
     assert path.read_text().count("\n") == 4
 
 
-def test_the_first_manifest_format_is_still_read_and_written(tmp_path: Path) -> None:
-    """The first format has no shared splits."""
+def test_version_1_manifests_can_be_read_and_written(tmp_path: Path) -> None:
+    """Version 1 of the manifest format has no shared splits."""
     path = tmp_path / "manifest.jsonl"
     path.write_bytes(OLD)
     found = manifest_file.read(path)
@@ -154,7 +154,7 @@ def test_the_first_manifest_format_is_still_read_and_written(tmp_path: Path) -> 
     )
 
 
-def test_a_truncated_newer_or_inconsistent_manifest_is_refused(tmp_path: Path) -> None:
+def test_a_manifest_is_refused_if_it_is_truncated_inconsistent_or_too_new(tmp_path: Path) -> None:
     path = tmp_path / "manifest.jsonl"
     manifest_file.write(path, FILES)
     whole = path.read_bytes()
@@ -170,7 +170,7 @@ def test_a_truncated_newer_or_inconsistent_manifest_is_refused(tmp_path: Path) -
         manifest_file.read(path)
 
 
-def test_a_manifest_that_is_too_large_for_redis_is_refused(
+def test_a_manifest_is_refused_if_it_is_too_large_for_redis(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(manifest_file, "LARGEST_VALUE", 50)

@@ -39,12 +39,13 @@ def test_a_ramp_raises_the_rate_linearly_and_then_holds_it() -> None:
     assert sum(number for _, number in times) == 1700
 
 
-def test_batching_sends_several_inputs_at_a_time_at_the_same_average_rate() -> None:
+def test_sending_inputs_in_batches_does_not_change_the_average_rate() -> None:
     times = due(Schedule(begins=0, seconds=2, rate=20, batch=10))
     assert times == [(0.0, 10), (0.5, 10), (1.0, 10), (1.5, 10)]
 
 
-def test_poisson_arrivals_are_uneven_but_repeatable_and_match_the_rate() -> None:
+def test_poisson_arrivals_match_the_rate_on_average() -> None:
+    """The gaps between arrivals must be uneven, and the same seed must give the same times."""
     schedule = Schedule(0, 100, 50, poisson=True, seed=1)
     times = due(schedule)
     assert times == due(schedule) != due(Schedule(0, 100, 50, poisson=True, seed=2))

@@ -39,7 +39,7 @@ def test_a_host_without_files_sends_nothing() -> None:
     assert (manifest.total, manifest.files) == (0, 0)
 
 
-def test_small_files_that_are_due_together_share_a_split() -> None:
+def test_small_files_share_a_split_if_they_are_due_at_the_same_time() -> None:
     """Large and compressed files get their own splits, and the order of the files is preserved."""
     inputs = files(20)
     inputs[3] = FileSplit("/in/large", 0, 1 << 20, 1 << 20, 7, "none")
