@@ -1,4 +1,4 @@
-"""Single Redis servers that are shared by all the tests in a module."""
+"""Fixtures for standalone Redis servers that all the tests in a module share."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wc.backends.redis.replica import Replica
 def backend(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
-    """A server with each of the two function libraries. Tests must use distinct job names.
+    """A server, parametrized over the two function libraries. Tests must use distinct job names.
 
     The default library uses streams and the server's clock. Raft mode's library uses sorted sets
     and the caller's clock.

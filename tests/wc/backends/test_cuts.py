@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 
 
 @pytest.mark.parametrize(("direction", "reaches_redis"), [("to", False), ("from", True)])
-def test_a_call_stalls_until_the_partition_heals_or_it_times_out(
+def test_a_call_stalls_until_it_times_out_or_the_partition_heals(
     one_host: Cluster, tmp_path: Path, direction: str, reaches_redis: bool
 ) -> None:
     port = one_host.nodes[0].port

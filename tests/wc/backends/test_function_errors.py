@@ -148,10 +148,10 @@ def test_calls_can_be_retried_after_an_out_of_memory_error(
     assert run_scenario(client, "full", attempt) == expected
 
 
-def test_status_gives_a_client_from_the_first_release_only_the_fields_it_knows(
+def test_status_omits_newer_fields_for_a_client_from_the_first_release(
     client: redis.Redis, expected: dict[str, Any]
 ) -> None:
-    """That release passes fewer keys to the function."""
+    """A client from the first release passes fewer keys to wc_status."""
     keys = JobKeys("undisturbed")
     names = [keys.manifest, keys.files, keys.digest, keys.dead, keys.stats, keys.published]
     names += [keys.voids, keys.bases, keys.applied("h1"), keys.retracted("h1")]

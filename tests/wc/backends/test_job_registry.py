@@ -23,7 +23,7 @@ def test_a_worker_sees_each_wake_up_once_even_if_it_was_not_waiting(replica: Rep
     registry.wake("job")
     seen = registry.wait(LONG, b"0")
 
-    # These wake-ups arrive while the worker is busy. They end only its next wait.
+    # Two wake-ups arrive while the worker is busy. They end its next wait, but not the one after.
     registry.wake("job")
     registry.wake("job")
     last = registry.wait(LONG, seen)
@@ -39,7 +39,7 @@ def test_a_worker_sees_each_wake_up_once_even_if_it_was_not_waiting(replica: Rep
 def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> None:
     client = one_host.client("h1")
     registry, keys = JobRegistry(client), JobKeys("full")
-    # SET would need an equally large input buffer, which Redis could free at any moment.
+    # Use SETRANGE, because SET would need a 10 MB input buffer that Redis could free at any moment.
     client.setrange(keys.base("h1"), 10_000_000, "x")
     client.config_set("maxmemory", client.info("memory")["used_memory"] - 1_000_000)
     try:

@@ -1,6 +1,7 @@
 """Random histories must catch the deliberate bugs in tests/wc/support/mutants.py.
 
-CI tries one bug in five. If you change the rules, try all of them with FAULTLINE_LARGE=1.
+CI tries one bug in five. If you change how histories are generated, try every bug with
+FAULTLINE_LARGE=1.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from tests.wc.support.machine import Histories, run
 
 pytestmark = pytest.mark.cluster
 
-#: The search stops at the first failure, which usually comes within ten histories.
+#: The maximum number of histories to try for each bug. Most bugs are caught within ten.
 MAX_RUNS = 60
 
 

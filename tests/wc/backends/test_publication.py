@@ -15,7 +15,7 @@ pytestmark = pytest.mark.cluster
 
 #: The number of words per command and per round trip.
 SLICE, TRIP = 3, 6
-#: Many of the counts are equal, and the words contain the Redis protocol's delimiters.
+#: Word counts with many ties. The words contain the Redis protocol's delimiters.
 WORDS = {f"{number:x}\r\n$1 é\0": number % 7 + 1 for number in range(40)}
 
 
@@ -58,7 +58,7 @@ def test_publishing_replaces_the_set_with_the_most_frequent_words(
     assert commands == -(-len(expected) // SLICE)
 
 
-def test_a_reading_includes_the_requested_words_and_how_many_were_published(
+def test_read_returns_the_requested_words_and_the_publication_extent(
     backend: Cluster, replica: Replica
 ) -> None:
     store = replica.job("some")
@@ -72,6 +72,6 @@ def test_a_reading_includes_the_requested_words_and_how_many_were_published(
     assert store.read(["h1"], top=1).published == {"": 3}
     assert store.extent() == extent
 
-    # Older versions publish without recording an extent, so the previous one no longer applies.
+    # Older versions publish without recording an extent, which makes the stored extent invalid.
     backend.client("h1").set(JobKeys("some").published, "later")
     assert store.extent() is None

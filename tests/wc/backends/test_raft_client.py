@@ -72,7 +72,7 @@ def applied(pair: Pair, job: str) -> int:
     ],
     ids=["moved", "no leader", "loading", "no cluster", "timeout", "disconnected"],
 )
-def test_the_client_switches_to_the_node_that_leads(
+def test_the_client_switches_to_the_current_leader(
     pair: Pair, answer: bytes, request: pytest.FixtureRequest
 ) -> None:
     job = request.node.callspec.id.replace(" ", "-")
@@ -96,7 +96,8 @@ def lose_reply(node: RespProxy, command: bytes, failure: str) -> None:
         executed.set()
         return failure
 
-    # The client checks for leadership with EXISTS. Delay that, so that the retry comes second.
+    # The client checks for leadership with EXISTS. Delay the reply until the command has run, so
+    # that the client's retry cannot overtake the original command.
     node.rule = lambda words: DOWN if words[0] == b"EXISTS" and executed.wait(SECONDS) else None
     node.lost = lost
 

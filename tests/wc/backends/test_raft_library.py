@@ -20,7 +20,7 @@ def calls(library: Library) -> set[str]:
     found = set(re.findall(r"redis\.p?call\('(\w+)'", library.source))
     found |= set(re.findall(r"with_all\('(\w+)'", library.source))
 
-    # The search above misses commands that are held in variables. Only with_all may do that.
+    # The patterns above miss command names held in variables, so only with_all may use a variable.
     assert re.findall(r"redis\.p?call\(([^'].*)", library.source) == [
         "command, key, unpack(batch))"
     ]

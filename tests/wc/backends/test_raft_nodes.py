@@ -129,7 +129,7 @@ def test_a_job_waits_while_a_majority_of_nodes_is_down(raft: RaftCluster, words:
     eventually(lambda: all(fact in reason() for fact in facts), "the driver reports the cause")
     assert folder.outcome() is None
 
-    # One node is enough to restore the majority.
+    # Restarting one node is enough to restore the majority.
     victims[0].start_redis()
     assert_exact_counts(raft, "waits", words)
     victims[1].start_redis()

@@ -12,8 +12,8 @@ from wc.backends.replica_set import GRACE_SECONDS, WATCH_SECONDS, ReplicaSet
 pytestmark = pytest.mark.cluster
 
 
-def test_a_driver_learns_to_wait_for_a_distant_replica(stepped, monkeypatch):
-    """Otherwise, a replica that is slower than the grace period would never be repaired."""
+def test_a_driver_waits_longer_for_a_replica_after_measuring_its_latency(stepped, monkeypatch):
+    """With a fixed grace period, a replica with high latency would never be repaired."""
     execute, responders = redis.Redis.execute_command, []
 
     def execute_with_latency(client, *args, **options):

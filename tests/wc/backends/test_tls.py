@@ -98,7 +98,7 @@ BAD_CERTIFICATES = {
 
 
 @pytest.mark.parametrize("cause", BAD_CERTIFICATES)
-def test_a_bad_certificate_is_explained(cluster: Cluster, cause: str) -> None:
+def test_the_error_explains_why_a_certificate_is_bad(cluster: Cluster, cause: str) -> None:
     side, content = BAD_CERTIFICATES[cause]
     (cluster.folder / side).write_bytes(content)
     restart_with_tls(cluster)
@@ -127,7 +127,7 @@ def test_a_client_waits_for_its_server_to_switch_to_tls(cluster: Cluster) -> Non
         assert list(replica.errors.kinds()) == ["no answer"]
 
 
-def test_enabling_tls_saves_the_data_of_a_plaintext_server_without_a_unix_socket(
+def test_enabling_tls_saves_the_data_even_if_the_server_has_no_unix_socket(
     cluster: Cluster,
 ) -> None:
     node = cluster.nodes[0]
@@ -139,7 +139,7 @@ def test_enabling_tls_saves_the_data_of_a_plaintext_server_without_a_unix_socket
 
 
 def test_waiting_for_redis_leaves_no_probe_threads_behind(cluster: Cluster) -> None:
-    """Their TLS handshakes would overwhelm a server that has just started."""
+    """Leftover probe threads would overwhelm a newly started server with TLS handshakes."""
     node, before = cluster.nodes[0], set(threading.enumerate())
     if node.server is not None:
         node.kill_redis()

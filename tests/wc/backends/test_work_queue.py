@@ -53,7 +53,7 @@ def take_over(queue: WorkQueue, consumer: str, lease_ms: int, most: int = 9) -> 
     return queue.takeover(consumer, lease_ms, most, 3, ["h2", "h1"])
 
 
-def test_file_names_that_are_not_utf8_or_look_like_json_survive_the_queue(
+def test_the_queue_preserves_file_names_that_are_not_utf8_or_look_like_json(
     backend: Cluster, replica: Replica
 ) -> None:
     wanted = [
@@ -94,7 +94,7 @@ def test_enqueue_skips_splits_that_were_already_enqueued(queue: WorkQueue) -> No
     assert seqs(queue.claim(ME, 9, ["h1"])) == [1, 2, 3, 4, 5, 6, 7]
 
 
-def test_only_the_holder_can_renew_a_lease_and_only_expired_leases_are_taken_over(
+def test_a_lease_belongs_to_its_holder_until_it_expires_and_is_taken_over(
     queue: WorkQueue,
 ) -> None:
     claims = queue.claim(ME, 9, ["h1"])
@@ -160,7 +160,7 @@ def test_only_a_final_failure_marks_a_split_as_dead(
     assert list(replica.job(job).dead()) == ["h1/2"]
 
 
-def test_a_file_that_one_host_cannot_read_is_offered_to_other_hosts_at_once(
+def test_a_split_is_offered_to_other_hosts_at_once_if_one_host_cannot_read_it(
     queue: WorkQueue,
 ) -> None:
     (claim,) = queue.claim(ME, 1, ["h1"])
@@ -208,18 +208,16 @@ def test_requeue_restores_only_the_splits_that_were_lost(
     assert queue.renew(ME, "h1", [leased.entry]) == [True]
 
 
-def test_stream_latencies_are_recorded_once_per_input_in_hdr_histogram_buckets(
-    replica: Replica, job: str
-) -> None:
+def test_stream_latencies_are_recorded_once_per_input(replica: Replica, job: str) -> None:
     queue, store = replica.queue(job), replica.job(job)
 
-    # The first split has five inputs and is 1.25 s late. The second has one and is 60 s late.
+    # The first split has five inputs and is 1.25 s late. The second has one input and is 60 s late.
     late = [
         DueSplit(1, splits(range(1, 2))[0][1], 1.25, 5),
         DueSplit(2, splits(range(2, 3))[0][1], 60.0, 1),
     ]
     assert queue.inject("h1", late) == 2
-    assert queue.inject("h1", late) == 2  # a retry, as after a timeout
+    assert queue.inject("h1", late) == 2  # simulates a retry after a timeout
     assert 0 <= queue.oldest("h1") < 60
     claims = queue.claim(ME, 9, ["h1"])
     done = [Commit(claim.seq, claim.entry, DELTA) for claim in claims]

@@ -1,4 +1,4 @@
-"""When the driver takes a Redis checkpoint, and what it records about the result."""
+"""How the driver schedules Redis checkpoints and records their results."""
 
 import os
 import threading
@@ -39,7 +39,7 @@ def run_for(cluster, loop, seconds):
 
 
 @pytest.mark.cluster
-def test_a_checkpoint_is_taken_only_after_a_change(make_stepped):
+def test_a_checkpoint_is_taken_only_if_the_data_has_changed(make_stepped):
     cluster = make_stepped(nodes=1, checkpoint_seconds=1.0)
     client, loop = cluster.client("h1"), start_loop(cluster)
     client.set("{job}:key", "old")
@@ -69,10 +69,10 @@ def test_a_checkpoint_is_postponed_while_the_driver_is_publishing(make_stepped):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize(("by_cost", "taken"), [(True, 0), (False, 1)])
-def test_a_large_checkpoint_is_postponed_only_if_scheduled_by_cost(make_stepped, by_cost, taken):
+def test_a_large_checkpoint_is_postponed_only_with_checkpoint_by_cost(make_stepped, by_cost, taken):
     cluster = make_stepped(nodes=1, checkpoint_seconds=1.0, checkpoint_by_cost=by_cost)
     client, loop = cluster.client("h1"), start_loop(cluster)
-    client.setrange("{job}:large", MEASURED_BYTES, "x")  # worth saving only after about 6 s
+    client.setrange("{job}:large", MEASURED_BYTES, "x")  # its cost delays the save by about 6 s
     run_for(cluster, loop, seconds=3)
     assert len(history(cluster)) == taken
 
@@ -161,7 +161,7 @@ def test_the_history_keeps_the_latest_checkpoints_and_the_last_successful_one(ho
     assert [entry["at"] for entry in history(host)] == [succeeded[-1], failed[-1]]
 
 
-def test_a_failed_tls_handshake_is_not_mistaken_for_the_cause_of_a_failed_checkpoint():
+def test_the_search_for_a_checkpoint_error_ignores_failed_tls_handshakes():
     log = (
         "364:M 28 Dec 2026 09:20:20.442 # Error accepting a client connection: unexpected eof\n"
         "364:M 28 Dec 2026 09:20:21.001 # Background saving error\n"

@@ -70,7 +70,7 @@ def test_a_replaced_host_gets_the_tombstones_from_the_other_hosts(make_stepped):
     assert leftovers(job, "h2") == []
 
 
-def test_a_commit_that_arrives_after_the_deletion_is_purged(make_stepped):
+def test_a_late_commit_to_a_deleted_job_is_purged(make_stepped):
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster, "gone")
     job.enqueue()
@@ -89,7 +89,7 @@ def test_a_commit_that_arrives_after_the_deletion_is_purged(make_stepped):
 
 
 def test_the_name_of_a_deleted_job_cannot_be_reused(make_stepped):
-    """Otherwise, a late commit for the old job could be counted in the new one."""
+    """If the name were reused, a late commit for the old job could be counted in the new job."""
     job = submit_job(make_stepped(nodes=1))
     delete(job, "h1")
     with pytest.raises(SpecError, match="cannot be reused"):

@@ -22,14 +22,14 @@ AWKWARD_FILES = {
     "spaces.txt": b" \n\t ",
     "bom.txt": b"\xef\xbb\xbfstart",
 }
-#: The invalid byte is beyond the part of the file that is checked during planning.
+#: Input files, one of which has invalid UTF-8 too far from its start for planning to notice.
 NOT_UTF8 = {
     "bad.txt": b"good word\n" * 500 + b"caf\xe9 " + b"more " * 10,
     "good.txt": b"fine words",
 }
 
 
-def test_awkward_text_is_split_like_str_split(stepped):
+def test_unusual_text_gives_the_same_words_as_str_split(stepped):
     expected = Counter(["naïve", "café"])
     for content in AWKWARD_FILES.values():
         expected.update(content.decode("utf-8-sig").split())
@@ -64,7 +64,7 @@ def test_a_worker_claims_and_commits_small_files_in_batches(make_stepped):
     job.wait_and_verify()
 
 
-def test_a_finished_job_is_restored_on_a_redis_that_lost_everything(stepped):
+def test_a_finished_job_is_restored_after_a_replica_loses_all_its_data(stepped):
     job = submit_job(stepped)
     job.start()
     before = job.wait()
@@ -77,7 +77,7 @@ def test_a_finished_job_is_restored_on_a_redis_that_lost_everything(stepped):
     assert [outcome["first"] for outcome in after] == [outcome["first"] for outcome in before]
 
 
-def test_invalid_utf8_makes_a_job_incomplete_and_the_error_locates_it(stepped):
+def test_invalid_utf8_is_reported_with_its_position_and_likely_encoding(stepped):
     job = submit_job(stepped, files=NOT_UTF8, split_bytes=2000)
     job.start()
     outcomes = job.wait()
@@ -89,7 +89,7 @@ def test_invalid_utf8_makes_a_job_incomplete_and_the_error_locates_it(stepped):
     assert "--encoding cp1252" in error
 
 
-def test_invalid_utf8_can_be_replaced_instead(make_stepped):
+def test_invalid_utf8_is_accepted_with_errors_replace(make_stepped):
     cluster = make_stepped(nodes=1)
     job = submit_job(cluster, files=NOT_UTF8, split_bytes=2000, errors="replace")
     cluster.start()

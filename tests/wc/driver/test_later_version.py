@@ -1,4 +1,4 @@
-"""Jobs that this version cannot run are reported and left untouched, and block no other job."""
+"""The driver reports and skips jobs that this version cannot run, and leaves their files alone."""
 
 import json
 import re

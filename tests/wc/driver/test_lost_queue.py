@@ -43,7 +43,7 @@ def test_a_deleted_consumer_group_queue_and_job_registry_are_recreated(stepped):
 
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_unclaimable_splits_are_queued_again(make_stepped, monkeypatch, damage):
-    """The damage hits a job and a running stream, in both h1's own queue and an adopted one."""
+    """The test damages h1's own queue and an adopted queue, for both a job and a stream."""
     monkeypatch.setattr(stream_outbox, "REQUEUE_SECONDS", 0.3)
     cluster = make_stepped(nodes=2, adopt_after_seconds=0.1)
     schedule = Schedule(begins=cluster.now(), seconds=20.0, rate=6.0, loop=True)

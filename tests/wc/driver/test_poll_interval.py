@@ -37,7 +37,7 @@ def test_the_interval_shrinks_as_the_job_nears_completion() -> None:
     assert interval.seconds == SHORTEST
 
 
-def test_the_interval_resets_and_grows_again_once_the_local_replica_has_every_split() -> None:
+def test_the_backoff_restarts_once_the_local_replica_has_every_split() -> None:
     interval = PollInterval(0.0)
     interval.lengthen()
     pauses = []
@@ -47,7 +47,7 @@ def test_the_interval_resets_and_grows_again_once_the_local_replica_has_every_sp
     assert (pauses[0], pauses[-1]) == (SHORTEST, LONGEST)
 
 
-def test_the_interval_grows_again_if_the_last_split_is_overdue() -> None:
+def test_the_interval_grows_if_the_last_split_is_overdue() -> None:
     interval = PollInterval(0.0)
     for now in (10.0, 100.0, 1000.0):
         interval.update(status(99, 100), 0.0, now)

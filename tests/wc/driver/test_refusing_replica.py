@@ -89,7 +89,9 @@ def test_a_health_check_treats_an_error_reply_as_a_sign_of_life(make_cluster):
         assert replica.available()
 
 
-def test_a_successful_probe_does_not_end_a_series_of_rejected_writes(make_cluster, monkeypatch):
+def test_a_successful_probe_does_not_reset_the_downtime_of_a_full_replica(
+    make_cluster, monkeypatch
+):
     monkeypatch.setattr("wc.backends.redis.replica.RELAPSE_SECONDS", 3600)
     cluster = make_cluster(nodes=1)
     with closing(cluster.replicas()) as replicas, nearly_out_of_memory(cluster, "h1", 1 << 20):
@@ -130,7 +132,7 @@ def test_every_driver_reports_a_rejected_call_and_retries_it(make_stepped):
     job.wait_and_verify()
 
 
-def test_a_worker_that_is_not_allowed_to_claim_splits_reports_it_and_retries(make_stepped):
+def test_a_worker_reports_that_it_lacks_permission_to_claim_splits(make_stepped):
     cluster = make_stepped(nodes=1)
     cluster.client("h1").execute_command("ACL", "SETUSER", "worker", "-xreadgroup")
     job = submit_job(cluster)
@@ -166,7 +168,7 @@ def test_a_worker_reports_that_it_is_waiting_for_a_write_quorum(make_stepped):
 def test_a_rejection_by_one_replica_does_not_hide_the_other_answers(cluster, monkeypatch):
     monkeypatch.setattr("wc.backends.redis.replica.REFUSAL_SECONDS", 3600)
     with closing(cluster.replicas()) as replicas:
-        replicas.by_name["h2"].job("job").seal("h1", 0, 5, 0)  # a conflicting number of splits
+        replicas.by_name["h2"].job("job").seal("h1", 0, 5, 0)  # makes h2 reject the total of 4
         answers = replicas.ask_all(lambda replica: replica.job("job").seal("h1", 0, 4, 0))
         assert sorted(answers) == ["h1", "h3"]
         assert re.search(r"SEALED .*h1 .* 5, not 4", replicas.failure_reasons()["h2"])

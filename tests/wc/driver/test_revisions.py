@@ -78,8 +78,8 @@ def test_retracting_a_failed_file_makes_the_job_complete(stepped):
     job.wait_and_verify()
 
 
-def test_a_file_that_is_replaced_during_the_job_is_recounted(make_stepped):
-    """The replacement has the same size and mtime, so only its ctime gives it away."""
+def test_a_file_is_recounted_if_it_is_replaced_during_the_job(make_stepped):
+    """The replacement has the same size and mtime, so only its ctime reveals the change."""
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster, files={"tree.txt": b"old tree\n" * 30}, split_bytes=100)
     (file,) = job.paths
@@ -111,7 +111,7 @@ def test_an_unknown_file_or_revision_is_refused(make_stepped):
         job.ask("h1", "activate", "--revision", "7")
 
 
-def test_a_revision_can_move_the_vocabulary_above_or_below_the_publish_limit(make_stepped):
+def test_a_revision_can_grow_or_shrink_the_vocabulary_past_the_publish_limit(make_stepped):
     text = b"one two two three three three"
     job = finished_job(make_stepped(nodes=2), files={"a.txt": text}, publish=3)
 
@@ -138,7 +138,7 @@ def test_a_revision_can_move_the_vocabulary_above_or_below_the_publish_limit(mak
     assert_published({"three": 3, "two": 2, "one": 1}, distinct=3)
 
 
-def test_looking_up_unpublished_words_excludes_a_file_retracted_after_compaction(make_stepped):
+def test_word_lookup_excludes_a_file_that_was_retracted_after_compaction(make_stepped):
     job = compacted_job(make_stepped, files=4, publish=1)
     job.paths[0].unlink()
     job.revise(h1=change(retract=[job.paths[0]]))
@@ -149,7 +149,7 @@ def test_looking_up_unpublished_words_excludes_a_file_retracted_after_compaction
         assert dict(job.ask(host, "count", stdin=list(expected))["words"]) == expected
 
 
-def test_a_replaced_host_retracts_compacted_splits_with_help_from_another_archive(make_stepped):
+def test_a_replaced_host_uses_a_peers_archive_to_retract_compacted_splits(make_stepped):
     job = compacted_job(make_stepped)
     job.cluster.replace_host("h3")
     job.cluster.driver("h3")

@@ -19,10 +19,10 @@ from wc.driver.sum_leader import FEW_WORDS, SUM_TIMEOUT, SumLeadership
 pytestmark = pytest.mark.cluster
 
 HOSTS = ("h1", "h2", "h3")
-#: Identifies the set of splits that a sum covers.
+#: A made-up digest, which identifies the set of splits that a sum covers.
 DIGEST = "h1:a,h2:b,h3:c"
 WORDS = {f"word-{n}": n for n in range(1, 500)}
-#: Leadership depends on the job's name. For this name, h1 is the leader and h2 is next in line.
+#: A job name for which h1 is the leader and h2 is next in line. Leadership depends on the name.
 JOB = "count"
 
 
@@ -73,7 +73,7 @@ def test_the_next_host_leads_if_the_leader_is_unreachable(cluster):
             assert leadership(replicas).is_leader() == (host == "h2")
 
 
-def test_a_follower_takes_the_offered_sum_only_if_the_digests_match(leader, follower):
+def test_a_follower_accepts_the_leaders_sum_only_if_the_digests_match(leader, follower):
     leader.offer(DIGEST, tally(WORDS))
     taken = follower.take(DIGEST)
     assert taken.tally.pack() == tally(WORDS).pack()
@@ -81,25 +81,25 @@ def test_a_follower_takes_the_offered_sum_only_if_the_digests_match(leader, foll
     assert follower.take("another digest") is None
 
 
-def test_an_offered_sum_expires(servers, leader):
+def test_the_leaders_shared_sum_expires(servers, leader):
     leader.offer(DIGEST, tally(WORDS))
     assert 0 < servers.client("h1").ttl(JobKeys(JOB).sum) <= sum_offer.KEPT_SECONDS
 
 
-def test_a_new_offer_completely_replaces_a_larger_one(leader, follower):
+def test_a_new_shared_sum_completely_replaces_a_larger_one(leader, follower):
     leader.offer(DIGEST, tally(WORDS))
     leader.offer("next", tally({"one": 1}))
     assert dict(follower.take("next").tally.items()) == {"one": 1}
     assert follower.take(DIGEST) is None
 
 
-def test_an_offer_of_the_top_words_includes_the_number_of_distinct_words(leader, follower):
+def test_a_sum_limited_to_the_top_words_reports_the_full_vocabulary_size(leader, follower):
     leader.offer(DIGEST, tally(WORDS), limit=10)
     taken = follower.take(DIGEST)
     assert (taken.tally.top(0), taken.distinct) == (tally(WORDS).top(10), len(WORDS))
 
 
-def test_an_offer_from_an_older_version_is_ignored(servers, leader, follower):
+def test_a_follower_ignores_a_sum_shared_by_an_older_version(servers, leader, follower):
     leader.offer(DIGEST, tally(WORDS))
     servers.client("h1").hdel(JobKeys(JOB).sum, "distinct")
     assert follower.take(DIGEST) is None
@@ -117,7 +117,7 @@ def test_a_sum_with_a_damaged_chunk_is_ignored(servers, leader, follower, damage
     assert follower.take(DIGEST) is None
 
 
-def test_a_follower_does_not_offer_its_sum(servers, follower):
+def test_a_follower_does_not_share_its_sum(servers, follower):
     follower.offer(DIGEST, tally({"one": 1}))
     assert not any(servers.client(host).exists(JobKeys(JOB).sum) for host in HOSTS)
 
@@ -131,7 +131,7 @@ def test_a_driver_follows_the_leader_only_for_a_large_job(servers, leader, follo
     assert follower.is_follower()
     assert not leader.is_follower()
 
-    # Compacted counts contribute to the size too.
+    # The job's size includes counts that have been compacted.
     store.rebase("h1", packed, 1, b"", store.status(HOSTS).origins["h1"].digest)
     store.trim("h1", [1])
     assert follower.is_follower()
@@ -165,7 +165,7 @@ def used_leaders_sum(cluster):
 
 
 @pytest.mark.parametrize("publish", [5, FEW_WORDS + 1], ids=["top words", "whole sum"])
-def test_only_the_leader_adds_up_a_large_job(stepped, monkeypatch, publish):
+def test_only_the_leader_adds_up_the_counts_of_a_large_job(stepped, monkeypatch, publish):
     monkeypatch.setattr(sum_leader, "LEADER_BYTES", 1)
     job = submit_job(stepped, JOB, publish=publish)
     job.start()
@@ -182,7 +182,7 @@ def test_only_the_leader_adds_up_a_large_job(stepped, monkeypatch, publish):
     assert not any(stepped.client(host).exists(job.keys.sum) for host in HOSTS)
 
 
-def test_followers_add_up_the_job_themselves_if_the_leader_hangs(stepped, monkeypatch):
+def test_followers_add_up_the_counts_themselves_if_the_leader_hangs(stepped, monkeypatch):
     monkeypatch.setattr(sum_leader, "LEADER_BYTES", 1)
     job = submit_job(stepped, JOB)
     leader, *_ = job.enqueue()

@@ -1,4 +1,4 @@
-"""A host's programs cope with the files that a power cut or a full disk leaves behind."""
+"""A host's programs keep working after a power cut or a full disk has damaged their files."""
 
 import shutil
 from types import SimpleNamespace
@@ -38,7 +38,7 @@ def host_state(host):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("content", [b"", b"\0" * 40], ids=["empty", "zeros"])
-def test_commands_tolerate_progress_files_that_were_not_synced(host, job, content):
+def test_commands_tolerate_progress_files_damaged_by_a_power_cut(host, job, content):
     host.start()
     job.wait()
     folder = job.folder("h1").path
@@ -50,7 +50,7 @@ def test_commands_tolerate_progress_files_that_were_not_synced(host, job, conten
     assert (last["phase"], last["applied"]) == ("done", 3)
 
 
-def test_an_archive_that_lost_its_first_write_is_treated_as_empty(tmp_path):
+def test_a_zero_length_archive_file_is_treated_as_an_empty_archive(tmp_path):
     (tmp_path / delta_archive.NAME).touch()
     archive = delta_archive.Archive(tmp_path)
     assert archive.get("h1", [1]) == {}
@@ -106,7 +106,7 @@ def test_a_deleted_job_stays_hidden_after_redis_loses_the_deletion(host, job):
 
 
 @pytest.mark.cluster
-def test_a_job_that_redis_has_lost_is_still_listed(host, job):
+def test_a_job_is_listed_even_if_redis_has_lost_it(host, job):
     (driver,) = job.enqueue()
     driver.kill()
     host.client("h1").flushall()
@@ -183,7 +183,7 @@ def test_a_task_reports_its_error_even_if_its_log_cannot_be_written(real_host, t
 
 
 @pytest.mark.cluster
-def test_tasks_that_redis_loses_after_their_files_were_cleaned_up_stay_complete(real_host, tasks):
+def test_tasks_stay_complete_if_redis_loses_them_after_cleanup(real_host, tasks):
     job_of(tasks, {}).make_folder()
     job = submit_job(real_host, "cleaned", files=1, tasks=tasks)
     assert real_host.wait(job.name)[0]["complete"]

@@ -40,7 +40,7 @@ def test_a_job_recovers_when_each_replica_is_damaged_in_a_different_way(stepped,
     job.wait_and_verify()
 
 
-def test_counts_that_every_replica_has_lost_are_recounted(stepped, job):
+def test_splits_are_recounted_if_every_replica_loses_their_counts(stepped, job):
     delete_deltas(job, "h1", "h2", "h3")
 
     stepped.worker("h3")
@@ -48,7 +48,7 @@ def test_counts_that_every_replica_has_lost_are_recounted(stepped, job):
     assert is_intact(job)
 
 
-def test_counts_that_are_lost_after_the_job_has_finished_are_recounted(stepped, job):
+def test_a_finished_job_recounts_splits_whose_counts_are_lost(stepped, job):
     stepped.worker("h3")
     job.wait()
     stepped.client("h2").delete(job.keys.counts)

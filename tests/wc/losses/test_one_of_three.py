@@ -57,7 +57,7 @@ def wait_for_status(client, field, status):
 
 
 @pytest.mark.cluster
-def test_a_replica_stays_in_the_job_when_its_checkpoint_does_not_fit_on_disk(stepped, disk):
+def test_a_replica_stays_available_when_its_checkpoint_does_not_fit_on_disk(stepped, disk):
     # Provisioning sets the same option, so that a failed checkpoint does not block writes.
     restart_with_options(stepped, "h3", "--dir", str(disk), "--stop-writes-on-bgsave-error", "no")
     filler, client = fill(disk), stepped.client("h3")
@@ -78,7 +78,7 @@ def test_a_job_finishes_without_a_replica_whose_append_only_file_cannot_grow(mak
     cluster = make_stepped(adopt_after_seconds=0.5)
     restart_with_options(cluster, "h3", "--dir", str(disk), "--appendonly", "yes")
     filler, client = fill(disk), cluster.client("h3")
-    client.set("padding", bytes(1 << 17))  # overflows the file's last page
+    client.set("padding", bytes(1 << 17))  # more than the append-only file has room for
     wait_for_status(client, "aof_last_write_status", "err")
 
     job = submit_job(cluster)
@@ -107,7 +107,7 @@ def test_a_replica_with_an_append_only_file_loses_nothing_in_repeated_crashes(st
 
 
 @pytest.mark.cluster
-def test_a_commit_that_is_cut_off_in_the_append_only_file_is_copied_from_a_peer(stepped):
+def test_a_commit_is_copied_from_a_peer_if_the_append_only_file_is_truncated(stepped):
     restart_with_options(stepped, "h3", *APPEND_ONLY)
     job, node = submit_job(stepped), stepped.node("h3")
     job.enqueue()
@@ -116,7 +116,7 @@ def test_a_commit_that_is_cut_off_in_the_append_only_file_is_copied_from_a_peer(
 
     node.kill_redis()
     (file,) = node.folder.glob("appendonlydir/*.incr.aof")
-    file.write_bytes(file.read_bytes()[:-5])  # as a power cut might
+    file.write_bytes(file.read_bytes()[:-5])  # simulates a write cut short by a power cut
     stepped.restart_redis("h3", *APPEND_ONLY)
     assert (job.applied("h3"), job.queued("h3")) == (0, 1)
 
@@ -127,7 +127,7 @@ def test_a_commit_that_is_cut_off_in_the_append_only_file_is_copied_from_a_peer(
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("has_checkpoint", [True, False], ids=["old checkpoint", "no checkpoint"])
-def test_splits_that_one_replica_has_lost_are_copied_instead_of_recounted(stepped, has_checkpoint):
+def test_splits_are_copied_rather_than_recounted_if_one_replica_loses_them(stepped, has_checkpoint):
     if has_checkpoint:
         stepped.client("h2").save()
     job = submit_job(stepped)
@@ -145,7 +145,7 @@ def test_splits_that_one_replica_has_lost_are_copied_instead_of_recounted(steppe
 
 
 @pytest.mark.cluster
-def test_a_split_is_not_reported_as_lost_while_a_peer_that_has_it_is_restarting(make_stepped):
+def test_a_split_is_not_recounted_if_a_restarting_peer_has_a_copy(make_stepped):
     cluster = make_stepped(nodes=2, adopt_after_seconds=60.0)
     job = submit_job(cluster, files=1)
     driver, worker = cluster.driver("h1"), cluster.worker("h1")
@@ -185,7 +185,7 @@ def test_repair_is_retried_if_its_source_crashes_just_before_the_copy(make_stepp
 
 
 @pytest.mark.cluster
-def test_splits_that_all_replicas_have_lost_are_recounted(stepped):
+def test_splits_are_recounted_if_all_replicas_lose_them(stepped):
     job = submit_job(stepped, files=6)
     drivers, workers = job.enqueue(), stepped.workers()
     for driver, worker in zip(drivers, workers, strict=True):

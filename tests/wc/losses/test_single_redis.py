@@ -19,7 +19,7 @@ def host(make_stepped):
     return cluster
 
 
-def test_redis_crashes_while_the_driver_is_enqueuing(host, monkeypatch):
+def test_a_job_recovers_if_redis_crashes_while_the_driver_is_enqueuing(host, monkeypatch):
     monkeypatch.setattr(outbox, "ENQUEUE_SPLITS", 2)
     job = submit_job(host, files=5)
     driver = host.driver("h1")
@@ -33,7 +33,7 @@ def test_redis_crashes_while_the_driver_is_enqueuing(host, monkeypatch):
     job.wait_and_verify()
 
 
-def test_redis_crashes_before_it_has_saved_any_of_the_job(host):
+def test_a_job_recovers_if_redis_crashes_before_saving_any_of_it(host):
     job = submit_job(host)
     (driver,), worker = job.enqueue(), host.worker("h1")
     worker.commit()
@@ -65,7 +65,7 @@ def test_a_worker_keeps_counting_while_redis_is_down(host):
     job.wait_and_verify()
 
 
-def test_each_crash_loses_only_the_splits_since_the_last_checkpoint(host):
+def test_a_crash_loses_only_the_splits_committed_since_the_last_checkpoint(host):
     job = submit_job(host, files=4)
     (driver,), worker = job.enqueue(), host.worker("h1")
     for crashes in (1, 2):
@@ -83,7 +83,7 @@ def test_each_crash_loses_only_the_splits_since_the_last_checkpoint(host):
     job.wait_and_verify()
 
 
-def test_a_crash_during_a_checkpoint_rolls_back_to_the_previous_one(host):
+def test_redis_restores_the_previous_checkpoint_if_it_crashes_while_saving(host):
     job, client = submit_job(host), host.client("h1")
     job.enqueue()
     worker = host.worker("h1")
@@ -101,7 +101,7 @@ def test_a_crash_during_a_checkpoint_rolls_back_to_the_previous_one(host):
     job.wait_and_verify()
 
 
-def test_a_finished_job_that_was_never_saved_is_recounted(host):
+def test_a_finished_job_is_recounted_if_redis_crashes_before_saving_it(host):
     job = submit_job(host)
     host.start()
     job.wait_and_verify()
@@ -115,7 +115,7 @@ def test_a_finished_job_that_was_never_saved_is_recounted(host):
     assert outcome["losses"] == job.losses() == {"recounted": 3, "copied": 0}
 
 
-def test_redis_crashes_again_while_loading_its_checkpoint(host):
+def test_a_job_recovers_if_redis_crashes_while_loading_its_checkpoint(host):
     job, node, client = submit_job(host), host.node("h1"), host.client("h1")
     job.enqueue()
     worker = host.worker("h1")

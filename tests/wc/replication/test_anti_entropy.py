@@ -73,7 +73,7 @@ def test_a_wiped_replica_is_refilled_by_its_own_daemon(job):
     assert caught_up.endswith("up to date after copying 40 splits")
 
 
-def test_splits_beyond_the_rate_limit_are_copied_without_waiting_for_the_interval(make_job):
+def test_rate_limited_repair_continues_without_waiting_for_the_next_interval(make_job):
     size = sum(len(packed(seq)) for seq in SPLITS)
     job = make_job(interval=60, bytes_per_second=size // 4)
     job.apply(SPLITS, "h1", "h2")
@@ -90,7 +90,7 @@ def test_splits_beyond_the_rate_limit_are_copied_without_waiting_for_the_interva
     assert totals["rounds"] > 2
 
 
-def test_deltas_larger_than_the_rate_limit_are_copied_one_at_a_time(make_job):
+def test_deltas_are_copied_one_at_a_time_if_each_exceeds_the_rate_limit(make_job):
     job = make_job(bytes_per_second=40)
     assert min(len(packed(seq)) for seq in (1, 2, 3)) > 40
     job.apply([1, 2, 3], "h1")
@@ -101,7 +101,7 @@ def test_deltas_larger_than_the_rate_limit_are_copied_one_at_a_time(make_job):
     assert job.counts("h3") == total([1, 2, 3])
 
 
-def test_a_base_beyond_the_rate_limit_is_copied_in_a_later_round(make_job):
+def test_a_base_is_postponed_to_a_later_round_once_the_rate_limit_is_reached(make_job):
     job = make_job(interval=60, bytes_per_second=200)
     for origin in ORIGINS:
         job.apply(SPLITS, origin=origin)
@@ -136,7 +136,7 @@ def test_replicas_converge_while_splits_are_being_committed(job):
     assert job.all_counts() == [total(SPLITS)] * 3
 
 
-def test_an_unresponsive_peer_does_not_stop_repair_and_is_logged_once(job):
+def test_an_unresponsive_peer_does_not_stop_repair(job):
     cluster = job.cluster
     cluster.network.partition("h2")
     cluster.repair_daemon("h3")
@@ -156,7 +156,7 @@ def test_an_unresponsive_peer_does_not_delay_shutdown(job):
 
     cluster.network.partition("h2")
     daemon = cluster.call("h3", serve)
-    daemon.run()  # it is waiting for h2
+    daemon.run()  # runs until the daemon is waiting for h2
     services[0].stop()
     cluster.run(1)
     assert daemon.returncode == 0
@@ -175,7 +175,7 @@ def test_the_daemon_survives_restarts_of_its_own_redis(job):
         assert job.counts("h3") == total(SPLITS)
 
 
-def test_rounds_write_nothing_while_the_replicas_agree(job):
+def test_repair_rounds_write_nothing_while_the_replicas_agree(job):
     """Any write would make Redis save its whole data set at the next checkpoint."""
     cluster = job.cluster
 
@@ -196,7 +196,7 @@ def spawn(node, log):
     return forked.Daemon("wc.replication.anti_entropy", ["--config", str(node.config_path)], log)
 
 
-def test_the_program_repairs_its_replica_and_exits_on_sigterm(job, tmp_path):
+def test_a_real_daemon_repairs_its_replica_and_exits_on_sigterm(job, tmp_path):
     job.apply(SPLITS, "h1")
     process = spawn(job.cluster.node("h3"), tmp_path / "log")
     try:
@@ -208,7 +208,7 @@ def test_the_program_repairs_its_replica_and_exits_on_sigterm(job, tmp_path):
             process.kill()
 
 
-def test_the_program_refuses_to_start_if_repair_is_disabled(make_stepped, tmp_path):
+def test_the_daemon_refuses_to_start_if_repair_is_disabled(make_stepped, tmp_path):
     cluster = make_stepped(repair_interval_seconds=0)
     assert spawn(cluster.node("h1"), tmp_path / "log").wait(SECONDS) == 2
     assert "repair is disabled" in (tmp_path / "log").read_text()

@@ -107,7 +107,7 @@ def deltas_key(job):
     return job.store("h1").keys.deltas("h1")
 
 
-def test_counts_that_one_replica_lost_are_reported_and_copied(job, deltas_key):
+def test_repair_restores_counts_that_one_replica_has_lost(job, deltas_key):
     job.cluster.client("h2").unlink(deltas_key)
     report, text = repair(job, check=True)
     assert not report["converged"]
@@ -119,7 +119,7 @@ def test_counts_that_one_replica_lost_are_reported_and_copied(job, deltas_key):
     assert "10 missing, copied 10" in text
 
 
-def test_counts_that_every_replica_lost_are_reported(job, deltas_key):
+def test_repair_reports_counts_that_every_replica_has_lost(job, deltas_key):
     for host in HOSTS:
         job.cluster.client(host).hdel(deltas_key, "3", "4")
     for check in (True, False):

@@ -31,7 +31,7 @@ def job(servers: Cluster, tmp_path: Path) -> Iterator[Lockstep]:
     made.close()
 
 
-def test_a_view_counts_each_split_once_if_compaction_overtakes_it(job: Lockstep) -> None:
+def test_a_view_counts_each_split_once_if_compaction_runs_during_a_refresh(job: Lockstep) -> None:
     job.apply(NAMES, splits(1, 10))
     job.compact("h1")
     job.apply(NAMES, splits(11, 20))
@@ -44,7 +44,7 @@ def test_a_view_counts_each_split_once_if_compaction_overtakes_it(job: Lockstep)
             job.try_compact("h1")
         assert twin.read().memory.through["h1"] == 20
 
-    # This happens after the view has read the bitmaps, but before it reads the base.
+    # The compaction runs after the view has read the bitmaps, but before it reads the base.
     with twin.steps.interrupted(1, compact_and_crash) as steps:
         twin.view.refresh(twin.store)
     assert steps.happened
@@ -69,7 +69,7 @@ def test_a_view_restarts_if_a_retraction_is_compacted_before_it_is_subtracted(
 
 @pytest.mark.parametrize("at", range(2, 8))
 def test_a_rollback_during_compaction_leaves_a_complete_base(job: Lockstep, at: int) -> None:
-    """The replica rolls back to a checkpoint with a shorter base, after ``at`` round trips."""
+    """After ``at`` round trips, the replica rolls back to a checkpoint with a shorter base."""
     job.apply(NAMES, splits(1, 5))
     job.compact("h1")
     job.apply(["h1"], splits(6, 15))
@@ -85,7 +85,7 @@ def test_a_rollback_during_compaction_leaves_a_complete_base(job: Lockstep, at: 
     job.converge()
 
 
-def test_two_repairs_that_copy_different_bases_do_not_mix_them_up(job: Lockstep) -> None:
+def test_concurrent_repairs_do_not_mix_up_different_bases(job: Lockstep) -> None:
     job.apply(NAMES, splits(1, 5))
     job.compact("h1")
     job.apply(NAMES, splits(6, 10))

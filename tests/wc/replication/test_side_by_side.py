@@ -24,7 +24,7 @@ from wc.replication.repair_jobs import repair_jobs
 pytestmark = pytest.mark.cluster
 
 HOSTS = ("h1", "h2", "h3")
-#: Every split contains "the" this many times, so a count reveals how many splits it covers.
+#: The count of "the" in every split. A total therefore reveals how many splits it covers.
 PER_SPLIT = 7
 SPLIT = delta.pack({"the": PER_SPLIT, "end": 1})
 _numbers = itertools.count()
@@ -81,7 +81,7 @@ def rows(answer, moment):
 
 
 @pytest.mark.parametrize("check", [False, True])
-def test_each_row_counts_exactly_the_splits_that_it_lists(make_job, check):
+def test_each_report_row_has_a_word_count_that_matches_its_split_count(make_job, check):
     job = make_job()
     job.commit("h3", ["h3"])
     job.keep_committing()
@@ -121,7 +121,7 @@ def test_new_commits_do_not_hide_a_disputed_split(make_job):
     assert (answer["converged"], answer["disputed"]) == (False, [f"{job.spec.name} h3/1"])
 
 
-def test_equal_digests_with_different_counts_are_not_called_identical(make_job):
+def test_replicas_are_reported_as_different_if_only_their_counts_differ(make_job):
     job = make_job(commit="fcall")
     job.stores["h2"].increment([("the", 1)])
     answer, lines = job.repair()
@@ -130,7 +130,7 @@ def test_equal_digests_with_different_counts_are_not_called_identical(make_job):
 
 
 @pytest.mark.parametrize("change", [{"digest": "later"}, {"count": 14}])
-def test_an_inconsistent_table_from_an_older_host_is_explained(make_job, change):
+def test_an_inconsistent_repair_report_is_attributed_to_an_older_version(make_job, change):
     answer, lines = make_job().repair()
     assert lines[-1] == "All replicas are identical."
     rows(answer, "after")[1].update(change)
@@ -138,7 +138,7 @@ def test_an_inconsistent_table_from_an_older_host_is_explained(make_job, change)
 
 
 @pytest.mark.parametrize("commit", ["delta", "fcall"])
-def test_top_and_count_report_the_splits_that_they_added_up(make_job, commit):
+def test_top_and_count_report_how_many_splits_they_added_up(make_job, commit):
     job = make_job(commit=commit)
     job.keep_committing()
     state, _, groups = top_groups(job.store, job.spec, 1)
@@ -147,7 +147,7 @@ def test_top_and_count_report_the_splits_that_they_added_up(make_job, commit):
         assert answer["words"] == [("the", PER_SPLIT * answer["applied"])]
 
 
-def test_top_and_count_refuse_to_add_up_lost_counts(make_job, servers):
+def test_top_and_count_fail_if_the_replica_has_lost_counts(make_job, servers):
     job = make_job()
     job.commit("h1")
     servers.client("h1").hdel(job.store.keys.deltas("h1"), "1")
@@ -176,7 +176,7 @@ def test_an_earlier_state_can_be_summed_until_later_splits_are_compacted(make_jo
     assert not View(HOSTS).refresh_to(job.store, dots)
 
 
-def test_a_replica_that_is_out_of_memory_still_reports_its_splits(make_job, servers):
+def test_a_replica_reports_its_splits_even_if_it_is_out_of_memory(make_job, servers):
     job, client = make_job(), servers.client("h1")
     host = config.load(servers.node("h1").config_path)
     client.config_set("maxmemory", 1)

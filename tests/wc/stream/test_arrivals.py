@@ -70,7 +70,7 @@ def test_a_folder_that_cannot_be_watched_is_rejected_with_advice(
         require_watchable(str(closed / "new"))
 
 
-def test_a_missing_folder_is_reported_and_watched_again_when_it_returns(tmp_path: Path) -> None:
+def test_watching_resumes_when_a_missing_folder_reappears(tmp_path: Path) -> None:
     folder, manifest = tmp_path / "new", watched_manifest()
     watched = Arrivals(str(folder), 0.0, tmp_path)
     watched.begin(manifest)
@@ -155,7 +155,7 @@ def test_files_that_are_linked_into_place_are_counted_once(
             source.write_text(text)
             (folder / name).hardlink_to(source)
             source.unlink()
-        assert (folder / "mail").read_text() == "word"  # A reader must not look like a writer.
+        assert (folder / "mail").read_text() == "word"  # reading must not mark the file as open
         source.write_text("one")
         (folder / "symbolic").symlink_to(source)
         await_live(watched, manifest, "empty mail symbolic")
@@ -222,15 +222,15 @@ def test_a_rotated_and_compressed_log_is_counted_once(tmp_path: Path) -> None:
         subprocess.run(["gzip", folder / "log.2"], check=True)
         wait_for("log.1 log.2.gz")
 
-    # A restarted driver arrives at the same manifest.
+    # A restarted driver rebuilds the same manifest.
     again = watched_manifest()
     with watching(tmp_path, again, time.time()):
         assert live(again) == ["log.1", "log.2.gz"]
         assert again.retracted() == manifest.retracted()
 
 
-def test_a_host_that_lost_its_arrivals_log_accepts_no_more_files(tmp_path: Path) -> None:
-    """The replicas have a split that the log does not, so a new file might reuse its number."""
+def test_a_host_accepts_no_more_files_after_losing_its_arrivals_log(tmp_path: Path) -> None:
+    """The replicas have a split that the log lacks, so a new file might reuse that number."""
     (tmp_path / "in").mkdir()
     watched, manifest = Arrivals(str(tmp_path / "in"), 0.0, tmp_path), watched_manifest()
     watched.begin(manifest, 1)
@@ -241,7 +241,7 @@ def test_a_host_that_lost_its_arrivals_log_accepts_no_more_files(tmp_path: Path)
     assert "this host lost its disk" in left_out.read(tmp_path)[str(tmp_path / "in")]
 
 
-def test_files_that_arrive_while_the_disk_is_full_are_added_later(tmp_path: Path) -> None:
+def test_files_are_added_later_if_they_arrive_while_the_disk_is_full(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     for name in "abc":
         (tmp_path / "in" / name).write_text("word")

@@ -9,7 +9,7 @@ from wc.stream.recorder import halve
 
 
 def test_halving_a_recording_keeps_the_last_sample_and_all_latencies(tmp_path: Path) -> None:
-    """The last sample has no latencies as Redis was down, and a power cut left a partial line."""
+    """The file ends with a sample that has no latencies, followed by a partial line."""
     path = tmp_path / "samples.jsonl"
     rows = [{"at": at, "latency": {"total": {"250": 2, str(at): 1}}} for at in range(6)]
     path.write_text("".join(json.dumps(row) + "\n" for row in [*rows, {"at": 6}]) + '{"at')

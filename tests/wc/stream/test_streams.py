@@ -139,8 +139,8 @@ def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
     assert final_counts(stepped) == counts
 
 
-def test_the_block_policy_waits_and_loses_nothing(stepped, files):
-    """The files are not shared, so the windows need manifests that come from other hosts."""
+def test_the_block_policy_delays_inputs_without_dropping_any(stepped, files):
+    """The files are not shared, so each host needs its peers' manifests to total the windows."""
     stepped.drivers()
     start_stream(stepped, files, 1, 48, batch=2, shared=False, most_inputs=12, window=0.5)
     stepped.wait_until(lambda: any(latest(stepped, "waited")), "the stream is blocked")
@@ -189,7 +189,7 @@ def test_ending_a_stream_early_counts_exactly_the_inputs_that_were_sent(stepped,
     stepped.start()
     start_stream(stepped, files, seconds=20, rate=12, window=0.5)
     stepped.run(2.2)
-    # Each replica lacks a different window, as if it had been unreachable when that one closed.
+    # Each replica lacks a different window, as if it had been down when that window closed.
     for number, node in enumerate(stepped.nodes):
         assert stepped.client(node.name).hdel(JobKeys(JOB).windows, str(number))
     end_stream(stepped)
@@ -208,8 +208,8 @@ def test_ending_a_stream_early_counts_exactly_the_inputs_that_were_sent(stepped,
     assert recounted == counts
 
 
-def test_ending_a_stream_keeps_the_inputs_that_were_sent_for_an_unreachable_host(stepped, files):
-    """h1 adopts h3's inputs and gets ahead of it, so h3's final manifest must include them."""
+def test_ending_a_stream_keeps_inputs_sent_on_behalf_of_an_unreachable_host(stepped, files):
+    """h1 sends inputs that h3 never sent itself, and h3's final manifest must include them."""
     client, manifests = stepped.client("h1"), JobKeys(JOB).manifest
     *_, driver = stepped.drivers()
     stepped.worker("h1")
@@ -222,7 +222,7 @@ def test_ending_a_stream_keeps_the_inputs_that_were_sent_for_an_unreachable_host
     stepped.network.heal()
     stepped.driver("h3")
 
-    # Ending the stream again must not truncate a manifest for a second time.
+    # Ending the stream again must not truncate a manifest that is already final.
     stepped.wait_until(lambda: client.hget(manifests, "h1/revision"), "h1's manifest is final")
     stepped.ask(stepped.node("h1"), "end-stream", "--job", JOB)
     sent = [outcome["files"] for outcome in stepped.wait(JOB)]
@@ -257,7 +257,7 @@ class WatchedFolder:
 
     def submit_stream(self, job, **options):
         stream = Stream(Schedule(self.cluster.now(), 0, 1), watch=str(self.path), **options)
-        # Files have real timestamps, so the job must be older than the simulated date.
+        # Files have real timestamps, not simulated ones, so backdate the job to make them newer.
         self.cluster.submit(job, f"{self.path}/*", none_ok=True, stream=stream, created=1.0)
         self.cluster.wait_until(lambda: self.handler, "the folder is being watched")
 
@@ -276,7 +276,7 @@ def folder(stepped, tmp_path, monkeypatch):
 
 # The job's name determines which driver leads, and these three names select different drivers.
 @pytest.mark.parametrize("job", ["windows0", "windows1", "windows2"])
-def test_windows_close_while_a_folder_is_being_watched(stepped, folder, job):
+def test_time_windows_close_while_a_folder_is_being_watched(stepped, folder, job):
     stepped.drivers()
     stepped.worker("h1")
     folder.submit_stream(job, window=0.5)
@@ -290,7 +290,7 @@ def test_windows_close_while_a_folder_is_being_watched(stepped, folder, job):
     assert window_totals(stepped, "inputs", job) == [2] * HOSTS
 
 
-def test_a_restarted_driver_counts_each_file_in_a_watched_folder_once(stepped, folder):
+def test_each_watched_file_is_counted_once_despite_a_driver_restart(stepped, folder):
     log = stepped.node("h1").folder / "jobs" / JOB / arrivals.NAME
     driver, *_ = stepped.drivers()
     stepped.worker("h1")

@@ -106,7 +106,7 @@ rows = st.one_of(
 
 
 @given(st.lists(rows, max_size=8))
-def test_records_written_in_any_order_are_read_in_merge_order(
+def test_records_are_read_in_merge_order_regardless_of_write_order(
     tmp_path_factory: pytest.TempPathFactory, found: list
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "any.sqlite"

@@ -45,7 +45,7 @@ class ExportableJob(ReplicatedJob):
         return merge_file(self.replicas, targets, path, job, jobs)["targets"]
 
     def state(self, host: str) -> Any:
-        """Return dumps about a replica that a state file must preserve."""
+        """Return the parts of a replica's state that a state file must preserve."""
         store = self.store(host)
         origins = {name: EXPORTED(origin) for name, origin in store.status(ORIGINS).origins.items()}
         return origins, store.dead(), self.counts(host)
@@ -92,7 +92,7 @@ def fill(job, case: str) -> None:
         store.keep_manifest("h1", 1, MANIFEST)
 
 
-def test_a_replica_that_lost_counts_cannot_be_exported_but_can_be_restored(job) -> None:
+def test_a_replica_cannot_be_exported_if_it_has_lost_counts(job) -> None:
     fill(job, "deltas")
     path = job.export("h2")
     job.cluster.client("h3").unlink(job.store("h3").keys.deltas("h1"))
@@ -136,7 +136,7 @@ def test_merging_two_partial_replicas_gives_their_union(job) -> None:
         assert job.merge(job.export(name), "h3")["h3"]["left"] == 0
     assert job.counts("h3") == total(range(1, 32), [5, 25])
 
-    # A direct merge gives the same result as going through files, and leaves the sources alone.
+    # Repair can merge the same two replicas without a file, and leaves the sources unchanged.
     job.wipe("h3")
     options = ("--source", "h1", "--source", "h2", "--target", "h3")
     report = job.cluster.ask(job.cluster.node("h2"), "repair", *options)
@@ -177,7 +177,7 @@ def test_a_file_merges_into_replicas_with_longer_shorter_or_equal_bases(job) -> 
     assert len(job.digests()) == 1
 
 
-def test_a_retraction_in_a_file_applies_to_a_split_that_the_target_has_compacted(job):
+def test_an_imported_retraction_applies_even_if_the_target_has_compacted_the_split(job):
     job.apply(range(1, 11))
     job.compact("h3")
     job.retract([4], "h1", "h2")
@@ -222,7 +222,7 @@ def test_importing_a_base_needs_the_archive_if_the_target_retracted_one_of_its_s
     assert job.counts("h2") == total(range(1, 11), [7])
 
 
-def test_an_export_is_complete_if_the_replica_is_compacted_halfway_through(
+def test_an_export_is_complete_even_if_the_replica_is_compacted_halfway_through(
     job, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     job.apply(range(1, 11))
@@ -271,7 +271,7 @@ def test_nothing_is_merged_from_a_truncated_file(job):
     assert job.dump("h1") == {}
 
 
-def test_an_import_that_is_interrupted_after_any_record_can_be_repeated(
+def test_an_import_can_be_retried_after_an_interruption_at_any_record(
     job, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(job, "bases and retractions")

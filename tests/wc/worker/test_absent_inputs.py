@@ -7,7 +7,7 @@ from tests.wc.support.sample_job import submit_job
 pytestmark = pytest.mark.cluster
 
 
-def test_a_host_that_has_lost_its_mount_does_not_use_up_any_deliveries(make_stepped):
+def test_a_missing_mount_on_one_host_does_not_count_against_the_delivery_limit(make_stepped):
     cluster = make_stepped(max_deliveries=1)
     job = submit_job(cluster)
     job.enqueue()

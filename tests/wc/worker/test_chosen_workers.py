@@ -8,7 +8,7 @@ from wc.worker.daemon import Worker
 
 
 @pytest.mark.cluster
-def test_only_the_workers_that_a_job_names_count_it(make_stepped):
+def test_a_restricted_job_is_counted_only_by_its_named_workers(make_stepped):
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster, workers=("h1/worker-0",))
     job.enqueue()
@@ -33,7 +33,7 @@ def test_other_workers_take_over_if_the_named_workers_host_is_down(make_stepped)
 
 
 @pytest.mark.cluster
-def test_a_worker_that_is_given_one_job_exits_when_that_job_is_counted(make_stepped):
+def test_a_single_job_worker_exits_after_counting_its_job(make_stepped):
     cluster = make_stepped(nodes=1)
     chosen, other = submit_job(cluster, "chosen"), submit_job(cluster, "other")
     cluster.driver("h1").run()
@@ -45,6 +45,6 @@ def test_a_worker_that_is_given_one_job_exits_when_that_job_is_counted(make_step
     assert (chosen.applied("h1"), other.applied("h1")) == (3, 0)
 
 
-def test_an_unrestricted_job_omits_the_workers_field_so_that_older_versions_can_run_it():
+def test_an_unrestricted_job_omits_the_workers_field_for_backward_compatibility():
     spec = JobSpec("job", "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
     assert '"workers"' not in spec.to_json()

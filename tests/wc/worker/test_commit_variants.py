@@ -55,20 +55,20 @@ def finish_with_another_worker(job):
 
 
 def test_only_a_non_default_variant_is_written_to_the_specification():
-    """Older versions refuse jobs with unknown fields, and can only run the default variant."""
+    """Older versions refuse unknown fields, so omitting the default lets them run the job."""
     assert '"commit"' not in SPEC.to_json()
     other = replace(SPEC, commit="fcall")
     assert JobSpec.from_json(other.to_json()) == other
 
 
-def test_an_unknown_variant_is_refused():
+def test_an_unknown_commit_variant_is_refused():
     with pytest.raises(SpecError, match=r"--commit .*delta, fcall.*'twice'"):
         replace(SPEC, commit="twice")
 
 
 @pytest.mark.cluster
-def test_a_large_split_that_is_committed_twice_with_fcall_is_counted_once(single):
-    words = {f"word{n}": 1 + n % 3 for n in range(12_000)}  # more than fit on Lua's stack
+def test_fcall_counts_a_large_split_once_even_if_it_is_committed_twice(single):
+    words = {f"word{n}": 1 + n % 3 for n in range(12_000)}  # too many for Lua's stack
     commits = [Commit(1, "", delta.pack(words))]
     store = ResultStore(single.client("h1", "driver"), "job")
     assert store.commit_increments("h1", commits, settle=False) == [True]
@@ -177,7 +177,7 @@ def test_a_redis_crash_double_counts_the_increments_that_are_resent(
     worker = single.worker("h1")
     worker.run_to(point)
 
-    single.client("h1").save()  # like an append-only file, this keeps every acknowledged write
+    single.client("h1").save()  # so that no acknowledged write is lost in the crash
     single.node("h1").kill_redis()
     worker.run()
     single.restart_redis("h1")

@@ -45,7 +45,7 @@ def permanent_error(results: list[object]) -> str:
 
 
 @pytest.mark.parametrize("errors", ["strict", "replace"])
-def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, errors: str) -> None:
+def test_an_overlong_word_fails_only_one_split(tmp_path: Path, errors: str) -> None:
     """The word is a run of 20 MiB of NUL bytes, which spans several splits."""
     path = tmp_path / "words"
     path.write_bytes(b"word " * MIB)
@@ -62,7 +62,7 @@ def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, er
     assert len(deltas[-1]) > 0
 
 
-def test_a_csv_record_that_is_too_long_fails_the_split(
+def test_a_split_fails_if_a_csv_record_is_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(csv_buffer, "LONGEST_RECORD", MIB // 4)
@@ -70,7 +70,7 @@ def test_a_csv_record_that_is_too_long_fails_the_split(
     assert "on line 1) is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
 
 
-def test_a_word_in_a_csv_file_that_is_too_long_fails_the_split(tmp_path: Path) -> None:
+def test_a_split_fails_if_a_csv_word_is_too_long(tmp_path: Path) -> None:
     (tmp_path / "tweets").write_bytes(b"text\na\n" + b"x" * (LONGEST_WORD + 1))
     error = permanent_error(count(tmp_path / "tweets", "tweets-csv"))
     assert "line 3) contains a word longer than 4 MiB" in error

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from tests.wc.support.cluster import REPOSITORY
 
-#: Logging is slow in this program, which gives the second thread a chance to overtake the first.
+#: A program in which two threads reach a crash point. Its logging is slow, so that the second
+#: thread has a chance to overtake the first.
 WORKER = """
 import logging, sys, threading, time
 from pathlib import Path

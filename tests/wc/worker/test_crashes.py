@@ -61,7 +61,7 @@ def test_a_real_worker_kills_itself_at_an_armed_crash_point(make_cluster):
     cluster.wait(job.name)
     assert cluster.counts(job.name) == [job.expected_counts()]
 
-    # It reloads them on SIGUSR1, and survives invalid settings.
+    # A worker reloads its crash settings on SIGUSR1, and keeps running if they are invalid.
     worker = cluster.spawn(node, "worker")
     eventually(lambda: f":{worker.pid}: ready" in node.log(), "the worker handles signals")
     arm(node, "nowhere")
@@ -76,7 +76,7 @@ def test_a_real_worker_kills_itself_at_an_armed_crash_point(make_cluster):
 
 
 @pytest.mark.parametrize(("point", "duplicates"), [("while-counting", 0), ("before-commit", 1)])
-def test_a_stalled_worker_that_wakes_up_after_a_takeover_changes_nothing(
+def test_counts_stay_exact_if_a_stalled_worker_resumes_after_a_takeover(
     make_stepped, monkeypatch, point, duplicates
 ):
     monkeypatch.setattr(split_reader, "PIECE_BYTES", 64)  # the lease is checked between chunks
@@ -138,7 +138,7 @@ def test_retry_dead_completes_a_job_once_the_missing_file_is_back(stepped):
     job.wait_and_verify()
 
 
-def test_with_manual_repair_only_the_repair_command_copies_a_split(make_stepped):
+def test_only_the_repair_command_copies_splits_if_repair_is_manual(make_stepped):
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster, files=1, manual_repair=True)
     job.enqueue()

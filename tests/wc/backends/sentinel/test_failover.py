@@ -78,7 +78,7 @@ def test_a_commit_is_rejected_until_it_reaches_the_write_quorum(cluster, monkeyp
                 patch.setattr(result_store, "WAIT_SECONDS", 0.05)
                 with pytest.raises(Rejected, match=r"1 of 3 servers .* 0.05 s.* quorum is 2"):
                     commit(first, "quorum", 2)
-                # A duplicate changes nothing, but must still wait, even on a new connection.
+                # A duplicate commit must wait for the quorum, even on a new connection.
                 with pytest.raises(Rejected, match="1 of 3 servers"):
                     commit(second, "quorum", 1)
         finally:
@@ -89,7 +89,7 @@ def test_a_commit_is_rejected_until_it_reaches_the_write_quorum(cluster, monkeyp
         assert commit(first, "quorum", 1, 2) == [False, False]
 
 
-def test_the_client_follows_a_failover_and_the_old_primary_rejoins_as_a_replica(cluster):
+def test_the_client_switches_to_the_new_primary_after_a_failover(cluster):
     old, *_ = cluster.wait_until_healthy()
     with connect(cluster) as replica:
         commit(replica, "follow", 1)
@@ -117,7 +117,7 @@ def test_a_restarted_primary_waits_for_a_failover_even_if_it_has_no_jobs(cluster
     cluster.restart(primary)
     cluster.wait_for_log(primary, "this server was the primary and may have lost writes")
 
-    # It resumes its role once the wait is over, if no other server has been promoted.
+    # The primary resumes its role after the wait if no other server has been promoted.
     primary.kill_redis()
     cluster.restart(primary, down_after=IMPATIENT)
     assert cluster.wait_until_healthy()[0] is primary
@@ -189,7 +189,7 @@ def test_long_disconnected_replicas_can_replace_a_wiped_primary(cluster):
     assert applied(cluster, "stale", *cluster.nodes) == [1, 1, 1]
 
 
-def test_acknowledged_splits_that_a_failover_loses_are_counted_again(cluster, tmp_path):
+def test_acknowledged_splits_are_recounted_if_a_failover_loses_them(cluster, tmp_path):
     expected = write_files(tmp_path / "in", files=3, repeat=3)
     primary, outdated, current = cluster.wait_until_healthy()
     with cluster.hold("h1", "before-publish") as publishing:

@@ -84,7 +84,7 @@ def test_only_a_replica_is_configured_with_replicaof() -> None:
 @pytest.mark.parametrize(
     ("has_data", "keys", "waited", "leads"),
     [
-        # In a new cluster, it waits until a majority of the servers are up and empty.
+        # In a new cluster, the server waits until a majority of the servers are up and empty.
         (False, {}, 9, False),
         (False, {"h2": 0}, 0, True),
         # A wiped server must not lead, because its replicas would discard their data.

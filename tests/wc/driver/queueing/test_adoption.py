@@ -1,4 +1,4 @@
-"""A job finishes without hosts that are dead or unreachable, and they catch up afterwards."""
+"""A job finishes even if some hosts are dead or unreachable. Those hosts catch up later."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.wc.support.sample_job import change, submit_job
 pytestmark = pytest.mark.cluster
 
 
-def test_a_dead_hosts_splits_are_adopted_and_its_replacement_restores_the_job(make_stepped):
+def test_a_job_finishes_without_a_dead_host_and_is_restored_on_its_replacement(make_stepped):
     cluster = make_stepped(adopt_after_seconds=0.5)
     job = submit_job(cluster, files=6)
     job.enqueue()
@@ -39,7 +39,7 @@ def test_compaction_waits_for_an_empty_replica_to_catch_up(make_stepped):
     job.wait("h1", "h2")
 
     cluster.replace_host("h3")
-    cluster.run(5, tick=0.5)  # several audits
+    cluster.run(5, tick=0.5)  # long enough for several of the drivers' audits
     assert [job.store("h1").dot_sets(origin).through for origin in job.spec.origins] == [0, 0, 0]
 
     cluster.driver("h3")

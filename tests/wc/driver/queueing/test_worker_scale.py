@@ -34,7 +34,7 @@ LIMIT = 100
     ],
 )
 def test_the_number_of_workers_follows_the_load(in_flight, workers):
-    """Each list has one value per second."""
+    """``in_flight`` and ``workers`` each hold one value per second."""
     demand, counts = WorkerDemand(2, 4), [2]
     for inputs in in_flight:
         counts.append(demand.decide(inputs, LIMIT, counts[-1]))
@@ -66,7 +66,7 @@ def test_the_number_of_workers_settles_within_five_minutes_at_a_constant_rate(ra
     assert counts[-1] >= min(rate, 6)
 
 
-def test_a_request_is_sent_immediately_and_then_repeated_periodically(tmp_path, capfd, monkeypatch):
+def test_an_unchanged_worker_request_is_sent_once_per_repeat_interval(tmp_path, capfd, monkeypatch):
     now = 100.0
     monkeypatch.setattr(worker_scale, "time", SimpleNamespace(monotonic=lambda: now))
     scale = WorkerScale(load_config(tmp_path, workers_per_host=2, workers_most=4))
@@ -84,6 +84,6 @@ def test_a_request_is_sent_immediately_and_then_repeated_periodically(tmp_path, 
         pytest.param({}, id="configured by an older version"),
     ],
 )
-def test_no_request_is_sent_if_the_host_has_no_spare_workers(tmp_path, capfd, settings):
+def test_no_workers_are_requested_if_the_host_has_no_spare_workers(tmp_path, capfd, settings):
     WorkerScale(load_config(tmp_path, **settings)).request_workers(9)
     assert capfd.readouterr().out == ""

@@ -37,7 +37,7 @@ def test_compaction_removes_deltas_but_keeps_counts_and_digests(job) -> None:
     assert job.digests() == before
     assert job.all_counts() == [expected] * 3
 
-    # The second one extends a base. A view from before both of them must still be correct.
+    # The second compaction extends a base. A view that predates both must refresh correctly.
     job.apply(range(41, 61))
     assert job.compact("h1") == [20]
     expected += Counter(total(range(41, 61)))
@@ -106,7 +106,7 @@ def test_deltas_are_kept_if_the_base_would_be_too_large_for_redis(
     assert job.counts("h1") == total(range(1, 11))
 
 
-def test_only_splits_that_every_replica_has_are_compacted(job) -> None:
+def test_a_split_is_compacted_only_if_every_replica_has_it(job) -> None:
     job.apply(range(1, 11))
     job.apply([11, 12], "h1", "h2")
     assert job.compact("h1") == [10]
@@ -130,7 +130,7 @@ def test_repair_copies_the_base_to_a_wiped_replica(job) -> None:
     assert job.repair() == 0
 
 
-def test_deltas_that_a_copied_base_includes_are_moved_to_the_archive(job) -> None:
+def test_deltas_are_archived_if_a_copied_base_already_includes_them(job) -> None:
     job.apply(range(1, 11))
     job.compact("h1", "h3")
     job.wipe("h2")
@@ -175,7 +175,7 @@ def test_retracting_a_compacted_split_requires_its_counts(job) -> None:
     assert job.store("h1").retract("h1", [(4, b"")]) == [-1]
     assert job.counts("h1") == total(range(1, 11))
 
-    # The archive has the counts, and repair passes them on to the other replicas.
+    # The retraction succeeds with the counts from the archive, and repair copies it to h2 and h3.
     assert job.store("h1").retract("h1", job.archives["h1"].get("h1", [4]).items()) == [1]
     assert job.repair() == 2
     assert job.all_counts() == [total(range(1, 11), [4])] * 3
@@ -237,7 +237,7 @@ def test_drivers_compact_a_job_while_it_is_running(make_stepped, tmp_path):
     assert cluster.counts("job") == [expected] * 3
 
 
-def test_compaction_detects_a_corrupt_delta_and_the_split_is_recounted(make_stepped, tmp_path):
+def test_a_split_is_recounted_if_compaction_finds_its_delta_corrupt(make_stepped, tmp_path):
     cluster = make_stepped(compact_after_seconds=2.0)
     expected = write_files(tmp_path / "in", files=3, repeat=3)
     cluster.start()

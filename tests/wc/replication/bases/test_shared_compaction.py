@@ -62,7 +62,8 @@ def test_deltas_are_removed_only_after_two_hosts_have_archived_them(drivers: Dri
     assert drivers.h1.fold() is None
     assert drivers.stored()[2] == (0, list(range(1, 11)))
 
-    # Once the keeper has run, one compaction updates all replicas. Split 11 is missing on h3.
+    # Once the keeper has run, one compaction updates all replicas. It skips split 11, which h3
+    # is missing.
     assert drivers.fold() == 10
     assert drivers.stored() == [(10, [11]), (10, [11]), (10, [])]
     assert drivers.counts("h3") == total(range(1, 11))
@@ -70,14 +71,14 @@ def test_deltas_are_removed_only_after_two_hosts_have_archived_them(drivers: Dri
     assert [drivers.archives[n].get("h1", range(1, 12)) for n in HOSTS] == [deltas, deltas, {}]
 
 
-def test_deltas_are_summed_in_advance_but_the_base_is_written_only_at_the_threshold(
+def test_the_base_is_written_only_once_the_split_threshold_is_reached(
     drivers: Drivers,
 ) -> None:
     drivers.h2.keep()
     assert drivers.h1.fold(15) is None
     assert [through for through, _ in drivers.stored()] == [0] * 3
 
-    # Retract a split that is already in the sum, and add one that the keeper has not archived.
+    # Retract split 4, which h1 has already summed, and add split 16 after the keeper has run.
     drivers.retract([4])
     drivers.apply(range(11, 16))
     drivers.h2.keep()
