@@ -12,13 +12,13 @@ from provision.reporting.exit_codes import handle_interruptions
 from tests import random_examples
 from tests.soak.options import options
 from tests.wc.stepping.cluster import stepped_cluster
-from tests.wc.support.machine import Schedules, run
+from tests.wc.support.machine import Schedules, simulate
 
 #: The number of schedules for each seed. The time limit is checked after each seed.
 RUNS = 100
 
 
-def simulate(first_seed: int, seconds: float, runs: int = RUNS) -> None:
+def soak(first_seed: int, seconds: float, runs: int = RUNS) -> None:
     """Print a line for each seed that passes, and raise the first failure."""
     began, schedules = time.monotonic(), 0
 
@@ -29,7 +29,7 @@ def simulate(first_seed: int, seconds: float, runs: int = RUNS) -> None:
 
     with stepped_cluster() as cluster:
         for seed in itertools.count(first_seed):
-            run(new, runs, seed)
+            simulate(new, runs, seed)
             elapsed = time.monotonic() - began
             total = f"{schedules:,} schedules in {elapsed:.0f} s"
             print(f"seed {seed} passed ({total}, {3600 * schedules / elapsed:,.0f} per hour)")
@@ -43,4 +43,4 @@ if __name__ == "__main__":
     handle_interruptions()
     random_examples.configure()
     with suppress(KeyboardInterrupt):
-        simulate(secrets.randbits(32) if given.seed is None else given.seed, given.seconds)
+        soak(secrets.randbits(32) if given.seed is None else given.seed, given.seconds)

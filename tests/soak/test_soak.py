@@ -11,7 +11,7 @@ import pytest
 from tests.machine import needs_program, needs_root
 from tests.netns import unique_name
 from tests.soak.leftovers import leftovers
-from tests.soak.simulate import simulate
+from tests.soak.simulate import soak
 
 
 @needs_root
@@ -33,6 +33,6 @@ def test_leftover_files_and_processes_are_reported(tmp_path: Path) -> None:
 
 @pytest.mark.cluster
 def test_the_simulation_finishes_the_current_seed_when_time_runs_out(capsys):
-    simulate(first_seed=5, seconds=0, runs=2)
+    soak(first_seed=5, seconds=0, runs=2)
     (line,) = capsys.readouterr().out.splitlines()
     assert line.startswith("seed 5 passed (2 schedules in ")

@@ -179,13 +179,15 @@ class Fold(Generic[T]):
         """Return True if the running sum is consistent with a host's compacted counts.
 
         The splits in ``dots.excluded`` must not be in the sum, and all other compacted splits must
-        be included.
+        be included. Nor may the sum include a retracted split that the replica has lost, because
+        its counts can no longer be subtracted and nothing will count it again.
         """
         added, subtracted = self._added[origin], self._subtracted[origin]
         inside = bitmap.difference(bitmap.bits_up_to(dots.through), dots.excluded)
         if any(bitmap.difference(inside, added)):
             return False
-        return not any(bitmap.intersection([bitmap.difference(added, subtracted), dots.excluded]))
+        gone = bitmap.union([dots.excluded, bitmap.difference(dots.retracted, dots.applied)])
+        return not any(bitmap.intersection([bitmap.difference(added, subtracted), gone]))
 
     def _rebuild(self, store: ResultStore, origin: str) -> DotSets:
         """Add a host's compacted counts to the sum.

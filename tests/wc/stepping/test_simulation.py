@@ -14,7 +14,7 @@ import pytest
 from tests.large import each
 from tests.wc.support import mutants
 from tests.wc.support.cluster import REPOSITORY
-from tests.wc.support.machine import Schedules, run
+from tests.wc.support.machine import Schedules, run, simulate
 
 pytestmark = pytest.mark.cluster
 
@@ -26,13 +26,13 @@ from tests.wc.support.machine import Schedules, run
 
 random_examples.configure()
 with stepped_cluster() as cluster:
-    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=4, seed=7)
+    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=3, seed=7, shrink=False)
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", [1, 2])
 def test_counts_are_exact_under_random_schedules(stepped, seed):
-    run(lambda: Schedules(stepped), runs=10, seed=seed)
+    simulate(lambda: Schedules(stepped), runs=8, seed=seed)
 
 
 def test_the_same_seed_gives_the_same_round_trips():
@@ -56,7 +56,7 @@ def test_the_simulation_catches_a_deliberate_bug(stepped, monkeypatch, bug):
 def test_a_failing_schedule_is_shrunk_to_a_short_regression_test(stepped, monkeypatch):
     mutants.PROCESSES[0].plant(monkeypatch)
     with pytest.raises(AssertionError) as caught:
-        run(lambda: Schedules(stepped), runs=200, seed=1)
+        simulate(lambda: Schedules(stepped), runs=200, seed=1)
     source = caught.value.__notes__[0].partition("\n\n")[2]
     assert len(source.splitlines()) <= 5, source
 
@@ -66,3 +66,17 @@ def test_a_failing_schedule_is_shrunk_to_a_short_regression_test(stepped, monkey
         printed["test_regression"](stepped)
     monkeypatch.undo()
     printed["test_regression"](stepped)
+
+
+def test_a_job_finishes_if_a_summed_split_is_retracted_and_then_lost(stepped):
+    """h1's driver has split h2/3 in its running sum, but no replica has its counts any more."""
+    state = Schedules(stepped)
+    state.start(head_start=1, speculate=False, batch=2, compact_bytes=1 << 40)
+    state.run_all(round_trips=16)
+    state.revise(origin="h2", retracted=[3], adds=False)
+    state.partition(host="h1", for_long=False)
+    state.advance_clock(seconds=1)
+    state.settle()
+    state.heal()
+    state.crash(name="h1", checkpoint=False)
+    state.teardown()

@@ -13,7 +13,6 @@ The same seed always gives the same steps and the same round trips.
 from __future__ import annotations
 
 import sys
-import textwrap
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -25,7 +24,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import (
     RuleBasedStateMachine,
     initialize,
-    precondition,
     rule,
     run_state_machine_as_test,
 )
@@ -65,7 +63,7 @@ STEPS = 40
 def run(new: Callable[[], Machine], runs: int, seed: int, *, shrink: bool = True) -> None:
     """Run up to ``runs`` random sequences of steps, calling ``new`` to create each machine.
 
-    Raises the first failure. Its notes list the steps, which are shrunk unless ``shrink`` is false.
+    Raises the first failure, whose notes list the steps.
     """
 
     @hypothesis.seed(seed)
@@ -85,19 +83,36 @@ def run(new: Callable[[], Machine], runs: int, seed: int, *, shrink: bool = True
     try:
         run_state_machine_as_test(machine, settings=options)
     except Exception as error:
-        if isinstance(error.__context__, KeyboardInterrupt):  # Hypothesis can report it as flaky
+        if isinstance(error.__context__, KeyboardInterrupt):  # Hypothesis can call this flaky
             raise error.__context__ from None
-        notes = getattr(error, "__notes__", [])
-        if any(note.startswith("state.start(") for note in notes):
-            error.__notes__ = [f"Seed {seed} failed. To reproduce it:\n\n{_as_test(notes)}"]
         raise
 
 
-def _as_test(notes: list[str]) -> str:
-    """Turn the steps that Hypothesis reports into a test for test_simulation.py."""
-    steps = "\n".join(note for note in notes if note.startswith("state."))
-    body = textwrap.indent(f"state = Schedules(stepped)\n{steps}", "    ")
-    return f"def test_regression(stepped):\n{body}\n"
+def simulate(new: Callable[[], Schedules], runs: int, seed: int) -> None:
+    """Run random schedules. If one fails, shrink it and add it to the exception as a test.
+
+    Hypothesis needs minutes to shrink a schedule, so this just tries leaving out each step.
+    """
+
+    def fails(steps: list[str]) -> bool:
+        try:
+            exec("\n".join(steps), {"state": new()})
+        except Exception:
+            return True
+        return False
+
+    try:
+        run(new, runs, seed, shrink=False)
+    except Exception as error:
+        steps = [note for note in getattr(error, "__notes__", []) if note.startswith("state.")]
+        for index in reversed(range(1, len(steps) - 1)):  # keep the start and the teardown
+            if fails(shorter := steps[:index] + steps[index + 1 :]):
+                steps = shorter
+        test = "\n    ".join(
+            ["def test_regression(stepped):", "state = Schedules(stepped)", *steps]
+        )
+        error.__notes__ = [f"Seed {seed} failed. To reproduce it:\n\n{test}\n"]
+        raise
 
 
 class Machine(RuleBasedStateMachine):
@@ -230,12 +245,12 @@ class Schedules(Machine):
     def heal(self) -> None:
         self.all.heal()
 
-    # Each compacted split is archived on two hosts, so at most one host may be replaced.
-    @precondition(lambda self: not self.all.has_replaced_a_host and self.all.is_finished())
     @rule(host=one)
     def replace_host(self, host: str) -> None:
-        self.all.replace_host(host)
-        self.all.check()
+        # Each compacted split is archived on two hosts, so the job survives the loss of only one.
+        if not self.all.has_replaced_a_host and self.all.is_finished():
+            self.all.replace_host(host)
+            self.all.check()
 
     # Commands that a user runs.
 

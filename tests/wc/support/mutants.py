@@ -215,6 +215,7 @@ PYTHON = (
 )
 
 #: Bugs in the worker and the driver. Only the simulation runs this code.
+#: CI tries those at even positions, which are found within a few schedules.
 PROCESSES = (
     PythonBug(
         "a worker commits a batch's counts in the wrong order",

@@ -1,4 +1,4 @@
-"""A job that tests write directly to three replicas, without any drivers or workers."""
+"""A test job that is written directly to three replicas, without any drivers or workers."""
 
 from __future__ import annotations
 
