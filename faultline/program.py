@@ -89,8 +89,11 @@ class Program(main.Fab):  # type: ignore[misc]
         """
         help = next(argument for argument in self.core_args() if argument.name == "help")
         fabrics = ParserContext(args=[help, Argument("H")])
-        self.parser = Parser(self.collection.to_contexts(), fabrics)
         typed = self.argv[1:]
+        # Invoke makes a deep copy of every context, so leave out those that are not mentioned.
+        line, contexts = " ".join(typed), self.collection.to_contexts()
+        mentioned = [c for c in contexts if any(str(name) in line for name in (c.name, *c.aliases))]
+        self.parser = Parser(mentioned, fabrics)
         end = typed.index("--") if "--" in typed else len(typed)
         words = marked(typed[end - len(self.core.unparsed) :], self.parser.contexts.values())
         if words[1:2] in (["--help"], ["-h"]):
