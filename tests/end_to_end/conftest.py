@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.support import on_terminal, wait_until_ready
+from tests.environments import preinstall
 from tests.machine import skip
 from tests.netns import TestCluster, netns_cluster
 
@@ -52,6 +53,7 @@ def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Test
     # Compaction is postponed, because some tests inspect the counts of individual splits.
     redis = {"compact_after": 3600}
     with netns_cluster(tmp_path_factory.mktemp("e2e"), workers=WORKERS, redis=redis) as cluster:
+        preinstall(cluster)
         output = on_terminal(cluster, "provision")
         wait_until_ready(cluster)
         yield cluster, output

@@ -25,6 +25,7 @@ from provision.agent.faults import full_disk, power
 from provision.agent.programs import stopping, supervisord
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.disks import devices, give_disks, killed_in_copy
+from tests.environments import preinstall
 from tests.faults.commands import active_faults, errors_of, run
 from tests.faults.worker import records
 from tests.machine import require_disks
@@ -45,6 +46,7 @@ def provisioned(empty: AbstractContextManager[TestCluster]) -> Iterator[TestClus
         cluster.edit(lambda document: document.update(programs=[NODE]))
         cluster.edit(lambda document: document["cluster"].update(counting=False))
         give_disks(cluster, "64MiB")
+        preinstall(cluster)
         run(cluster, "provision")
         yield cluster
     assert not devices(cluster)
@@ -61,6 +63,9 @@ def cluster(shared):
     if records(shared):
         run(shared, "heal --all")
     run(shared, "wait-ready")
+    for host in ("h1", "h2"):  # overwriting this file would free up space on a full disk
+        file(shared, host, "large").unlink(missing_ok=True)
+        subprocess.run(["sync", file(shared, host, "")], check=True)
     return shared
 
 

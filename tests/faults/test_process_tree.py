@@ -19,6 +19,7 @@ import pytest
 
 import faultline
 from provision.agent.programs import lifecycle, supervisord
+from tests.environments import preinstall
 from tests.faults import commands
 from tests.faults.detaching import WAYS
 from tests.machine import require_root
@@ -78,6 +79,8 @@ def cluster(request, tmp_path_factory) -> Iterator[TestCluster]:
     cluster = write_inventory(folder / "inventory.toml", document)
     with controller(cluster, hide_cgroups=request.param == "loopback") as cluster.run:
         try:
+            if request.param == "netns":
+                preinstall(cluster)
             cluster.run("provision")
             yield cluster
             processes = wait_until_running(cluster)

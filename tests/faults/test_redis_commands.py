@@ -39,7 +39,7 @@ def run_id(cluster):
         return None
 
 
-def test_the_every_option_kills_redis_repeatedly_until_it_is_turned_off(cluster):
+def test_kill_redis_with_an_interval_repeats_until_it_is_turned_off(cluster):
     log = cluster.folder("h1") / "log/supervisord.log"
     starts = log.read_text().count("spawned: 'redis'")
     output = cluster.fab("kill-redis", "--every", "2", "--for", "600").stdout

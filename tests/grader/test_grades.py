@@ -76,7 +76,7 @@ def test_stored_runs_are_reused_until_a_submission_changes(tmp_path: Path) -> No
 
 
 def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path) -> None:
-    """The released version ran submissions with different packages."""
+    """The released grader installed other packages than this one, so its runs are stale."""
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
     assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]

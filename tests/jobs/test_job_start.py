@@ -89,7 +89,7 @@ def test_submission_stops_if_an_unreachable_host_may_already_have_the_job(
         ("netns", "auto", 1100, True),
     ],
 )
-def test_counts_are_compressed_if_the_input_is_large_for_the_network_or_memory(
+def test_counts_are_compressed_if_the_input_would_strain_the_network_or_memory(
     connection, max_memory, megabytes, compressed
 ):
     inventory = SimpleNamespace(

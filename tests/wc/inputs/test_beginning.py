@@ -146,7 +146,7 @@ def test_the_error_suggests_the_likely_encoding(
         TEXT.encode() + b"\0" + TEXT.encode(),
         b"a.txt\0b.txt\0folder/c.txt\0",
         b"T",
-        # The sample that planning reads ends in the middle of a character.
+        # The planner's sample of this file ends in the middle of a character.
         b"x" * 4095 + "é".encode(),
         RUSSIAN.encode() * 200,
     ],

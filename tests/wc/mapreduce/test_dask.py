@@ -58,7 +58,7 @@ class DaskCluster:
             poll(lambda: "Registered to" in (self.worker_home / "log").read_text())
 
     def kill(self, name: str) -> None:
-        """Kill the scheduler or the worker, but not its task processes, which must then exit."""
+        """Kill only the scheduler or worker process. Task processes should exit on their own."""
         if process := self._processes.pop(name, None):
             process.kill()
             process.wait()
