@@ -25,7 +25,7 @@ OFFLINE = (
     "--disable-sync",
     "--no-first-run",
 )
-#: Options that turn off unused parts of Chromium, which take most of its start-up time.
+#: Options that make Chromium start faster by turning off features that the tests do not use.
 MINIMAL = (
     "--disable-gpu",
     "--disable-software-rasterizer",

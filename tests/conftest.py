@@ -15,7 +15,7 @@ random_examples.configure()
 # Give replicas longer to respond on a busy machine. All processes and hosts inherit the variable.
 os.environ.setdefault("FAULTLINE_TIMEOUT_SCALE", "2")
 
-#: Path prefixes of the longest tests. They run first, so that all pytest processes end together.
+#: Path prefixes of the longest tests. They run first, so that no pytest process finishes late.
 FIRST = (
     "tests/docs/test_guide",
     "tests/end_to_end",
@@ -26,9 +26,10 @@ FIRST = (
 
 
 def pytest_configure() -> None:
-    # Without root, commands fork to enter a user namespace. In a test, that would duplicate pytest.
+    # Without root, a command forks to enter a user namespace. Turn that off, because a command
+    # that runs in the test's process would fork pytest itself.
     own_namespaces.enter_unless_root = lambda *_: None
-    # If pytest runs in the background, it ignores SIGINT, and its child processes inherit that.
+    # If pytest runs in the background, both it and its child processes ignore SIGINT.
     # Installing a handler restores their default behavior, so that tests can interrupt them.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -37,7 +38,7 @@ def pytest_configure() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
-        if not item.get_closest_marker("xdist_group"):  # by default, a file runs in one process
+        if not item.get_closest_marker("xdist_group"):  # run a file's tests in one process
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
         marks = {mark.name for mark in item.iter_markers()}
         if marks & {"cluster", "needs"} and "main" not in marks:
@@ -46,7 +47,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 class FailureReporter:
-    """Prints each failure immediately, because a run that is killed never prints its summary."""
+    """A plugin that prints each failure immediately, in case pytest is killed before the end."""
 
     def __init__(self, terminal: pytest.TerminalReporter) -> None:
         self._terminal = terminal

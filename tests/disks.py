@@ -12,7 +12,10 @@ from tests.netns import TestCluster
 
 
 def give_disks(cluster: TestCluster, size: str | None) -> None:
-    """Set `[cluster] disk`, or remove it if `size` is None. Skip the test without loop devices."""
+    """Set `[cluster] disk`, or remove it if `size` is None.
+
+    The test is skipped if the machine has no loop devices.
+    """
     require_disks()
     cluster.edit(lambda document: document["cluster"].update(disk=size))
 

@@ -35,7 +35,7 @@ def preinstall(cluster):
     """
     host = cluster.inventory.hosts[0]
     folder = Path(cluster.inventory.cluster_folder(host))
-    # Hosts use the system's Python, so they cannot use an environment built for another one.
+    # Hosts run the system's Python, so they cannot use an environment built for another Python.
     if folder.exists() or not PYTHON.startswith("/usr/bin/"):
         return
     original = _installed_environment()

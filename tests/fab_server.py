@@ -19,7 +19,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 FAB = str(Path(sys.executable).with_name("fab"))
-#: Modules that the server imports before it forks. It skips any that the checkout lacks.
+#: Modules that the server imports before it forks. Modules missing from the checkout are skipped.
 PRELOAD = """
     faultline.program faultline.counts.verify faultline.counts.words faultline.faults.heal
     faultline.faults.table faultline.jobs.list_and_delete faultline.jobs.mapreduce.running

@@ -1,7 +1,7 @@
 """Run `fab`, drivers and workers by forking a process that has already imported them.
 
-The tests start thousands of these processes, and starting Python would take longer than most of
-them run. Use `subprocess` instead if a test is about how a program starts or exits.
+The tests start thousands of these processes, and most finish in less time than Python needs to
+start. Use `subprocess` instead if a test is about how a program starts or exits.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _context.set_forkserver_preload([__name__, "tests.forked_preload"])
 
 
 class Daemon:
-    """Runs `python -m MODULE ARGUMENTS...` and logs to a file. It is used like a `Popen`."""
+    """A `Popen`-like process that runs `python -m MODULE ARGUMENTS...` and logs to a file."""
 
     def __init__(self, module: str, arguments: Sequence[str], log: Path) -> None:
         command = [module, *arguments]

@@ -1,4 +1,4 @@
-"""Imports and caches that the fork server in forked.py loads once, so its children start faster."""
+"""Load modules and fill caches in the fork server (forked.py), so its children start faster."""
 
 import gc
 import sysconfig

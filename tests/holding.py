@@ -13,13 +13,13 @@ from wc.core import hold_points
 from wc.worker import crash_points
 
 POINTS = (*crash_points.NAMES, *hold_points.NAMES)
-#: A generous deadline, because the machine may be busy.
+#: How long to wait for a process to reach a hold point. The limit allows for a busy machine.
 SECONDS = 120.0
 
 
 @dataclass
 class Hold:
-    """A hold point that is being held on one host."""
+    """An active hold point on one host, at which processes pause."""
 
     file: Path
 
@@ -29,7 +29,7 @@ class Hold:
         return list(dict.fromkeys(map(int, self.file.read_text().split())))
 
     def wait(self, processes: int = 1) -> list[int]:
-        """Wait until this many processes have reached the point, and return their PIDs."""
+        """Wait until the given number of processes have reached the point. Return their PIDs."""
         deadline = time.monotonic() + SECONDS
         while len(pids := self.pids) < processes:
             assert time.monotonic() < deadline, f"{len(pids)} of {processes} reached {self.file}"

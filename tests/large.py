@@ -1,4 +1,4 @@
-"""Marks for tests that take minutes, and only run with FAULTLINE_LARGE=1."""
+"""Pytest marks for tests that take minutes. These tests run only with FAULTLINE_LARGE=1."""
 
 from __future__ import annotations
 
@@ -15,5 +15,8 @@ large = pytest.mark.skipif(
 
 
 def each(every: int, values: Sequence[Any]) -> list[Any]:
-    """Return ``values`` for `parametrize`. One in ``every`` always runs, and the rest are large."""
+    """Return ``values`` for `parametrize`, with most of them marked as `large`.
+
+    With ``every=3``, for example, every third value is left unmarked, so that it always runs.
+    """
     return [v if n % every == 0 else pytest.param(v, marks=large) for n, v in enumerate(values)]

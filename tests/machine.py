@@ -17,7 +17,7 @@ from provision.connect import placement
 
 
 def skip(reason: str) -> NoReturn:
-    """Skip the test. With FAULTLINE_SKIP=no, which requires every test to run, fail it instead."""
+    """Skip the test, or fail it if FAULTLINE_SKIP=no forbids skipping."""
     if os.environ.get("FAULTLINE_SKIP") == "no":
         pytest.fail(reason)
     pytest.skip(reason, allow_module_level=True)
@@ -58,6 +58,6 @@ def needs_program(name: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(not shutil.which(name), reason=f"{name} is not installed")
 
 
-#: Marks for the few tests in a file that an ordinary user cannot run.
+#: Marks that skip individual tests if root or network namespaces are unavailable.
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 needs_namespaces = pytest.mark.skipif(bool(namespace_problem()), reason=namespace_problem())

@@ -36,7 +36,7 @@ from tests.machine import require_root
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 FAB = Path(sys.executable).with_name("fab")
-#: These deadlines are generous, because the machine may be busy.
+#: How long to wait for a `fab` command and for a condition. The limits allow for a busy machine.
 FAB_SECONDS = 240
 SECONDS = 120.0
 
@@ -67,7 +67,7 @@ Match User root
 """
 
 
-@lru_cache  # tests look up a host's folder thousands of times
+@lru_cache  # the inventory is read on every call to `folder()`, thousands of times in all
 def _load(path: Path, _written: int) -> Inventory:
     return placed(load(path))
 

@@ -1,4 +1,4 @@
-"""Realistic SSH users: they are not root, their shell prints a greeting, and sudo warns."""
+"""Create realistic non-root SSH users. Their shell prints a greeting, and sudo prints a warning."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.netns import unique_name
 
-#: The file that each shell reads before every command, and typical content for that file.
+#: For each shell, the startup file that it reads before every command, and typical content.
 RC_FILES = {
     "bash": (".bashrc", "echo 'Welcome to the cluster'\necho careful >&2\nPATH=$HOME/bin:$PATH\n"),
     "tcsh": (".tcshrc", "echo 'Welcome to the cluster'\nset path = ($HOME/bin $path)\n"),
@@ -53,6 +53,6 @@ def sudo_user(shell: str, public_key: str) -> Iterator[str]:
         yield name
     finally:
         rule.unlink(missing_ok=True)
-        # Without --force, userdel refuses while the user's last session is still closing.
+        # Without --force, userdel fails if the user's last session is still closing.
         subprocess.run(["userdel", "--force", name], check=False, capture_output=True)
         shutil.rmtree(home)

@@ -14,7 +14,7 @@ from tests.docs.blocks import matches, shell_blocks
 from tests.fab_server import forking_fab
 from tests.netns import CHECKOUT, netns_cluster
 
-#: The pages whose examples are run. guide.md comes last, because it destroys the cluster.
+#: The pages whose examples are run. guide.md comes last, because its examples destroy the cluster.
 PAGES = ("jobs.md", "guide.md")
 SECONDS = 600
 
@@ -60,7 +60,7 @@ def test_the_quickstart_can_be_interrupted_and_run_again(cluster, public):
             start_new_session=True,
         )
 
-    # The first run's shell gets SIGTERM during provisioning. The second run gets Ctrl-C in the job.
+    # Interrupt the script twice: with SIGTERM during provisioning, then with Ctrl-C during the job.
     for message, send, number in (
         ("create the namespace", os.kill, signal.SIGTERM),
         ("Counting", os.killpg, signal.SIGINT),
@@ -116,7 +116,7 @@ def run_block(block, environment):
 
 @pytest.mark.cluster
 @pytest.mark.timeout(1500)
-def test_the_examples_print_what_the_pages_show(cluster, public):
+def test_the_examples_print_their_documented_output(cluster, public):
     if not cluster.programs("h1"):  # the quickstart test has not run
         cluster.fab("provision")
     blocks, mismatches = examples(cluster, public), []
@@ -126,7 +126,7 @@ def test_the_examples_print_what_the_pages_show(cluster, public):
         environment = os.environ | {
             "PATH": f"{fab.parent}:{os.environ['PATH']}",
             "FAULTLINE_INVENTORY": str(cluster.path),
-            "COLUMNS": "200",  # keeps tables from wrapping names
+            "COLUMNS": "200",  # so that names in tables are not wrapped
         }
         for block in blocks:
             if not matches(printed := run_block(block, environment), block.output):

@@ -1,4 +1,4 @@
-"""Every path, module, link and command that the documentation mentions exists.
+"""The documentation mentions only paths, modules, links and commands that exist.
 
 Paths and modules are recognized in inline code and code blocks, if they start with one of the
 project's top-level directories. Bare names of source files are checked too.
@@ -31,7 +31,7 @@ PATH = re.compile(rf"(?<![\w./~-])(?:{'|'.join(FOLDERS)})/[\w./-]*")
 MODULE = re.compile(rf"(?<![\w./-])(?:{'|'.join(PACKAGES)})(?:\.[a-z_][a-z0-9_]*)+(?![\w/(])")
 SOURCE = re.compile(r"(?<![\w./-])[\w-]+\.(?:py|c|h|lua)\b")
 SOURCES = {path.name for folder in FOLDERS for path in (CHECKOUT / folder).rglob("*.*")}
-#: Files in the user's directory that the documents use as examples.
+#: File names that appear in the documents as examples of a user's own code.
 USER_FILES = {
     f"{name}.py"
     for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
@@ -118,7 +118,7 @@ def test_readme_lists_every_command() -> None:
     assert {name for row in rows for name in re.findall(r"`([^`]+)`", row)} == TASKS
 
 
-def test_contributing_describes_every_package() -> None:
+def test_the_contributing_guide_describes_every_package() -> None:
     text = (CHECKOUT / "CONTRIBUTING.md").read_text()
     assert [name for name in PACKAGES if f"`{name}/" not in text] == []
 

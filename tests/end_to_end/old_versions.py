@@ -10,7 +10,7 @@ from tests.netns import CHECKOUT
 
 
 def tree_of(commit, tmp_path):
-    """Extract a commit's files and return their directory. Skips the test in a shallow clone."""
+    """Extract a commit's files and return their directory. Skip the test in a shallow clone."""
     # Under sudo, the checkout may belong to another user, which git refuses by default.
     command = ["git", "-c", "safe.directory=*", "-C", CHECKOUT, "archive", "--format=tar", commit]
     archive = subprocess.run(command, capture_output=True, check=False)

@@ -32,9 +32,9 @@ from wc.cli import fork_client
 from wc.core.files import json_lines
 
 CLONE_NEWNET = 0x40000000
-#: A generous deadline, because the machine may be busy.
+#: How long to wait for a job. The limit is generous, because the machine may be busy.
 JOB_SECONDS = 200.0
-#: These marks keep the tests that share the `cluster` or `one_host` fixture in one process.
+#: Marks for tests that use `cluster` or `one_host`. Tests with the same mark run in one process.
 shares_cluster = pytest.mark.xdist_group("three hosts")
 shares_one_host = pytest.mark.xdist_group("one host")
 
@@ -93,7 +93,7 @@ def count_of(answer: dict[str, Any]) -> Counter[str]:
 
 
 def same(found: Counter[str], expected: Counter[str]) -> bool:
-    """Compare two counts and print the differences. pytest's own diff would be far too long."""
+    """Return True if two counters are equal. Print any differences, more briefly than pytest."""
     for word in sorted(found.keys() | expected.keys()):
         if found[word] != expected[word]:
             print(f"{word!r}: expected {expected[word]}, found {found[word]}")
@@ -176,7 +176,7 @@ def wait_until_ready(cluster: TestCluster) -> None:
 
 
 def wait_for_fork_servers(cluster: TestCluster) -> None:
-    """Wait until every host's fork server is up. Without it, commands cost ten times as much."""
+    """Wait until every host's fork server is up, which makes commands ten times cheaper."""
     sockets = [cluster.folder(host) / "jobs" / fork_client.NAME for host in host_names(cluster)]
     until(lambda: all(path.exists() for path in sockets))
 
@@ -188,7 +188,7 @@ def wait_for_job(cluster: TestCluster, job: str) -> None:
 
 
 def samples(cluster: TestCluster, host: str, job: str) -> list[dict[str, Any]]:
-    """Return the measurements of a job that a host's driver has recorded so far."""
+    """Return the measurements that a host's driver has recorded so far for a job."""
     return list(json_lines.read(cluster.folder(host) / "jobs" / job / "samples.jsonl"))
 
 
@@ -229,7 +229,7 @@ def workers(cluster: TestCluster) -> list[int]:
 
 @contextmanager
 def holding(cluster: TestCluster, point: str) -> Iterator[list[Hold]]:
-    """Pause processes at a hold point on every host. "before-commit" keeps jobs from finishing."""
+    """Pause processes at a hold point on every host. Use "before-commit" to keep a job running."""
     with ExitStack() as stack:
         yield [stack.enter_context(cluster.hold(host, point)) for host in host_names(cluster)]
 

@@ -1,4 +1,4 @@
-"""Behaviour that all commands share: help, usage errors, exit codes and keeping secrets."""
+"""Behaviour common to all commands: help, usage errors, exit codes and password handling."""
 
 import json
 import os
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.cluster
 
 
 @shares_one_host
-def test_every_listed_command_has_an_example_in_its_help(capsys):
+def test_every_command_has_an_example_in_its_help(capsys):
     listing = forked.run([str(FAB), "-l"], CHECKOUT, FAB_SECONDS).stdout
     names = re.findall(r"^  ([a-z][a-z-]*)  ", listing, re.MULTILINE)
     assert {"provision", "start-job", "top", "verify", "status", "logs", "doctor"} <= set(names)
@@ -66,7 +66,7 @@ def test_a_command_exits_quietly_if_its_output_pipe_is_closed(one_host, argument
 
 
 @shares_one_host
-def test_doctor_finds_no_errors_on_a_healthy_cluster(one_host):
+def test_fab_doctor_finds_no_errors_on_a_healthy_cluster(one_host):
     findings = one_host.json("doctor")["findings"]
     assert {finding["level"] for finding in findings} <= {"ok", "warning"}
     assert "ok" in one_host.fab("doctor").stdout

@@ -45,7 +45,7 @@ def follow_instructions(cluster, job):
     return done.stdout
 
 
-def test_connect_prints_working_commands_for_reading_the_counts(cluster, folder):
+def test_fab_connect_prints_working_commands_for_reading_the_counts(cluster, folder):
     cluster.call("start-job", "--input", write_texts(folder, a="one the the"), "--name", "read")
     output = follow_instructions(cluster, "read")
     assert "the\n2\none\n1\n2.0 {" in output
@@ -53,7 +53,7 @@ def test_connect_prints_working_commands_for_reading_the_counts(cluster, folder)
     assert "'words': '2'" in output
 
 
-def test_the_reader_user_can_only_read_published_counts(cluster):
+def test_the_reader_account_is_limited_to_reading_published_counts(cluster):
     login = cluster.call("connect", "--host", "h2")
     password = Path(login["password_file"]).read_text().strip()
     for command in FORBIDDEN:

@@ -10,7 +10,7 @@ from wc.backends.redis.keys import REPAIR, JobKeys
 
 pytestmark = [pytest.mark.cluster, shares_cluster]
 
-#: How many words the job named "top100" publishes.
+#: The number of words that the job "top100" publishes.
 PUBLISHED = 100
 
 
@@ -51,7 +51,7 @@ def test_every_replica_publishes_the_exact_counts(cluster, bible, kjv):
         assert same(Counter(dict(published(cluster, host, "kjv"))), bible.counts)
 
 
-def test_top_lists_all_words_by_descending_count(cluster, bible, kjv):
+def test_fab_top_lists_all_words_by_descending_count(cluster, bible, kjv):
     answer = cluster.call("top", "--job", "kjv", "--limit", "0")
     assert {"job": "kjv", "complete": True, "applied": answer["total"]}.items() <= answer.items()
     assert same(count_of(answer), bible.counts)
@@ -59,7 +59,7 @@ def test_top_lists_all_words_by_descending_count(cluster, bible, kjv):
     assert counts == sorted(counts, reverse=True)
 
 
-def test_top_prints_a_table_of_the_most_frequent_words(cluster, ranking, kjv):
+def test_fab_top_prints_a_table_of_the_most_frequent_words(cluster, ranking, kjv):
     shown = cluster.fab("top", "--job", "kjv", "--limit", "3").stdout
     assert "kjv on h1: complete, " in shown
     for word, count in ranking[:3]:
@@ -67,7 +67,7 @@ def test_top_prints_a_table_of_the_most_frequent_words(cluster, ranking, kjv):
     assert f"{ranking[3][1]:,}" not in shown
 
 
-def test_count_looks_up_each_word_once_in_the_given_order(cluster, bible, kjv):
+def test_fab_count_looks_up_each_word_once_in_the_given_order(cluster, bible, kjv):
     options = ["--job", "kjv", "--words", "the  lord the", "--word", "", "--word", "the lord"]
     answer = cluster.call("count", *options)
     words = ["the", "lord", "", "the lord"]
@@ -79,7 +79,7 @@ def test_count_looks_up_each_word_once_in_the_given_order(cluster, bible, kjv):
     assert "completed job found no occurrences of (empty word) or 'the lord'" in shown
 
 
-def test_count_needs_at_least_one_word(cluster):
+def test_fab_count_requires_at_least_one_word(cluster):
     assert "--words is missing" in cluster.error("count", "--words", " ")
 
 
@@ -103,7 +103,7 @@ def test_verify_compares_every_word_on_every_replica(cluster, bible, kjv):
     }
 
 
-def test_status_returns_the_json_fields_that_scripts_rely_on(cluster, bible, top100):
+def test_fab_status_returns_the_json_fields_that_scripts_rely_on(cluster, bible, top100):
     hosts = host_names(cluster)
     until(lambda: all(admin(cluster, host).exists(REPAIR) for host in hosts))
     answer = cluster.call("status", "--job", "top100")
@@ -127,7 +127,7 @@ def test_status_returns_the_json_fields_that_scripts_rely_on(cluster, bible, top
         assert answer["repair"][host]["rounds"] > 0
 
 
-def test_status_prints_the_job_the_replicas_and_every_process(cluster, kjv):
+def test_fab_status_prints_the_job_the_replicas_and_every_process(cluster, kjv):
     shown = cluster.fab("status", "--job", "kjv").stdout
     assert "kjv: complete" in shown
     assert "replicas converged" in shown
@@ -148,7 +148,7 @@ def test_start_job_mentions_that_not_all_words_are_published(cluster, bible, top
     assert f"top {PUBLISHED} of {len(bible.counts):,} words" in shown
 
 
-def test_top_and_count_find_words_that_are_not_published(cluster, ranking, top100):
+def test_fab_top_and_fab_count_find_unpublished_words(cluster, ranking, top100):
     for limit in (PUBLISHED, PUBLISHED + 1):
         answer = cluster.call("top", "--job", "top100", "--limit", str(limit))
         assert [tuple(row) for row in answer["words"]] == ranking[:limit]

@@ -1,4 +1,4 @@
-"""Redis keeps as much data as docs/replication.md promises for each `durability` setting.
+"""Each `durability` setting preserves as much data as docs/replication.md promises.
 
 The cluster has a single host, so repair cannot hide a loss. The tests are ordered so that the
 setting changes as rarely as possible.
@@ -48,7 +48,7 @@ def cluster(tmp_path_factory, public):
 
 
 def configure(cluster, settings):
-    """Provision these [redis] settings if they are not in use, and check that the job survives."""
+    """Switch the host to these [redis] settings if necessary, and check that its job survives."""
     if all(getattr(cluster.inventory.redis, key) == value for key, value in settings.items()):
         return
     before = redis_pid(cluster)
@@ -92,7 +92,7 @@ def await_restart(cluster, old_pid):
 
 
 def damage_append_only_file(cluster, change):
-    """Kill Redis, and replace the file's contents with ``change(contents)`` before it restarts."""
+    """Replace the append-only file's contents with ``change(contents)``, and kill Redis."""
     redis = processes.look(redis_pid(cluster))
     redis.send(signal.SIGSTOP)
     poll(lambda: processes.look(redis.pid).state == "T")
@@ -142,7 +142,7 @@ def test_durability_can_change_while_the_host_is_shut_down(cluster):
 
 
 @pytest.mark.cluster
-def test_status_shows_the_checkpoints_that_the_driver_takes(cluster):
+def test_fab_status_shows_the_drivers_periodic_checkpoints(cluster):
     configure(cluster, FREQUENT_CHECKPOINTS)
     history = cluster.folder("h1") / "jobs/.checkpoints.json"
     history.unlink(missing_ok=True)
@@ -222,7 +222,7 @@ def test_provision_moves_a_corrupt_append_only_file_aside(cluster):
 
 
 def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
-    """h2 is leaving "single" mode, so its wc.json lacks the local Redis needed for conversion."""
+    """The conversion finds the local Redis in wc.json, but h2's old file lists only h1's Redis."""
     document = {"cluster": {"name": "lab", "connection": "netns", "hosts": 2}}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
     site = Site(inventory, inventory.host("h2"), Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))

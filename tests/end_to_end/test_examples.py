@@ -19,7 +19,7 @@ from tests.testing.user_pytest import PYTEST_COMMAND
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server", "postgresql")]
 #: The commit of a release that predates `cluster.clients()`. Users have copied its examples.
 RELEASED = "0c88351"
-#: A conftest.py that slows the clients from 50 iterations per second to 10, to save CPU time.
+#: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second.
 CONFTEST = """
 import functools, faultline
 
@@ -55,7 +55,7 @@ def released_examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def add_released_test(released: Path, folder: Path) -> None:
-    """Copy the released version of an example's test, to run on the current example's cluster."""
+    """Copy an example's released test to ``folder``, so that it runs alongside the current one."""
     example = released.name
     old, new = (one / f"{example}.toml" for one in (released, CHECKOUT / "examples" / example))
     assert tomllib.loads(old.read_text()) == tomllib.loads(new.read_text()), (

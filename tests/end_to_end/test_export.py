@@ -12,7 +12,7 @@ from wc.core.word_groups import GROUP_WORDS
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 
-#: Enough words to fill two of the groups that a host sends. Each group overflows a pipe's buffer.
+#: The words to export. The host sends them in two groups, each larger than a pipe's buffer.
 WORDS = [f"{number:0100}" for number in reversed(range(2 * GROUP_WORDS))]
 LINES = ["word\tcount", "=1+1\t2", *(f"{word}\t1" for word in WORDS)]
 EXPORT = ("top", "--job", "exported", "--output")
@@ -81,7 +81,7 @@ def test_an_export_fails_if_the_command_on_the_host_dies(one_host, blocked_expor
     assert blocked_export.returncode == 2
 
 
-def test_an_export_stops_quietly_if_its_reader_exits(blocked_export):
+def test_an_export_stops_quietly_if_its_output_pipe_is_closed(blocked_export):
     blocked_export.stdout.close()
     assert blocked_export.communicate()[1] == b""
     assert blocked_export.returncode == 141

@@ -130,7 +130,7 @@ def test_the_scaler_does_not_restart_a_worker_during_a_stop_or_kill_fault(one_ho
     with requesting(one_host, 3):
         until(lambda: workers(one_host).keys() == ALL_WORKERS)
         one_host.call(fault, "--worker", "1", "--for", "600")
-        # Once the scaler has restarted worker 2, it has had its chance to restart worker 1.
+        # Stop worker 2 as a control. When the scaler restarts it, worker 1 must stay down.
         old = workers(one_host)[SECOND_EXTRA]
         stopping.request_stop(str(one_host.folder("h1")), "worker-2")
         until(lambda: workers(one_host).get(SECOND_EXTRA, old) != old)
@@ -147,7 +147,7 @@ def test_provisioning_reconfigures_extra_workers_without_restarting_redis(one_ho
         assert provision(one_host, lease_seconds=3) > 0
         assert outdated.isdisjoint(workers(one_host).values())
 
-        # An extra worker that is running does not make `provision` report a change.
+        # `provision` reports no changes, even though an extra worker is running.
         until(lambda: FIRST_EXTRA in workers(one_host))
         assert provision(one_host) == 0
 

@@ -28,7 +28,7 @@ COUNTS = {"the": 3, "cat": 1, "dog": 1, "end": 1}
 
 
 class ControllerDied(BaseException):
-    """Simulates SIGKILL. As a BaseException, it bypasses the command's error handling."""
+    """An exception that simulates SIGKILL by bypassing the command's error handling."""
 
 
 @pytest.fixture
@@ -68,11 +68,11 @@ def test_repeating_start_job_completes_a_half_submitted_job(
 
 @shares_one_host
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda one: one.name)
-def test_a_job_keeps_running_if_the_command_following_it_is_killed(one_host, files, number):
+def test_a_job_keeps_running_if_fab_start_job_is_killed(one_host, files, number):
     name = number.name
     with one_host.hold("h1", "before-commit"):
         process = start(one_host, "--input", files, "--name", name)
-        assert f"job {name}: started\n" in process.stdout  # reads up to that line
+        assert f"job {name}: started\n" in process.stdout  # blocks until the line is printed
         until(lambda: running_commands(one_host, "h1"))
         os.killpg(process.pid, number)
         out, err = ended(process, 130 if number == signal.SIGINT else -number)
@@ -99,7 +99,7 @@ def test_a_job_is_counted_once_if_two_commands_start_it_concurrently(cluster, fi
 
 
 @shares_one_host
-def test_status_watch_prints_json_lines_until_ctrl_c(one_host):
+def test_fab_status_prints_json_lines_until_ctrl_c_in_watch_mode(one_host):
     command = one_host.command("status", "--watch", "--every", "0.1", "--json")
     with subprocess.Popen(
         command, cwd=one_host.checkout, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

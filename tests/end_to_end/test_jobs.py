@@ -29,7 +29,7 @@ def listed(cluster):
 
 
 @shares_cluster
-def test_delete_job_removes_a_job_from_the_list_and_from_every_host(cluster, files):
+def test_deleting_a_job_removes_it_from_the_job_list_and_every_host(cluster, files):
     cluster.call("start-job", "--input", files, "--name", "shelf")
     assert cluster.call("delete-job", "--job", "shelf", "--dry-run")["deleted"] == []
     job = listed(cluster)["shelf"]
@@ -72,13 +72,13 @@ def test_commands_default_to_the_latest_job(one_host, files):
     assert one_host.call("status")["job"]["name"] == latest
     assert one_host.call("verify")["job"] == latest
 
-    # An empty name probably comes from an unset variable, so it must not delete the latest job.
+    # An empty name may come from an unset shell variable, so it must not select the latest job.
     one_host.fab("delete-job", "--job", "", code=2)
     assert latest in listed(one_host)
 
 
 @shares_one_host
-def test_delete_job_can_select_jobs_with_older_than_or_all_but(one_host, files):
+def test_old_jobs_can_be_deleted_by_age_or_by_the_number_to_keep(one_host, files):
     older, newer = (one_host.call("start-job", "--input", files)["job"] for _ in range(2))
     assert one_host.call("delete-job", "--older-than", "7d")["jobs"] == []
     assert older in one_host.call("delete-job", "--all-but", "1")["deleted"]
@@ -100,7 +100,7 @@ def test_a_running_job_can_be_cancelled_but_not_deleted(one_host, files):
 
 @shares_one_host
 def test_map_reduce_refuses_to_use_an_unrelated_directory_for_its_files(one_host, files, folder):
-    """If it were allowed, a job named "git" would use `.git` as scratch space and delete it."""
+    """Without this check, a job named "git" would use `.git` as scratch space and delete it."""
     (folder / ".git").mkdir()
     refused = one_host.fab(
         "map-reduce", "--engine", "cluster", "--app", "wordcount", "--input", files,

@@ -1,4 +1,4 @@
-"""Jobs with many files or large files. The largest run only with FAULTLINE_LARGE=1."""
+"""Jobs with many files or large files. The slowest tests require FAULTLINE_LARGE=1."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.cluster
 
 MB = 1_000_000
 MANY_FILES = 75_000
-#: The free space that MANY_FILES files need in a tmpfs, where each takes a page and an inode.
+#: The free space needed in a tmpfs to store MANY_FILES files. Each file takes a page and an inode.
 MEMORY_NEEDED = 1000 * MB
 #: The most memory that a worker may use, however large its input is.
 WORKER_MB = 150
@@ -112,7 +112,7 @@ def count_large(cluster: TestCluster, bible: Corpus, folder: Path, files: int, s
         f"{host} {name}": pid
         for host in host_names(cluster)
         for name, pid in cluster.programs(host).items()
-        if not name.startswith("extra-workers:")  # they may stop at any moment
+        if not name.startswith("extra-workers:")  # extra workers may stop at any moment
     }
     for pid in programs.values():
         Path(f"/proc/{pid}/clear_refs").write_text("5")  # reset the peak memory use

@@ -14,7 +14,7 @@ from tests.netns import poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.main]
 
-#: How many commits, sent just as the partition began, may still arrive after it has healed.
+#: The most commits that may be delayed by the partition and delivered after it heals.
 LATE_COMMITS = 6
 
 
@@ -71,7 +71,7 @@ def test_the_six_commands_in_the_readme_produce_exact_counts(lab):
     assert {row["process"] for row in summary["repairs"]} == {"read-repair"}
     assert summary["workers"][0]["faults"][0] == "limited to 50% of one core"
 
-    # The wipe makes the finished job look unfinished, but `start-job` must start a new one.
+    # Wiping Redis makes the finished job look unfinished, but `start-job` must not attach to it.
     lab.call("wipe-redis", "--host", "h1", "--yes")
     assert lab.call("start-job", "--no-wait")["job"] == "sample-2"
 

@@ -34,7 +34,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
 
 @pytest.fixture
 def wheels(cluster: TestCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make tinywheel the only package that pip can find, once the cluster is provisioned."""
+    """Provision the cluster first, then make tinywheel the only package that pip can find."""
     own_wheels.index(tmp_path, monkeypatch, {"tinywheel": []})
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
@@ -56,7 +56,7 @@ def options(app: Path, pattern: str, output: Path | str, *more: str) -> tuple[st
 
 
 def job(folder: Path, *more: str) -> tuple[str, ...]:
-    """Return the options to run app.py on the input in*, both of which are in ``folder``."""
+    """Return the options for a job that runs ``folder``/app.py on the files ``folder``/in*."""
     return options(folder / "app.py", f"{folder}/in*", folder / "out", *more)
 
 
@@ -133,7 +133,7 @@ def test_failed_tasks_are_reported_with_their_causes(cluster: TestCluster, folde
     assert ".fails" not in jobs_on_disk(cluster)
 
 
-def test_a_task_that_hangs_times_out(cluster: TestCluster, folder: Path) -> None:
+def test_a_task_times_out_if_it_hangs(cluster: TestCluster, folder: Path) -> None:
     source = "import time\ndef map(place, line): time.sleep(600)\n"
     write(folder, {"app.py": source + REDUCE, "in": "text"})
     done = cluster.fab("map-reduce", *job(folder, "--task-timeout", "0.1s"), code=1)
@@ -227,8 +227,10 @@ def test_cancelling_a_job_kills_its_subprocesses_and_removes_its_files(
     assert ".gone" not in jobs_on_disk(cluster)
 
 
-def test_output_can_be_collected_after_a_failed_upload(cluster: TestCluster, folder: Path) -> None:
-    """The app makes its own destination read-only, after the checks at the start have passed."""
+def test_repeating_a_job_writes_its_output_after_a_failed_upload(
+    cluster: TestCluster, folder: Path
+) -> None:
+    """The upload fails because the app creates a read-only output directory while it runs."""
     folder.chmod(0o777)
     output = folder / "out"
     source = f"""
@@ -258,7 +260,7 @@ def test_a_job_writes_a_valid_empty_output_if_its_input_has_no_records(
     assert parts(folder / "out") == one_part(b"")
     assert cluster.json("verify", "--job", name)["verdict"] == "valid"
 
-    # `verify` refuses to check only the map phase. For the whole job, it detects a damaged part.
+    # `verify` refuses to check the map phase alone, and detects a damaged output file.
     assert "only ran the map" in cluster.fab("verify", "--job", f"{name}-map", code=2).stdout
     (folder / "out/part-00000").write_bytes(b"damaged")
     assert "part-00000" in cluster.fab("verify", "--job", name, code=1).stdout

@@ -32,7 +32,7 @@ def script(cluster, name, *arguments):
 
 @pytest.fixture(scope="module", autouse=True)
 def state_file(cluster, public):
-    """A state file exported from h1. All other jobs are deleted, so that wiping Redis is cheap."""
+    """A state file with one job, exported from h1. Other jobs are deleted to speed up recovery."""
     (folder := public / "merged").mkdir(mode=0o755)
     files = write_texts(folder, a="the cat", b="the dog", c="the end")
     start_job = ("start-job", "--input", files, "--name", "merged")
@@ -94,7 +94,7 @@ def test_the_read_repair_script_copies_from_one_replica_to_another(cluster):
     assert "replicas are identical" in cluster.fab("read-repair", "--job", JOB).stdout
 
 
-def test_merge_counters_resolves_a_reused_name_to_the_newer_job(cluster, state_file):
+def test_merging_selects_the_newer_job_if_a_name_was_reused(cluster, state_file):
     merge = ("merge-counters", "--job", "merged", "--to", "h2")
     assert cluster.call(*merge, "--from", "h1")["jobs"] == [JOB]
     assert cluster.call(*merge, "--import", str(state_file))["targets"]["h2"]["jobs"] == [JOB]
@@ -119,14 +119,14 @@ def test_a_truncated_state_file_is_refused(cluster, state_file, tmp_path):
     assert "state file" in answer["targets"]["h3"]["error"]
 
 
-def test_merge_counters_refuses_an_unknown_job(cluster, tmp_path):
+def test_an_unknown_job_cannot_be_merged_or_exported(cluster, tmp_path):
     merge = ("merge-counters", "--job", "nope")
     assert "nope" in cluster.error(*merge, "--from", "h1", "--to", "h2")
     assert "nope" in cluster.error(*merge, "--export", "h1", "--file", f"{tmp_path}/state.sqlite")
     assert not list(tmp_path.iterdir())
 
 
-def test_export_refuses_to_overwrite_a_device_file(cluster, tmp_path):
+def test_an_export_refuses_to_overwrite_a_device_file(cluster, tmp_path):
     subprocess.run(["mknod", tmp_path / "null", "c", "1", "3"], check=True)
     message = cluster.error("merge-counters", "--export", "h1", "--file", f"{tmp_path}/null")
     assert "Specify a regular file" in message

@@ -28,7 +28,7 @@ def cluster(tmp_path_factory):
         len(HOSTS),
         workers={"per_host": 1, "lease_seconds": 2},
         redis={"checkpoint_seconds": 3600, "compact_after": 0},
-        repair={"interval_seconds": 0},  # the drivers repair the replicas without this daemon
+        repair={"interval_seconds": 0},  # no repair daemon, because the drivers repair too
     ) as cluster:
         give_disks(cluster, "128MiB")
         cluster.fab("provision")
@@ -102,7 +102,7 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts)
             for hold in compacting:
                 hold.wait()
             cluster.fab("checkpoint")
-            # Once the new job starts, h1 commits one batch of it and h2 commits nothing.
+            # When the new job starts, let h1 commit one batch, and keep h2 from committing.
             counting = holds.enter_context(cluster.hold("h1", "after-commit"))
             holds.enter_context(cluster.hold("h2", "after-claim"))
             cluster.fab(*start_job(new, files), "--no-wait")
@@ -124,9 +124,9 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts)
     cluster.fab("delete-job", "--all-but", "0")
 
 
-def test_a_job_is_counted_while_all_disks_are_full(cluster, files):
+def test_a_job_produces_exact_counts_while_all_disks_are_full(cluster, files):
     retract = ("retract", "--job", "full", "--input", str(files[0]))
-    # Hold the drivers while the disks fill up, because replacing a file would free some space.
+    # Hold the drivers while the disks fill up, so that they cannot free space by replacing a file.
     with hold_everywhere(cluster, "before-turn") as drivers:
         cluster.fab(*start_job("full", files), "--no-wait")
         for hold in drivers:

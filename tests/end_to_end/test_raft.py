@@ -1,4 +1,4 @@
-"""A provisioned Raft cluster. These tests need a Redis server and a RedisRaft module with TLS."""
+"""A provisioned Raft cluster. These tests need Redis and RedisRaft, both built with TLS."""
 
 import os
 
@@ -49,7 +49,7 @@ def test_a_raft_cluster_survives_a_killed_leader_and_a_wiped_node(tmp_path, bibl
 
 
 @pytest.mark.needs("tcpdump")
-def test_raft_traffic_is_encrypted_while_tls_is_turned_on(tmp_path, folder, raft):
+def test_raft_traffic_is_encrypted_when_tls_is_enabled(tmp_path, folder, raft):
     """Turning TLS on or off during a job must not lose any counts."""
     with netns_cluster(tmp_path, redis=raft, workers={"per_host": 1}) as cluster:
         cluster.fab("provision")
@@ -57,7 +57,7 @@ def test_raft_traffic_is_encrypted_while_tls_is_turned_on(tmp_path, folder, raft
             tls.count_once(cluster, folder, "plain")
         assert "word" in seen
 
-        # The capture includes an election and a wiped node that rejoins.
+        # With TLS on, no secret may leak, even during an election or while a wiped node rejoins.
         tls.switch_during_a_job(cluster, folder, tls=True)
         with tls.eavesdrop(cluster) as seen:
             cluster.fab("kill-redis", "--primary")

@@ -1,4 +1,4 @@
-"""Scripts that rely on released commands, options, exit codes and JSON keys keep working."""
+"""This version supports the commands, options, exit codes and JSON keys of earlier releases."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TABLES: dict[str, Any] = {
     "workers": {"per_host": 1},
     "repair": {"interval_seconds": 0},
 }
-#: The result types that were released in the package faultline.control.
+#: The result types that earlier releases provided, by module within faultline.control.
 MOVED_TYPES = {
     "operations.checkpoint": "Checkpoints",
     "operations.connect": "Place",

@@ -76,7 +76,7 @@ def fail_over(cluster):
         pass
 
 
-def test_status_lists_the_servers_and_their_roles(cluster):
+def test_fab_status_lists_the_servers_and_their_roles(cluster):
     await_primary(cluster)
     poll(lambda: all(server["sentinel"] for server in cluster.json("status")["servers"]))
     servers = cluster.json("status")["servers"]
@@ -99,7 +99,7 @@ def test_a_job_cannot_set_its_own_write_quorum(cluster, folder):
     assert "write_quorum" in refused.stderr
 
 
-def test_kill_redis_refuses_to_combine_the_primary_and_every_options(cluster):
+def test_killing_the_primary_at_an_interval_is_refused(cluster):
     assert "--every" in cluster.fab("kill-redis", "--primary", "--every", "2", code=2).stderr
 
 
@@ -151,7 +151,8 @@ def interrupt_the_switch_to_tls(cluster, replica):
 @pytest.mark.needs("tcpdump")
 def test_an_interrupted_switch_to_tls_can_be_completed(cluster, folder):
     """Once the switch is complete, all traffic must be encrypted, even during a failover."""
-    # A replica that switches early must stay down, or it could be promoted with stale data.
+    # If a replica gets TLS before the others, it must stay down. Otherwise, it could be promoted
+    # with stale data.
     replica = "h2" if await_primary(cluster) == "h3" else "h3"
     interrupt_the_switch_to_tls(cluster, replica)
     tls.count_once(cluster, folder, "plain")

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.cluster
 
 
 @shares_cluster
-def test_retract_and_update_work_on_a_job_with_several_globs(cluster, folder):
+def test_a_job_with_several_globs_supports_retractions_and_updates(cluster, folder):
     write_texts(folder, a="a a", b="b b", c="c c", d="d d")
     inputs = ("--input", f"{folder}/{{a,b}}.txt", "--input", f"{folder}/[bc].*")
     answer = cluster.call("start-job", *inputs, "--name", "several")
@@ -33,7 +33,7 @@ def test_retract_and_update_work_on_a_job_with_several_globs(cluster, folder):
 
 @shares_one_host
 def test_a_job_accepts_more_paths_than_fit_on_a_command_line(one_host, folder):
-    # If the name that ends in "[1]" were read as a glob, it would match the one that ends in "1".
+    # One file name ends in "[1]". If it were read as a glob, it would match the name ending in "1".
     paths = [folder / f"{'long-' * 40}{name}" for name in ("[1]", *range(700))]
     for path in paths:
         path.write_text("word")

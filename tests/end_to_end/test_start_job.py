@@ -122,7 +122,7 @@ def test_repeating_start_job_attaches_to_the_existing_job(one_host, known):
 
 
 @pytest.mark.parametrize("mode", [(), ("--update",)], ids=["attach", "update"])
-def test_an_existing_job_ignores_split_size_but_refuses_another_tokenizer(one_host, known, mode):
+def test_an_existing_job_keeps_its_split_size_and_tokenizer(one_host, known, mode):
     command = ("start-job", "--name", "known", *mode)
     assert "--split-size is ignored" in one_host.fab(*command, "--split-size", "1MB").stderr
     assert "whitespace" in one_host.error(*command, "--tokenizer", "letters")
@@ -158,7 +158,7 @@ def test_attaching_to_a_job_fails_if_its_files_have_changed(one_host, folder):
     assert one_host.call(*command)["words"] == replaced["words"]
 
 
-def test_start_job_returns_before_the_job_finishes_with_no_wait(one_host, folder):
+def test_the_no_wait_option_makes_start_job_return_before_the_job_finishes(one_host, folder):
     files = write_texts(folder, a="a b a")
     with one_host.hold("h1", "before-commit") as held:
         answer = one_host.call("start-job", "--input", files, "--name", "unwatched", "--no-wait")

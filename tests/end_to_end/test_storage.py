@@ -61,7 +61,7 @@ def test_a_job_survives_an_outage_of_the_object_store(one_host, bucket):
     options = ("--input", "s3://data/texts/*.txt", "--split-size", "4KiB", "--no-wait")
     with one_host.hold("h1", "after-claim"):
         one_host.call("start-job", "--name", "stored", *options)
-        # The S3 client retries after a dropped connection. After a 400, the worker must retry.
+        # The S3 client retries after a dropped connection, but HTTP 400 makes the worker retry.
         bucket.failures = [None, None, 400]
     answer = one_host.call("start-job", "--name", "stored")
     assert not bucket.failures
@@ -83,7 +83,7 @@ def test_repeating_a_map_reduce_job_finishes_its_failed_upload(one_host, bucket)
         "--name", "mr-stored", "--input", "s3://data/in/*", "--output", "s3://data/out",
     )  # fmt: skip
 
-    # The upload fails, because the job must not overwrite another job's output.
+    # Make the upload fail by putting another job's file in the output directory.
     bucket.put("out/part-00001", b"from another job")
     message = one_host.error(*command)
     assert "part-00001" in message

@@ -57,7 +57,7 @@ def per_second(cluster, job):
 
 
 def has_recovered(cluster, job):
-    """Return True if no driver reports a problem, so the job will finish on every replica."""
+    """Return True if no driver reports a problem, which means that every replica can finish."""
     return not any(
         json.loads(path.read_text()).get("troubles")
         for path in job_files(cluster, job, "progress.json")
@@ -133,7 +133,7 @@ def one_trial(monkeypatch):
 
 @shares_one_host
 @pytest.mark.usefixtures("one_trial")
-def test_rate_max_reports_the_rate_of_a_successful_trial(one_host, files):
+def test_the_maximum_rate_search_reports_the_rate_of_a_successful_trial(one_host, files):
     """The job that ran the trial must be deleted afterwards."""
     before = one_host.call("jobs")["jobs"]
     answer = one_host.call("stream", "--input", files, "--rate", "max")
@@ -144,7 +144,7 @@ def test_rate_max_reports_the_rate_of_a_successful_trial(one_host, files):
 
 @shares_one_host
 @pytest.mark.usefixtures("one_trial")
-def test_a_rate_max_trial_fails_if_sending_is_blocked(one_host, files):
+def test_a_maximum_rate_trial_fails_if_sending_is_blocked(one_host, files):
     before = jobs_on_disk(one_host)
     options = ("--rate", "max", "--in-flight", "1")
     with one_host.hold("h1", "before-commit") as held:
@@ -159,7 +159,7 @@ def test_a_rate_max_trial_fails_if_sending_is_blocked(one_host, files):
 
 @shares_one_host
 @pytest.mark.usefixtures("one_trial")
-def test_rate_max_gives_no_result_if_a_file_cannot_be_counted(one_host, folder):
+def test_the_maximum_rate_search_fails_if_a_file_cannot_be_counted(one_host, folder):
     # Planning only checks the beginning of a file, so it does not see the invalid byte.
     (folder / "bad.txt").write_bytes(b"word " * 1000 + b"\xff")
     message = one_host.error("stream", "--input", f"{folder}/bad.txt", "--rate", "max")
@@ -168,7 +168,7 @@ def test_rate_max_gives_no_result_if_a_file_cannot_be_counted(one_host, folder):
 
 
 @shares_one_host
-def test_ctrl_c_ends_both_the_stream_and_the_python_program_that_follows_it(one_host, files):
+def test_ctrl_c_ends_both_a_stream_and_the_python_program_that_started_it(one_host, files):
     program = (
         f"import faultline; faultline.Cluster({str(one_host.path)!r})"
         f".stream(input={files!r}, rate=5, loop=True, name='interrupted')"
@@ -182,7 +182,7 @@ def test_ctrl_c_ends_both_the_stream_and_the_python_program_that_follows_it(one_
 
 
 @shares_one_host
-def test_a_missing_folder_named_user_is_not_reported_as_a_missing_account(one_host, folder):
+def test_a_missing_folder_is_not_mistaken_for_a_missing_user_account(one_host, folder):
     message = one_host.error("stream", "--watch", f"{folder}/user/new")
     assert f"{folder}/user does not exist" in message
     assert "provision" not in message

@@ -9,12 +9,12 @@ from tests.netns import netns_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("tcpdump")]
 
 
-def test_traffic_is_encrypted_while_tls_is_turned_on(tmp_path, folder):
+def test_traffic_is_encrypted_when_tls_is_enabled(tmp_path, folder):
     """Turning TLS on or off during a job must not lose any counts."""
     with netns_cluster(
         tmp_path,
         2,
-        redis={"durability": "none"},  # so the jobs survive only if `provision` saves them
+        redis={"durability": "none"},  # jobs survive a restart only if `provision` saves them
         workers={"per_host": 1},
         repair={"interval_seconds": 0},
     ) as cluster:

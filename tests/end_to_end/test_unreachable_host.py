@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.cluster, shares_cluster]
 
 @pytest.fixture(scope="module", autouse=True)
 def outage(cluster, public):
-    """Stop Redis on h3, after the job "done" has finished and while "stuck" still needs h3.
+    """Stop Redis on h3, leaving a finished job ("done") and a job that still needs h3 ("stuck").
 
     Yields the path of a state file for the finished job.
     """
@@ -45,13 +45,13 @@ def test_fab_jobs_warns_that_it_omits_the_files_of_an_unreachable_host(cluster):
     assert "h3 is unreachable, so its files" in cluster.fab("jobs", code=1).stdout
 
 
-def test_top_and_count_work_while_one_replica_is_unreachable(cluster):
+def test_fab_top_and_fab_count_succeed_while_one_replica_is_unreachable(cluster):
     answer = cluster.call("top", "--job", "done")
     assert (list(answer["unreachable"]), answer["complete"]) == (["h3"], True)
     assert "h3 is unreachable" in cluster.fab("count", "--words", "two", "--job", "done").stdout
 
 
-def test_status_shows_the_job_and_processes_even_if_a_replica_is_unreachable(cluster):
+def test_fab_status_shows_the_job_and_processes_even_if_a_replica_is_unreachable(cluster):
     status = cluster.call("status", "--job", "done", code=1)
     assert status["converged"] is False
     assert status["replicas"]["h3"]["reachable"] is False
@@ -74,7 +74,7 @@ def test_read_repair_does_not_report_an_unreachable_replica_as_different(cluster
     assert "differ" not in shown
 
 
-def test_merging_into_the_unreachable_replica_fails(cluster, outage):
+def test_merging_fails_if_the_target_replica_is_unreachable(cluster, outage):
     merge = ("merge-counters", "--job", "done", "--to", "h3")
     assert "h3 is unreachable" in cluster.fab(*merge, "--from", "h1", code=2).stdout
     assert "error" in cluster.call(*merge, "--import", outage, code=2)["targets"]["h3"]

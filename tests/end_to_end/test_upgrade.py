@@ -110,7 +110,7 @@ def run_old_jobs(old, inputs, texts):
 
 @contextmanager
 def stopped_during_an_update(old, folder, texts):
-    """Update the job "unfinished", and keep the workers stopped halfway through the update.
+    """Start updating the job "unfinished", and suspend the workers halfway through the update.
 
     The job then has every kind of state: a base with retracted splits, deltas and a claimed split.
     Old versions have no hold points, so a file lease blocks the worker that opens the last file.
@@ -140,7 +140,10 @@ def stopped_during_an_update(old, folder, texts):
 
 
 def queue_more_tweets(old, folder):
-    """Queue two files for the upgraded workers. One ends in an empty row, which old jobs count."""
+    """Queue two CSV files for the upgraded workers to count.
+
+    One file ends in an empty row, which a job from an older version may count as the word "nan".
+    """
     (folder / "1.csv").write_bytes(TWEETS)
     (folder / "2.csv.gz").write_bytes(gzip.compress(TWEETS + b",\n"))
     old.fab("start-job", "--update", "--name", "tweets", "--no-wait")
@@ -150,7 +153,7 @@ def worker_code(tree):
     return {file.read_bytes() for file in tree.glob("wc/**/*.py")}
 
 
-def test_an_old_fault_can_be_healed_after_the_upgrade(upgrade):
+def test_a_fault_from_the_old_version_can_be_healed_after_the_upgrade(upgrade):
     cluster = upgrade.cluster
     assert len(cluster.json("status")["faults"]) == len(HOSTS)
     cluster.fab("restore-worker", "--all")
@@ -165,12 +168,12 @@ def test_an_unfinished_job_completes_after_the_upgrade(upgrade):
 def test_a_finished_job_keeps_its_counts_after_the_upgrade(upgrade):
     top = upgrade.cluster.json("top", "--job", "finished", "--limit", "0")
     upgrade.assert_counted("finished", top)
-    # A missing word must count as 0, although old versions did not mark the sorted set as complete.
+    # An absent word has a count of 0, even if the old version did not mark the sorted set complete.
     answer = upgrade.cluster.json("count", "--job", "finished", "--words", "the no-such-word")
     assert answer["words"] == [["the", count_of(top)["the"]], ["no-such-word", 0]]
 
 
-def test_status_shows_every_job_that_the_old_version_started(upgrade):
+def test_fab_status_shows_every_job_that_the_old_version_started(upgrade):
     for job in JOBS:
         assert upgrade.cluster.json("status", "--job", job)["job"]["name"] == job
 
@@ -201,14 +204,14 @@ def test_a_csv_job_keeps_its_original_parsing_rules_after_the_upgrade(upgrade):
     assert cluster.json("verify", "--job", "tweets")["verdict"] == "valid"
 
 
-def test_one_run_of_provision_installs_the_new_version_completely(upgrade):
+def test_provisioning_once_installs_the_new_version_completely(upgrade):
     cluster = upgrade.cluster
     if worker_code(upgrade.old_tree) != worker_code(CHECKOUT):
         assert (cluster.folder("h1") / "env").resolve() != upgrade.old_environment
     assert not any(host["changed"] for host in cluster.json("provision")["hosts"].values())
 
 
-def test_destroy_removes_everything_that_the_old_version_created(upgrade):
+def test_fab_destroy_removes_everything_that_the_old_version_created(upgrade):
     """This test destroys the shared cluster, so it must run last."""
     cluster = upgrade.cluster
     cluster.fab("destroy", "--yes")

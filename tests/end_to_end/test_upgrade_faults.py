@@ -20,7 +20,8 @@ TABLES = {
     "repair": {"interval_seconds": 0},
 }
 UNTIL_HEALED = ("--for", "3600")
-#: A duration for faults that expire after the upgrade. If they expire sooner, the test checks less.
+#: The duration of the faults that should expire just after the upgrade. If the upgrade is slow,
+#: they expire before it ends, and the test passes without covering that case.
 EXPIRING = ("--for", "20")
 
 
@@ -52,7 +53,7 @@ def test_old_faults_can_be_healed_before_and_after_the_upgrade(tmp_path):
         old.fab("slow-worker", "--cpu", "50", "--unmeasured", "--host", "h2", *EXPIRING)
         new.fab("provision")
 
-        # Replace an old fault with a new one, whose record the old timers have to tolerate.
+        # Replace an old fault with a new one. The old timers must cope with the new record format.
         new.fab("slow-worker", "--cpu", "40", "--unmeasured", *UNTIL_HEALED)
         # `provision` has healed the `stop` fault, and the old timers heal the two expiring faults.
         poll(lambda: h2_worker.sound and len(records(new)) == 4)

@@ -1,4 +1,4 @@
-"""Map-reduce jobs that an older version started keep that version's rules after an upgrade."""
+"""After an upgrade, a map-reduce job keeps the rules of the version that started it."""
 
 import os
 import signal
@@ -11,9 +11,9 @@ from tests.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 
-#: The last release whose map-reduce jobs had no version.
+#: The last release that did not record a version number in its map-reduce jobs.
 RELEASE = "fa479e8b199800f9f54498f59a35a79a8be50c2d"
-#: An app that blocks in the phase `wait_in` until the file `gate` exists.
+#: An app that can be paused. It blocks in the phase set by `wait_in` until the file `gate` exists.
 APP = r"""
 import json, os, time
 

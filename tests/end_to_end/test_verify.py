@@ -1,4 +1,4 @@
-"""`fab verify` detects counts that were tampered with, and says when it cannot tell."""
+"""`fab verify` detects altered counts, and gives the verdict "unknown" if it cannot check them."""
 
 import os
 from contextlib import contextmanager

@@ -21,7 +21,7 @@ from tests.netns import CHECKOUT, poll, unique_name
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 #: A wrapper that runs the script $1 as the user $0. The checkout's parent directories may be
-#: private, so it replaces them with empty ones. The user can then read the virtual environment.
+#: private, so the wrapper hides them behind empty ones to let the user reach the checkout's .venv.
 RUN_AS_USER = f"""
 set -e
 mount --bind {CHECKOUT} /mnt
@@ -33,7 +33,7 @@ exec "${{@:2}}" su -w "$index_settings" - "$0" -c "$1"
 """
 #: A prefix that runs a command in a chroot, where the kernel refuses to create user namespaces.
 IN_CHROOT = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
-#: The name of the clone's directory. It tests non-ASCII paths for a user who has no locale.
+#: The clone's directory name. It is not ASCII, to test such paths for a user who has no locale.
 CLONE = "répertoire"
 SMALL_CLUSTER = """
 [cluster]
@@ -191,7 +191,7 @@ def test_grading_requires_root(student):
     assert "\nsudo " in printed
 
 
-def test_the_error_suggests_alternatives_if_required_namespaces_are_blocked(student):
+def test_the_error_suggests_alternatives_if_namespaces_are_required_but_blocked(student):
     inventory = 'sed \'/^connection/s/"auto"/"netns"/\' inventory.toml >own.toml'
     status = f"{inventory}; .venv/bin/fab status --inventory own.toml"
     printed = student.run(status, code=2, prefix=IN_CHROOT)
@@ -218,7 +218,7 @@ def test_hosts_run_as_plain_processes_if_namespaces_are_blocked(student):
 
 @pytest.mark.needs("postgresql")
 def test_the_postgres_example_finds_stale_reads_without_root(student):
-    """This example is the hardest: its client uses C, and PostgreSQL refuses to run as root."""
+    """This is a hard case: the client uses a C library, and PostgreSQL refuses to run as root."""
     script = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
     printed = student.run(script, code=1)
     assert re.search(r"\ninvalid: .* not linearizable", printed), printed

@@ -18,7 +18,7 @@ def on_h1(cluster, *command):
 
 @contextmanager
 def eavesdrop(cluster):
-    """Capture h1's packets. After the block, the yielded set names the secrets sent unencrypted."""
+    """Capture h1's packets. Yield a set, which afterwards holds the names of any leaked secrets."""
     path, seen = cluster.path.with_suffix(".pcap"), set()
     command = on_h1(cluster, "tcpdump", "-ni", "any", "--immediate-mode", "-B", "65536", "-Uw-")
     with (

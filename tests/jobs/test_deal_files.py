@@ -68,7 +68,7 @@ def test_the_largest_file_is_assigned_first() -> None:
     }
 
 
-def test_files_share_splits_only_if_there_are_many_and_they_are_plain_text() -> None:
+def test_files_are_grouped_into_splits_only_if_there_are_many_plain_text_files() -> None:
     assert files_per_split(rows([1] * (MANY - 1)), Reading()) == files_per_split([], Reading()) == 1
     assert files_per_split(rows([1] * MANY), Reading()) == FILES_PER_SPLIT
     assert files_per_split(rows([1] * MANY), Reading("tweets-csv-4")) == 1
@@ -83,7 +83,7 @@ def test_files_share_splits_only_if_there_are_many_and_they_are_plain_text() -> 
         ({"kind": "reduce", "most_bad": 0}, MANY_MAPS, 1),
     ],
 )
-def test_many_files_share_a_map_task_unless_bad_records_may_be_skipped(
+def test_map_tasks_group_numerous_files_unless_bad_records_may_be_skipped(
     tasks: dict[str, Any], files: int, expected: int
 ) -> None:
     assert files_per_split(rows([1] * files), Reading(), Mock(**tasks)) == expected

@@ -1,4 +1,4 @@
-"""The empty word, which tweets-csv finds between two spaces, is visible in every report."""
+"""Every report labels the empty word, which the tweets-csv tokenizer finds between two spaces."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_messages_label_the_empty_word() -> None:
 
 
 @pytest.mark.parametrize(("word", "shown"), [("", "7"), (None, "-")])
-def test_read_repair_distinguishes_the_empty_word_from_no_word(
+def test_read_repair_distinguishes_the_empty_word_from_a_missing_word(
     word: str | None, shown: str
 ) -> None:
     answer: Any = dict.fromkeys(("seconds", "copied", "bytes", "missing", "compared"), 0)

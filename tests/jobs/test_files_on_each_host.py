@@ -27,7 +27,7 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def disk() -> Iterator[Path]:
-    """A directory in which each host sees only its own subdirectory."""
+    """A directory whose contents differ by host. Each host sees its own subdirectory there."""
     with TemporaryDirectory(dir="/var/tmp") as name:
         yield Path(name)
 
@@ -81,7 +81,8 @@ def test_a_file_is_counted_once_if_both_hosts_have_identical_copies(cluster, sin
     assert "count once" in done.stderr
     assert json.loads(done.stdout)["words"] == [["one", 1]]
 
-    # The job keeps using only h1 under a "crdt" inventory, so an update refuses a new file on h2.
+    # The job still uses only h1 if the inventory says "crdt". A new file on h2 would be skipped,
+    # so the update is refused.
     write(disk, "copies/b", h2="two")
     message = cluster.error("start-job", "--update", "--name", "copies")
     assert "copies/b on h2 is not on h1" in message
@@ -133,7 +134,9 @@ def test_verify_explains_that_files_on_a_removed_host_cannot_be_recounted(
     assert "--update" not in reason
 
 
-def test_verify_does_not_suggest_an_update_that_needs_a_removed_host(cluster, without_h2, disk):
+def test_verify_does_not_suggest_an_update_if_one_of_the_jobs_hosts_was_removed(
+    cluster, without_h2, disk
+):
     cluster.call("start-job", "--input", write(disk, "changed/a", h1="one"), "--name", "changed")
     write(disk, "changed/a", h1="three")
     reason = without_h2.call("verify", "--job", "changed", code=2)["reason"]

@@ -1,4 +1,4 @@
-"""`start-job` returns a job's final counts, even if a replica has rolled back since then."""
+"""`start-job` returns a job's final counts, even if a replica rolls back after the job ends."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.cluster
 def test_importing_retractions_uses_the_archives_of_other_hosts(
     stepped, controller, tmp_path, monkeypatch
 ):
-    """After compaction, only the archive on a split's own host has the counts to subtract."""
+    """To subtract a compacted split, h3 needs its counts from the host that enqueued it."""
     keys, path = JobKeys("job"), tmp_path / "state.sqlite"
     clients = {node.name: stepped.client(node.name) for node in stepped.nodes}
 

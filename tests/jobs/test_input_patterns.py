@@ -30,7 +30,7 @@ def test_braces_are_expanded_and_duplicates_removed(typed: list[str], expected: 
 
 
 @pytest.mark.parametrize("name", ["lab[2]", "lab{2,3}", "lab?"])
-def test_wildcards_in_the_working_or_home_directory_are_literal(
+def test_wildcards_are_literal_in_the_name_of_the_working_or_home_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     # `here` is both the working and the home directory. As a glob, its name would match lab2.
@@ -56,8 +56,8 @@ def test_wildcards_in_the_working_or_home_directory_are_literal(
     ]:
         [file] = expand_all(joined([typed]).split("\n"), Reading())
         assert expected.samefile(file.path.removeprefix("file://")), typed
-    # Older versions stored the directory unescaped. An exact file name is the same input in
-    # both forms. A glob is not, if its unescaped form would match files in lab2.
+    # Older versions did not escape the directory name. For an exact file name, the old and new
+    # forms are the same input. For a glob, they differ if the old form would match files in lab2.
     assert is_same(f"{here}/a[1]", joined(["a[1]"]))
     assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 

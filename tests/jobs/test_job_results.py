@@ -71,7 +71,7 @@ def test_the_progress_line_adds_up_all_hosts() -> None:
     )
 
 
-def test_a_single_split_is_not_pluralized() -> None:
+def test_progress_uses_the_singular_for_one_split() -> None:
     progress = Progress({"h1": update("counting", splits=1, applied=1)})
     assert progress_bar.line(progress).startswith("counting: 1/1 split, ")
     words = {
@@ -86,7 +86,7 @@ def test_a_single_split_is_not_pluralized() -> None:
     assert [*title(words)] == ["j on h1: complete, 1/1 split"]
 
 
-def test_the_rate_excludes_bytes_counted_before_attaching() -> None:
+def test_the_rate_excludes_bytes_that_were_counted_before_the_command_attached() -> None:
     # 900 bytes had been counted when the command attached, and 1,400 two seconds later.
     counted = [update("counting", counted=400), update("counting", counted=1000)]
     progress = Progress(dict(zip(("h1", "h2"), counted, strict=True)), seconds=2.0)
@@ -182,7 +182,7 @@ def test_a_revised_job_reports_the_duration_of_its_last_update() -> None:
 
 
 @pytest.mark.parametrize(("words", "more"), [(2000, []), (100, ["top 100 "])])
-def test_the_summary_says_how_many_words_are_published_if_some_are_not(
+def test_the_summary_mentions_that_only_the_top_words_are_published(
     words: int, more: list[str]
 ) -> None:
     ended = outcome(published={"words": words, "distinct": 2000, "limit": words})
@@ -214,7 +214,7 @@ def test_the_summary_says_how_many_words_are_published_if_some_are_not(
         ),
     ],
 )
-def test_count_explains_why_a_word_has_a_count_of_zero(
+def test_fab_count_explains_why_a_word_has_a_count_of_zero(
     words: list[Any], complete: bool, tokenizer: str, expected: list[str]
 ) -> None:
     answer = {"words": words, "complete": complete, "tokenizer": tokenizer}
@@ -222,7 +222,7 @@ def test_count_explains_why_a_word_has_a_count_of_zero(
         assert fact in line
 
 
-def test_summary_lists_incidents_and_the_first_five_failed_splits() -> None:
+def test_the_summary_lists_incidents_and_the_first_five_failed_splits() -> None:
     """Both hosts report the same seven failed splits, which must not be listed twice."""
     dead = {f"h1/{n}": {"error": f"/in/{n}.txt: not UTF-8"} for n in range(1, 8)}
     stats = {"takeovers": 2, "duplicates": 3, "failures": 1}

@@ -66,7 +66,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
                 "h2 to respond: timed out",
             ],
         ),
-        # For each host's splits, the replica that has the most determines the progress.
+        # Each replica lacks splits that the other has. Together, they have every split.
         (
             answer(published=False, ended=False, h2=origin(None, 2)),
             answer(published=False, ended=False, h1=origin(None, 1)),
@@ -144,7 +144,7 @@ def test_retracted_splits_are_left_out_of_the_totals() -> None:
     found = job_state("books", {"h1": answer(h1=h1, h2=origin(0, 0, revision=1))})
     assert found is not None
     assert (found.state, found.applied, found.total) == ("complete", 3, 3)
-    # The totals do not change if the retracted split was counted and h2 lacks the retraction.
+    # The totals stay at 3 even if the retracted split was counted and h2 lacks the retraction.
     applied = h1 | {"applied": 4, "retracted_unapplied": 0}
     late = applied | {"retracted": 0}
     states = {
@@ -157,7 +157,7 @@ def test_retracted_splits_are_left_out_of_the_totals() -> None:
     assert found.waits_for == ("h2 to receive 1 retraction from h1",)
 
 
-def test_top_and_start_job_show_the_same_state_and_reasons() -> None:
+def test_fab_top_and_fab_start_job_agree_on_what_a_job_is_waiting_for() -> None:
     found = job_state("books", {"h1": answer(), "h2": UNAWARE})
     assert found is not None
     words = {"job": "books", "host": "h1", "applied": 9, "total": 9} | found.figures()
@@ -195,7 +195,7 @@ def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
     assert ended.waits_for == ()
 
 
-def test_a_problem_lists_its_observers_unless_the_affected_host_reports_it() -> None:
+def test_a_problem_is_shown_with_its_observers_unless_the_affected_host_reports_it() -> None:
     """h3 is cut off and reports nothing, whereas h2 knows that its Redis is out of memory."""
     merged = merge_wait_reasons(
         {

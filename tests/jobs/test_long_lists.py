@@ -31,7 +31,7 @@ def written(file_format, pairs):
 
 @pytest.mark.parametrize("new_tally", [kernel.new_tally, python_kernel.Tally])
 @pytest.mark.parametrize("limit", [0, 1, 5000, 10**6])
-def test_tally_groups_lists_words_in_the_same_order_as_tally_top(new_tally, limit):
+def test_a_tally_returns_words_in_the_same_order_with_or_without_grouping(new_tally, limit):
     # These words have many ties and long common prefixes, and some differ only in trailing NULs.
     urls = [f"https://example.com/{number * number % 30011}" for number in range(16000)]
     tally = new_tally()
@@ -40,7 +40,7 @@ def test_tally_groups_lists_words_in_the_same_order_as_tally_top(new_tally, limi
     assert list(WordList(tally.groups(limit))) == tally.top(limit)
 
 
-def test_pandas_reads_tsv_back_exactly():
+def test_tsv_output_preserves_every_word_when_pandas_reads_it():
     file = io.BytesIO(written(TSV, PAIRS).encode())
     frame = pd.read_csv(file, sep="\t", dtype={"word": str}, na_filter=False)
     assert list(zip(frame["word"], frame["count"], strict=True)) == PAIRS
@@ -87,13 +87,15 @@ def hosts(tmp_path):
 
 
 @pytest.mark.parametrize("lines", [[], [HEADER, GROUP], [HEADER, GROUP, GROUP[:-3]]])
-def test_a_truncated_stream_is_an_error_even_with_exit_code_0(hosts, monkeypatch, lines):
+def test_a_truncated_word_list_is_an_error_even_if_the_host_command_succeeds(
+    hosts, monkeypatch, lines
+):
     monkeypatch.setattr(local_command, "stream", lambda *_: lines)
     with pytest.raises(HostError):
         ask_top(hosts, "job", 0, hosts.inventory.hosts)
 
 
-def test_top_lists_all_words_even_if_the_host_lacks_the_groups_option(hosts, monkeypatch):
+def test_fab_top_lists_all_words_even_if_the_host_cannot_send_them_in_groups(hosts, monkeypatch):
     def refuse(*_):
         raise CommandFailed("h1", ShellResult("top", 2, "", "unrecognized arguments: --groups"))
 

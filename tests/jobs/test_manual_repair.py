@@ -15,7 +15,7 @@ from wc.replication.bases.delta_archive import Archive
 
 pytestmark = pytest.mark.cluster
 
-#: A wait, in simulated seconds, that is more than enough for automatic repair to recover a job.
+#: A wait in simulated seconds. If automatic repair were on, it would recover a job in this time.
 LONG_WAIT = 12
 
 

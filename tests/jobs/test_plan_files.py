@@ -21,7 +21,8 @@ INVENTORY = load(CHECKOUT / "inventory.toml")
 
 
 def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    # h1 keeps planning until three messages appear. h2 runs a version that cannot report progress.
+    # h1 keeps planning until three progress messages have been reported. h2 runs an old version
+    # that cannot report progress.
     for name in ("FIRST_SECONDS", "REPORT_SECONDS"):
         monkeypatch.setattr(plan_files, name, 0.0)
     seen = itertools.chain([None, 1000, 2000], itertools.repeat(None))

@@ -39,7 +39,7 @@ def test_a_missing_folder_is_refused_before_the_stream_is_submitted() -> None:
         starting.start(cluster, request(watch="/new"))
 
 
-def test_the_error_suggests_delete_job_if_the_stream_name_is_taken(
+def test_the_error_suggests_deleting_the_existing_job_if_a_stream_name_is_taken(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The existing job is stored as clicks.2, because a deleted job had the same name."""
