@@ -68,7 +68,7 @@ def run(tree: Hierarchy, *arguments: str, code: int = 0) -> str:
 
 
 def limited_to(tree: Hierarchy, group: str, most: float, seconds: float = 0.5) -> Measurement:
-    """Wait until the group is being throttled to at most `most` percent, and return that reading.
+    """Wait until the group is throttled to `most` percent or less, and return the measurement.
 
     On a busy machine, a single reading is unreliable: the limiter can run late, or the group can
     get too little CPU time to reach its limit.
@@ -123,7 +123,7 @@ def test_a_group_can_be_named_after_a_control_file(
 def test_a_delayed_reading_does_not_inflate_the_measured_share(
     tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each probe lasts 0.25 s, and its final reading of the CPU time is delayed by 0.5 s."""
+    """Each probe lasts 0.25 s, and its final CPU time sample is delayed by 0.5 s."""
     group, used = f"{cluster}/h1/worker-0", probe_module._cpu_seconds
     late = cycle((0.0, 0.0, 0.5, 0.0))
     monkeypatch.setattr(
@@ -133,7 +133,7 @@ def test_a_delayed_reading_does_not_inflate_the_measured_share(
     limited_to(tree, group, 30, 0.25)
 
 
-def test_exec_joins_the_group_and_drops_root_before_running_the_command(
+def test_the_exec_command_runs_a_program_in_the_group_as_the_given_user(
     tree: Hierarchy, cluster: str
 ) -> None:
     group = f"{cluster}/h1/worker-0"
@@ -184,7 +184,7 @@ def test_removing_a_hosts_groups_leaves_other_hosts_alone(tree: Hierarchy, clust
     assert tree.remove(f"{cluster}/h2") == []
 
 
-def test_a_group_in_use_is_not_removed(
+def test_a_group_is_not_removed_while_it_contains_a_process(
     tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cgroups.hierarchy.LEAVE_SECONDS", 0.1)
@@ -199,7 +199,9 @@ def test_a_group_in_use_is_not_removed(
 
 
 @pytest.mark.parametrize("limit", ["0.9", "100000", "nan", ""])
-def test_limits_out_of_range_are_refused(cluster: str, cli, limit: str) -> None:
+def test_a_limit_is_refused_if_it_is_not_a_number_in_the_valid_range(
+    cluster: str, cli, limit: str
+) -> None:
     output = cli("set", f"{cluster}/h1/worker-0", limit, code=2)
     assert f"1 and {100 * (os.cpu_count() or 1)} (percent of one core" in output
 
@@ -219,7 +221,7 @@ def test_failing_to_join_a_group_is_only_a_warning(
     assert "cannot be slowed down" in output
 
 
-def test_the_backend_is_chosen_from_the_usable_mounts(tmp_path: Path) -> None:
+def test_the_backend_is_chosen_according_to_which_cgroup_mounts_are_usable(tmp_path: Path) -> None:
     v1, v2, mounts = tmp_path / "v1", tmp_path / "v2", tmp_path / "mounts"
     v1.mkdir()
     v2.mkdir()

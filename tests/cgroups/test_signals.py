@@ -43,7 +43,7 @@ def busy(group: str) -> Iterator[psutil.Popen]:
 def limiters(group: str) -> list[psutil.Process]:
     """Return the limiter's guard and loop processes, in that order.
 
-    They are recognized by having the group's folder open.
+    Both processes keep the group's folder open, which is how they are recognized.
     """
     found = {}
     for process in psutil.process_iter():

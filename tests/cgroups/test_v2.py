@@ -57,7 +57,7 @@ def test_groups_are_created_inside_the_systemd_unit_if_there_is_one(tmp_path: Pa
 def test_a_units_cgroup_is_repaired_if_it_has_become_threaded(tmp_path: Path) -> None:
     """A group becomes threaded if its cpu controller is enabled while it contains a process.
 
-    The kernel allows this, but then no group below the unit can contain processes.
+    The kernel allows this change, but then no group below the unit can contain processes.
     """
     tree = Cgroup2(tmp_path)
     unit = tmp_path / "system.slice/faultline-lab.service"

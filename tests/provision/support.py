@@ -29,7 +29,7 @@ class Provisioned:
 def provision(cluster, *, limit=(), check=False, diff=False, failing=()):
     """Provision the cluster, and assert that only the hosts in `failing` fail.
 
-    This calls the code behind `fab provision` in the test's own process, which is much cheaper.
+    Provisioning runs in the test's own process, which is much cheaper than `fab provision`.
     """
     preinstall(cluster)
     inventory, output = cluster.inventory, io.StringIO()

@@ -17,7 +17,7 @@ from tests.netns import CHECKOUT, SECONDS, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, wait_for_programs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
-#: The processes on each host are supervisord, Redis, the driver, the command server and a worker.
+#: The number of processes on a host: supervisord, Redis, a driver, a fork server and a worker.
 PROCESSES_PER_HOST = 5
 
 
@@ -72,7 +72,9 @@ def test_provisioning_reverts_manual_edits_unless_it_is_a_dry_run(cluster):
         assert {name for name, pid in pids[host].items() if pid != current[name]} == readers
 
 
-def test_provisioning_recovers_after_losing_a_password_supervisord_and_a_namespace(cluster):
+def test_provisioning_restores_a_lost_password_a_killed_supervisord_and_a_deleted_namespace(
+    cluster,
+):
     """The old programs keep running on both hosts, so they must be stopped and replaced."""
     wait_for_programs(cluster)
     before, old_pids = passwords(cluster, "h1"), cluster.programs("h2").values()
@@ -137,7 +139,7 @@ def test_usage_errors_exit_with_code_2(cluster):
     assert cluster.fab("logs", code=2).stderr
 
 
-def test_provision_and_destroy_refuse_a_locked_cluster(cluster, monkeypatch):
+def test_a_locked_cluster_cannot_be_provisioned_or_destroyed(cluster, monkeypatch):
     wait_for_programs(cluster)
     with exclusive.cluster_lock(cluster.name):
         monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
@@ -148,7 +150,7 @@ def test_provision_and_destroy_refuse_a_locked_cluster(cluster, monkeypatch):
     assert cluster.all_run("h1")
 
 
-def test_following_a_log_leaves_no_process_on_the_host_after_ctrl_c(cluster):
+def test_fab_logs_leaves_no_process_on_the_host_after_ctrl_c(cluster):
     command = cluster.command("logs", "--host", "h1", "--process", "redis", "--follow")
     with subprocess.Popen(command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -171,7 +173,7 @@ def machine_network():
 def interrupt(command, number, after):
     """Signal a command's process group as soon as it prints a line that contains `after`.
 
-    The signal may land in any later step, and the cluster must recover wherever it lands.
+    The signal may arrive during any later step, and the cluster should recover in every case.
     """
     with subprocess.Popen(
         command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True, start_new_session=True
@@ -187,8 +189,8 @@ def processes_mentioning(text):
     return [command for command in commands if text in command]
 
 
-def test_interrupted_provision_and_destroy_can_be_rerun(cluster, tmp_path):
-    """This test's cluster reuses the shared cluster's addresses, but must not disturb it."""
+def test_fab_provision_and_fab_destroy_can_be_rerun_after_an_interruption(cluster, tmp_path):
+    """A second cluster uses the same addresses as the shared cluster, without disturbing it."""
     wait_for_programs(cluster)
     pids, network = cluster.programs("h1"), machine_network()
     with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as other:
@@ -204,7 +206,7 @@ def test_interrupted_provision_and_destroy_can_be_rerun(cluster, tmp_path):
         assert other.json("start-job", *job)["complete"]
         assert "no job 'separate'" in cluster.fab("top", "--job", "separate", code=2).stderr
 
-        # Leaving the block runs `fab destroy` again.
+        # The interrupted `fab destroy` is rerun when the `with` block ends.
         interrupt(other.command("destroy", "--yes"), signal.SIGKILL, after="remove")
 
     assert not namespaces.of_cluster(other.name)

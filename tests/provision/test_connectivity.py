@@ -40,7 +40,7 @@ def check(inventory, *names):
 
 
 def with_sentinel(inventory):
-    """Make the check expect a Sentinel on each host. None is running, so its port is closed."""
+    """Make the port check expect a Sentinel on each host. No Sentinel is really running."""
     return replace(inventory, redis=replace(inventory.redis, replication="wait"))
 
 
@@ -51,7 +51,7 @@ def test_provisioning_fails_if_a_firewall_rejects_redis_connections(cluster):
     assert "Allow TCP port 6379" in error
 
 
-def test_a_firewall_that_drops_sentinel_traffic_is_reported(cluster):
+def test_a_firewall_is_reported_if_it_drops_sentinel_traffic(cluster):
     with firewall(cluster, "h2", "-s 198.18.0.1 -p tcp --dport 26379 -j DROP"):
         errors, _ = check(with_sentinel(cluster.inventory), "h1", "h2")
     assert errors["h1"] == ""

@@ -19,7 +19,7 @@ from tests.provision.support import provision, wait_for_programs
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
 
-def test_destroy_requires_the_yes_option_if_there_is_no_terminal(cluster):
+def test_fab_destroy_requires_the_yes_option_if_there_is_no_terminal(cluster):
     wait_for_programs(cluster)
     before = cluster.programs("h1")
     assert "--yes" in cluster.fab("destroy", code=2).stderr
@@ -62,18 +62,18 @@ def test_a_host_can_be_destroyed_after_it_is_removed_from_the_inventory(cluster)
     again = provision(cluster)
     assert (again.changed, again.notes) == (0, [])
 
-    # A job that ran on both hosts is still complete, but cannot be updated without h2.
+    # The earlier job ran on both hosts. It is still complete, but cannot be updated without h2.
     assert cluster.json("start-job", "--name", "earlier")["complete"]
     assert cluster.json("verify", "--job", "earlier")["verdict"] == "valid"
     error = cluster.fab("start-job", "--update", "--name", "earlier", code=2).stderr
     assert "no longer in the inventory (h2)" in error
 
 
-def test_destroy_can_be_rerun_after_a_mount_point_makes_it_fail(cluster):
+def test_fab_destroy_can_be_rerun_after_a_mount_point_makes_it_fail(cluster):
     wait_for_programs(cluster)
     folder, user = cluster.folder("h1"), cluster.inventory.worker_user
 
-    # A `python -m wc` command is killed, but a mounted file system is reported and left intact.
+    # `fab destroy` kills a `python -m wc` command, but reports a mount point and leaves it intact.
     # Pause the fork server first, so that the command has to run in its own process.
     os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)
     reads_stdin = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
@@ -92,8 +92,8 @@ def test_destroy_can_be_rerun_after_a_mount_point_makes_it_fail(cluster):
         subprocess.run(["umount", mount_point], check=True)
     assert (folder / ".faultline").exists()
 
-    # The next `fab destroy` removes the rest. It waits for an unrelated process of the cluster's
-    # user to exit, and ignores a sandbox that uses the same user ID.
+    # The next `fab destroy` removes the rest. It waits while an unrelated process is running as
+    # the cluster's user, but ignores a sandbox that has the same user ID.
     exits_late = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 1"]
     in_sandbox = ["unshare", "--pid", "--fork", "setpriv", "--reuid", user, "sh", "-c", "echo; cat"]
     with (

@@ -24,7 +24,7 @@ def redis_cli(cluster, *words):
     return subprocess.check_output(command, env=environment, text=True).strip()
 
 
-def test_unsaved_redis_data_moves_to_a_new_disk(tmp_path):
+def test_unsaved_redis_data_survives_when_a_disk_is_added(tmp_path):
     with netns_cluster(tmp_path, 1, redis={"durability": "none"}, **MINIMAL) as cluster:
         provision(cluster)
         redis_cli(cluster, "set", "key", "kept")
@@ -74,7 +74,7 @@ def assert_provisioning_keeps_the_data(cluster):
 
 
 def interrupt_move(cluster, tmp_path, size, copies):
-    """Start moving the data to a disk of `size` bytes, and kill the move while it is copying."""
+    """Start moving the data to a disk of `size` bytes, and kill the command during a copy."""
     folder = cluster.folder("h1")
     namespaces.kill_processes(namespaces.of_cluster(cluster.name))
     move = f"{folder}/env/bin/python -I -m faults.host.disk move {folder} {size}"
@@ -94,8 +94,10 @@ def test_the_disk_shrinks_only_if_the_data_fits(small_cluster):
     assert (folder / "disk.img").stat().st_size == 64 << 20
 
 
-def test_data_survives_if_moving_it_off_the_disk_is_interrupted(small_cluster, tmp_path):
-    # The fourth directory to be copied is `programs`.
+def test_data_survives_an_interruption_while_it_is_being_moved_off_the_disk(
+    small_cluster, tmp_path
+):
+    # Interrupt the fourth copy, which is the `programs` directory with the data file.
     interrupt_move(small_cluster, tmp_path, size=0, copies=4)
     assert_provisioning_keeps_the_data(small_cluster)
 

@@ -25,7 +25,7 @@ def one_host(folder: Path) -> TestCluster:
 
 
 def test_doctor_reports_the_namespaces_of_other_clusters(tmp_path: Path) -> None:
-    """Idle namespaces are leftovers that can be deleted, but busy ones belong to a live cluster."""
+    """A namespace is reported as a leftover only if no process is running in it."""
     require_root()
     mine, other = one_host(tmp_path), one_host(tmp_path)
     namespace = f"fl-{other.name}-h1"
@@ -46,11 +46,12 @@ def test_doctor_reports_the_namespaces_of_other_clusters(tmp_path: Path) -> None
         assert any(other.name in f["text"] for f in findings if f["subject"] == "other clusters")
     finally:
         namespaces.remove(other.inventory)
-    # `fab doctor` removes its temporary namespaces. Poll, because another test may be running it.
+    # `fab doctor` removes its temporary namespaces. Poll, in case another test is running the
+    # same command.
     poll(lambda: not any("fl-doctor-" in name for name in namespaces.existing()))
 
 
-def test_doctor_prints_problems_ahead_of_a_shortened_list_of_warnings() -> None:
+def test_fab_doctor_prints_problems_before_warnings() -> None:
     leftover = Finding("warning", "leftover", "cluster old", "remove it")
     found = [Finding("ok", "ip", "works"), *[leftover] * 50, Finding("problem", "root", "no", "su")]
     printed = list(lines(found))
@@ -72,7 +73,7 @@ def test_doctor_finds_system_tools_for_a_user_who_is_not_root(
 
 
 def test_doctor_examines_each_ssh_host(over_ssh: TestCluster) -> None:
-    """h1 has two folders: another cluster's leftover and an unrelated one. h2 is unreachable."""
+    """h1 has a leftover folder from another cluster and an unrelated folder. h2 is unreachable."""
     leftover = over_ssh.folder("h1").parents[1] / f"{over_ssh.name}-other/h9"
     unrelated = leftover.with_name("unrelated")
     original = over_ssh.path.read_text()

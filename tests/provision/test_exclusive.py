@@ -1,4 +1,4 @@
-"""Only one provision or destroy command can use a cluster at a time."""
+"""Only one `fab provision` or `fab destroy` command can use a cluster at a time."""
 
 from __future__ import annotations
 

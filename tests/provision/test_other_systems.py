@@ -29,7 +29,7 @@ CAPABILITIES = "chown dac_override fowner fsetid kill setgid setuid setpcap audi
 CONTAINER = ("setpriv", f"--bounding-set=-all,+{',+'.join(CAPABILITIES.split())}")
 
 
-def test_provisioning_works_in_a_container_if_redis_and_python_are_outside_usr(
+def test_provisioning_works_in_a_container_with_custom_redis_and_python_paths(
     tmp_path: Path,
 ) -> None:
     """Redis is found only through PATH, and the inventory gives the path of Python.
@@ -81,7 +81,7 @@ def grade_error(cluster: TestCluster) -> str:
 
 
 def test_sentinel_mode_requires_the_same_redis_release_on_all_hosts(tmp_path: Path) -> None:
-    """The fake server reports a newer release on h3. Hosts outside `--limit` are checked too."""
+    """The fake server reports a newer release on h3. h3 is checked even with `--limit h1`."""
     with tempfile.TemporaryDirectory(dir="/opt") as folder:
         server = Path(folder, "redis-server")
         server.write_text(

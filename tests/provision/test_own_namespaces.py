@@ -9,7 +9,7 @@ import pytest
 from provision import own_namespaces
 
 
-def test_the_advice_names_the_sysctl_that_forbids_user_namespaces(
+def test_the_suggested_fix_mentions_the_sysctl_that_forbids_user_namespaces(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """kernel.pid_max stands in for the sysctl that restricts user namespaces on Ubuntu 24.04."""

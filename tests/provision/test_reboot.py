@@ -103,7 +103,7 @@ def test_provisioning_restores_a_rebooted_host_that_has_no_systemd(host: TestClu
 
 
 def test_a_job_survives_a_reboot_that_ends_every_fault(host: TestCluster) -> None:
-    """Without the reboot, each fault would last an hour. `start-job` runs through the reboot."""
+    """The faults are set to last an hour. `fab start-job` keeps running during the reboot."""
     host.fab("slow-worker", "--cpu", "50", "--for", "1h")
     host.fab("crash-worker", "--at", "after-claim", "--probability", "1", "--for", "1h")
     host.fab("stop", "--process", "worker-0", "--for", "1h")

@@ -1,4 +1,4 @@
-"""Signals that the caller of `fab` ignores or blocks are reset before commands run on hosts."""
+"""Commands on hosts do not inherit ignored or blocked signals from the caller of `fab`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def signals_in(masks: str) -> list[set[int]]:
     return [{one for one in signal.valid_signals() if mask >> one - 1 & 1} for mask in numbers]
 
 
-def test_programs_and_commands_start_with_no_signals_ignored_or_blocked(tmp_path: Path) -> None:
+def test_programs_and_commands_do_not_inherit_ignored_or_blocked_signals(tmp_path: Path) -> None:
     program = {"name": "masks", "command": f"sh -c '{MASKS} >masks; exec sleep 600'"}
     with netns_cluster(tmp_path, hosts=1) as cluster:
         run_only(cluster, program)
@@ -60,7 +60,7 @@ def test_programs_and_commands_start_with_no_signals_ignored_or_blocked(tmp_path
         printed = file.read_text() + run(*CALLER, sys.executable, "-c", API, MASKS)
         assert signals_in(printed) == [set()] * 8
 
-        # `fab exec` replaces itself with the command, which must keep nohup's ignored SIGHUP.
+        # `fab exec` replaces itself with the command, so under nohup SIGHUP should stay ignored.
         printed = run("env", "--default-signal", "nohup", FAB, "exec", MASKS)
         assert signals_in(printed) == [set(), {signal.SIGHUP}]
 

@@ -52,7 +52,7 @@ def test_a_custom_redis_server_is_used_if_the_redis_user_can_access_it(tmp_path:
             assert Path(f"/proc/{process}/exe").resolve() == server
 
 
-def test_a_container_without_sys_ptrace_is_refused(tmp_path: Path) -> None:
+def test_provisioning_is_refused_in_a_container_that_lacks_cap_sys_ptrace(tmp_path: Path) -> None:
     """Without CAP_SYS_PTRACE, root cannot inspect the processes of other users."""
     with netns_cluster(tmp_path, hosts=1) as cluster:
         inside = replace(cluster, program=("setpriv", "--bounding-set", "-sys_ptrace", str(FAB)))

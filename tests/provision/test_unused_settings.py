@@ -1,4 +1,4 @@
-"""`provision` warns about durability settings that have no effect."""
+"""`fab provision` warns about durability settings that have no effect."""
 
 from __future__ import annotations
 

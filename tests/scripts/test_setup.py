@@ -1,4 +1,4 @@
-"""The functions that the shell scripts share, in scripts/setup.sh and scripts/corpora.sh."""
+"""The shared shell functions in scripts/setup.sh and scripts/corpora.sh."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_an_interrupted_installation_removes_its_policy_file(tmp_path: Path, num
 
 
 @pytest.mark.usefixtures("as_root")
-def test_a_copy_of_a_private_folder_is_readable_only_by_root_and_the_workers(
+def test_only_root_and_the_workers_can_read_the_copy_of_a_private_folder(
     tmp_path: Path,
 ) -> None:
     """An older copy already exists, and must be replaced completely."""
@@ -76,7 +76,7 @@ def test_a_copy_of_a_private_folder_is_readable_only_by_root_and_the_workers(
     assert (copy / "sub/a.txt").read_text() == "words"
 
 
-def test_a_user_without_sudo_is_refused_before_anything_is_installed() -> None:
+def test_setup_stops_before_installing_anything_if_the_user_cannot_use_sudo() -> None:
     user = "id() { echo 1000; }; sudo() { return 1; }"
     done = bash(f"{user}; require_debian; echo installs", "setup.sh")
     assert (done.returncode, done.stdout) == (2, "")

@@ -28,7 +28,7 @@ def vms(*arguments: str, folder: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("arguments", [("--help",), ("-h",), ("help",), ("up", "--help")])
-def test_help_lists_every_command_and_the_required_packages(
+def test_the_help_text_lists_every_command_and_the_required_packages(
     arguments: tuple[str, ...], tmp_path: Path
 ) -> None:
     done = vms(*arguments, folder=str(tmp_path / "machines"))
@@ -96,7 +96,9 @@ def test_the_status_ssh_and_down_commands_handle_missing_machines(tmp_path: Path
 @pytest.mark.cluster
 @needs_root
 @pytest.mark.parametrize("name", ["v2/notes.txt", "image/photo.png", "known_hosts"])
-def test_down_never_deletes_files_that_the_script_did_not_create(name: str, tmp_path: Path) -> None:
+def test_the_down_command_never_deletes_files_that_the_script_did_not_create(
+    name: str, tmp_path: Path
+) -> None:
     (file := tmp_path / name).parent.mkdir(exist_ok=True)
     file.write_text("precious")
     done = vms("down", "--image", folder=str(tmp_path))
@@ -108,7 +110,9 @@ def test_down_never_deletes_files_that_the_script_did_not_create(name: str, tmp_
 @pytest.mark.cluster
 @needs_root
 @pytest.mark.parametrize("proof", [".faultline-vms", "image/made"])
-def test_down_removes_a_folder_that_the_script_created(proof: str, tmp_path: Path) -> None:
+def test_the_down_command_removes_a_folder_that_the_script_created(
+    proof: str, tmp_path: Path
+) -> None:
     """Older versions wrote no marker, so their folders are recognized by the finished image."""
     folder = tmp_path / "machines"
     for name in (proof, "image/root.ext4", "v1/disk.qcow2", "known_hosts"):
@@ -130,7 +134,7 @@ def test_an_edited_inventory_is_never_lost(tmp_path: Path) -> None:
     run("write_inventory")
     edited = inventory.read_text() + "[redis]\ntls = true\n"
     inventory.write_text(edited)
-    # The edit survives restarting and then removing the machines.
+    # The edited inventory is kept when the machines are restarted and then removed.
     run("write_inventory; remove_inventory")
     assert inventory.read_text() == edited
     # Machines in another folder need a new inventory, so the edited one is kept as a backup.

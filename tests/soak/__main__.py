@@ -63,7 +63,7 @@ def play(own: TestCluster, rng: Random) -> None:
     start = ("start-job", "--name", "kept", "--input", pattern)
     try:
         fab(*start, "--update", "--no-wait")
-    except Error as error:  # the job is new, or all hosts with its counts were replaced
+    except Error as error:  # the job is new, or replacing hosts has lost its counts
         if not any(advice in str(error) for advice in ("no job", "--replace")):
             raise
         fab(*start, "--replace", "--no-wait")

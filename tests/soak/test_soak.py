@@ -1,4 +1,4 @@
-"""The checks that scripts/soak makes, and its time limit."""
+"""The leftover check and the time limit of scripts/soak."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from tests.provision.agent.supervised import supervising
 
 #: The Unix time at which the simulated logs begin.
 START = 1_800_000_000
-#: What supervisord reports for a running program that has exited at least once.
+#: supervisord's process list, with one running program that has exited at least once.
 RUNNING = [{"name": "app", "statename": "RUNNING", "stop": START}]
 
 
@@ -35,7 +35,7 @@ def clock(monkeypatch):
 
 
 def write_log(folder, clock, runs, status="exit status 7"):
-    """Write a log in which the program exits after each duration in `runs` and is restarted."""
+    """Write a log of exits and restarts. `runs` gives the seconds before each exit."""
 
     def line(text):
         stamp = datetime.fromtimestamp(clock.now).astimezone()
@@ -83,7 +83,7 @@ def test_injected_kills_are_not_a_crash_loop(tmp_path, clock, target, is_loop):
     assert bool(crash_loops.find(str(tmp_path), RUNNING)) == is_loop
 
 
-def test_settle_waits_for_a_program_that_is_about_to_recover(tmp_path, clock, monkeypatch):
+def test_the_settle_function_waits_if_a_program_is_about_to_recover(tmp_path, clock, monkeypatch):
     monkeypatch.setattr(supervisord, "programs", lambda _: RUNNING)
     write_log(tmp_path, clock, [2, 2, 2])
     assert crash_loops.find(str(tmp_path), RUNNING)

@@ -107,9 +107,9 @@ def host(tmp_path: Path) -> FakeHost:
 
 @pytest.fixture
 def hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
-    """A shell command that hangs, and whose timeout expires as soon as it has started.
+    """A shell command that hangs. Its timeout expires as soon as the command has started.
 
-    It writes the PID of a child process to the file `pid`.
+    The command writes the PID of a child process to the file `pid`.
     """
     pid = tmp_path / "pid"
     command = f"sh -c 'echo $$ >{pid}; exec sleep 1000'"
@@ -146,7 +146,7 @@ def test_a_fault_record_and_its_folder_are_synced_to_disk(
 
 
 def test_a_fault_heals_at_its_deadline(host: FakeHost) -> None:
-    """Healing blocks until the test has inspected the active fault."""
+    """The heal command waits until the test has inspected the active fault."""
     started, inspected = time.monotonic(), host.folder / "inspected"
     host.inject(
         seconds=0.3,
@@ -265,8 +265,8 @@ def test_the_timer_retries_until_healing_succeeds(host: FakeHost) -> None:
     poll(host.is_clean)
 
 
-def test_a_new_fault_replaces_one_of_the_same_kind_on_the_same_target(host: FakeHost) -> None:
-    """The old fault is healed separately only if it saved a different state from the new one."""
+def test_a_new_fault_replaces_an_active_fault_with_the_same_kind_and_target(host: FakeHost) -> None:
+    """The old fault is healed separately only if the two faults saved different prior states."""
     host.inject()
     first = host.timer()
     host.inject(id="x-t-2")
@@ -279,7 +279,7 @@ def test_a_new_fault_replaces_one_of_the_same_kind_on_the_same_target(host: Fake
     assert host.is_clean()
 
 
-def test_a_fault_whose_timer_has_died_is_stale(host: FakeHost) -> None:
+def test_a_fault_becomes_stale_if_its_timer_dies(host: FakeHost) -> None:
     host.inject()
     host.inject(id="x-u-1", target="u")
     assert host.stale() == []
@@ -345,7 +345,7 @@ def test_a_fault_is_not_reported_as_vanished_during_injection_or_healing(
     assert host.run(EndFaults())["vanished"] == []
 
 
-def test_a_pause_ends_when_its_process_dies(host: FakeHost) -> None:
+def test_a_pause_fault_ends_when_the_paused_process_dies(host: FakeHost) -> None:
     started = host.folder / "started"
     programs = (
         "[program:idle]\ncommand = true\nautostart = false\n"
@@ -404,7 +404,9 @@ def test_a_damaged_record_is_reported_with_its_path(host: FakeHost, text: str) -
         assert "by hand, then remove the file" in error
 
 
-def test_a_command_that_times_out_is_killed_with_its_children(host: FakeHost, hang: str) -> None:
+def test_a_commands_children_are_killed_when_the_command_times_out(
+    host: FakeHost, hang: str
+) -> None:
     """A surviving child, such as iptables waiting for its lock, could inject the fault later."""
     with pytest.raises(TimeoutError, match="timed out after"):
         host.run(host.request(apply=f"{hang}; touch {host.broken}"))
@@ -428,7 +430,7 @@ def test_a_repeating_fault_continues_after_an_injection_fails(host: FakeHost) ->
     assert processes.look(timer).state in processes.GONE
 
 
-def test_the_history_records_when_each_injected_fault_began_and_ended(host: FakeHost) -> None:
+def test_the_history_contains_the_start_and_end_time_of_each_injected_fault(host: FakeHost) -> None:
     """The five faults are, in order: replaced, active, expired, failed and instantaneous."""
     host.inject()
     host.inject(id="x-t-2", apply=f"date +%s.%N >{host.broken}")
@@ -447,7 +449,7 @@ def test_the_history_records_when_each_injected_fault_began_and_ended(host: Fake
     assert (killed["fault"], killed["target"]) == ("kill-worker", "worker-0")
     file = host.folder / "run" / "faults.history"
     assert file.stat().st_mode & 0o777 == 0o600
-    # A query from a later time returns only the fault that is still active.
+    # A query that starts at the current time returns only the active fault.
     later = host.history(time.time())
     assert [one["id"] for one in later] == ["x-t-2"]
     host.heal()
@@ -464,7 +466,7 @@ def test_the_history_is_rotated_when_it_grows_too_large(
     kept = [one["target"] for one in history.since(history.read(host.records.folder), 0)]
     assert 2 <= len(kept) < 10
     assert kept[-1] == "worker-19"
-    # Faults work even if the history cannot be written, here because its path is a folder.
+    # Make the history unwritable by replacing it with a folder. Faults should still work.
     file = host.folder / "run" / "faults.history"
     file.unlink()
     file.mkdir()

@@ -71,7 +71,7 @@ def test_each_fault_removes_only_its_own_rules() -> None:
 
 @needs_namespaces
 @pytest.mark.needs("nftables")
-def test_rules_can_be_removed_alongside_native_nftables_rules() -> None:
+def test_a_faults_rules_can_be_removed_even_if_native_nftables_rules_exist() -> None:
     """iptables cannot parse the native rule, and so cannot list the chain that contains it."""
     # Create the chain that older versions of faultline shared between all faults.
     native = "insert rule ip filter INPUT ct state established accept"
@@ -117,7 +117,7 @@ def test_a_firewall_change_is_reported_only_if_it_undoes_the_fault(
 
 
 @needs_namespaces
-def test_a_cluster_finds_only_its_own_chains() -> None:
+def test_listing_a_clusters_chains_omits_the_chains_of_other_clusters() -> None:
     for cluster in ("ab", "ab-in"):
         add(cluster, "partition-1a2b3c", RULES, LATER)
     found = chains("ab")

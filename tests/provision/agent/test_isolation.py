@@ -52,7 +52,7 @@ def test_each_host_has_its_own_hostname_and_can_resolve_its_peers(tmp_path: Path
 
 
 def shared_memory() -> set[tuple[str, int]]:
-    """Return this machine's System V segments and PostgreSQL's files in /dev/shm, with owners."""
+    """Return a (name, owner) pair for each System V segment and PostgreSQL file in /dev/shm."""
     rows = [line.split() for line in Path("/proc/sysvipc/shm").read_text().splitlines()[1:]]
     found = {(row[1], int(row[7])) for row in rows}
     for path in Path("/dev/shm").glob("PostgreSQL.*"):
@@ -63,7 +63,7 @@ def shared_memory() -> set[tuple[str, int]]:
 
 @pytest.fixture
 def database() -> Iterator[Path]:
-    """An initialized PostgreSQL data folder for hosts to copy, because `initdb` is slow."""
+    """An initialized PostgreSQL data folder. Hosts copy it, because `initdb` is slow."""
     require_root()
     if not Path(isolation.SOCKETS).is_dir():
         skip(f"needs PostgreSQL, with {isolation.SOCKETS}")

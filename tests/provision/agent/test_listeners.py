@@ -40,7 +40,9 @@ def test_a_listener_is_reported_with_its_address_pid_and_folder(tmp_path: Path) 
         process.kill()
 
 
-def test_a_process_that_is_exiting_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_listener_is_not_reported_if_its_process_is_exiting(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     command = [sys.executable, "-c", EXITING]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -49,6 +51,6 @@ def test_a_process_that_is_exiting_is_not_reported(monkeypatch: pytest.MonkeyPat
         assert exiting.stdout is not None
         port = int(exiting.stdout.readline())
         poll(lambda: psutil.Process(exiting.pid).status() == psutil.STATUS_ZOMBIE)
-        # Let the process finish exiting when `listeners` sleeps before checking again.
+        # `listeners` sleeps between checks. Let the process finish exiting during that sleep.
         monkeypatch.setattr(time, "sleep", lambda _: exiting.stdin.close())
         assert listeners("127.0.0.1", port) == []

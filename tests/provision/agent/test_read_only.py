@@ -74,8 +74,8 @@ def test_a_program_can_start_if_it_has_read_only_directories(tmp_path: Path) -> 
     run(tmp_path, "chmod", "-R", "u+rwx", "data")  # so that pytest can clean up
 
 
-def test_an_unreadable_directory_counts_as_data(tmp_path: Path) -> None:
-    """An init command that is added later must not treat the folder as empty and wipe it."""
+def test_an_unreadable_directory_is_treated_as_existing_data(tmp_path: Path) -> None:
+    """Adding an init command later must not wipe the folder as if it were empty."""
     assert start(tmp_path, "code") == 0
     (private := tmp_path / "data/private").mkdir(0o300)
     (private / "file").touch()

@@ -1,4 +1,4 @@
-"""Which workers the scaler starts and stops when the driver asks for a number of workers."""
+"""How the scaler starts and stops workers to reach the count that the driver requests."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PROCESSES = [
 def test_only_extra_workers_are_started_and_stopped(
     count: int, start: list[str], stop: list[str]
 ) -> None:
-    """worker-3 is already stopping, so it is left alone, as are the two permanent workers."""
+    """The scaler ignores the two permanent workers, and also worker-3, which is stopping."""
     assert changes(PROCESSES, count) == (start, stop)
 
 

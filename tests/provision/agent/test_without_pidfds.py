@@ -28,7 +28,7 @@ def _unavailable(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
             monkeypatch.setattr(os, name, refuse, raising=False)
 
 
-def test_a_command_receives_its_standard_input() -> None:
+def test_a_command_receives_its_standard_input_without_memfd_create() -> None:
     assert LoopbackConnector(Host("h1", "127.0.0.1")).run("cat", stdin="words").stdout == "words"
 
 

@@ -45,7 +45,7 @@ def test_the_install_command_uses_the_original_installer_and_source(
     assert extras.install_command("labs").endswith(expected.replace("*", "control,labs"))
 
 
-def test_running_without_dependencies_suggests_installing_the_checkout() -> None:
+def test_faultline_suggests_installing_the_checkout_if_dependencies_are_missing() -> None:
     command = [sys.executable, "-S", "-E", "-m", "faultline"]
     done = subprocess.run(command, cwd=PACKAGES, capture_output=True, text=True, check=False)
     assert done.returncode == 2

@@ -1,4 +1,4 @@
-"""The packages that a user's program lists under `pip`."""
+"""Bundling the packages in the `pip` setting of a user's program."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The wheel that `pip install .` builds contains everything that faultline needs."""
+"""The project's wheel, as built by `pip install .`, contains everything that faultline needs."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_every_installed_module_can_be_imported(site: Path, tmp_path: Path) -> N
     run(site.parents[2] / "bin/python", "-c", IMPORT_ALL, *FOLDERS, cwd=tmp_path)
 
 
-def test_the_installed_faultline_runs_a_job_with_the_c_kernel(site: Path, tmp_path: Path):
+def test_the_installed_package_can_run_a_job_with_the_c_kernel(site: Path, tmp_path: Path):
     program = (str(site.parents[2] / "bin/faultline"),)
     with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as cluster:
         installed = replace(cluster, checkout=tmp_path, program=program)

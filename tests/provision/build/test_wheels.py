@@ -87,7 +87,7 @@ def test_changing_a_source_file_changes_the_bundles_name(
 
 @pytest.mark.usefixtures("no_dependencies")
 def test_the_bundles_name_does_not_depend_on_the_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The name changes only if there is no compiler, because the C kernel is then left out."""
+    """Having no compiler at all does change the name, because the C kernel is then left out."""
     names = []
     for compiled in (b"one compiler's", b"another's", None):
         monkeypatch.setattr(wheels, "extension", lambda _, compiled=compiled: compiled)
@@ -119,14 +119,14 @@ def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
     assert all(name.endswith(("-any.whl", "_aarch64.whl")) for name in names), names
 
 
-def test_the_tools_that_build_a_bundle_are_declared_dependencies() -> None:
+def test_the_bundles_build_tools_are_declared_as_dependencies() -> None:
     """Some installers, such as uv, do not provide pip or setuptools by default."""
     project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
     declared = {Requirement(line).name for line in project["optional-dependencies"]["control"]}
     assert {"pip", "packaging", "setuptools"} <= declared
 
 
-def test_a_wheel_that_writes_outside_the_environment_is_refused(tmp_path: Path) -> None:
+def test_a_wheel_is_refused_if_it_would_write_outside_the_environment(tmp_path: Path) -> None:
     wheel, bundle_file = tmp_path / "odd-1-py3-none-any.whl", tmp_path / "bundle.pyz"
     with zipfile.ZipFile(wheel, "w") as archive:
         archive.writestr("odd-1.data/data/../odd", "")

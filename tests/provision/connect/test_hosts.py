@@ -92,7 +92,7 @@ def test_an_interrupt_blocks_further_commands_but_not_the_cleanup(
         local.connector(h2).run("true")
 
 
-def test_leaving_the_block_closes_every_connection(hosts: Hosts) -> None:
+def test_exiting_the_context_manager_closes_every_connection(hosts: Hosts) -> None:
     connectors: list[Any] = [hosts.connector(host) for host in hosts.inventory.hosts]
     with hosts:
         assert not any(connector.closed.is_set() for connector in connectors)

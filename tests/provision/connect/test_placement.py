@@ -1,4 +1,4 @@
-"""Choosing namespaces or plain processes for local hosts, and what plain processes cannot do."""
+"""The choice of namespaces or plain processes for local hosts, and the limits of the latter."""
 
 from __future__ import annotations
 

@@ -87,7 +87,7 @@ def fake_cluster(folder: Path, connector: Connector) -> Any:
     return SimpleNamespace(inventory=inventory, connector=lambda _: connector)
 
 
-def test_swapping_an_upload_for_a_symlink_does_not_affect_the_links_target(
+def test_an_upload_does_not_follow_a_symlink_that_replaces_its_temporary_file(
     host_folder: Path,
 ) -> None:
     victim = host_folder / "victim"

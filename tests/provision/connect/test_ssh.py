@@ -122,7 +122,7 @@ def test_a_host_without_bash_or_glibc_is_refused(
         keys.write_text(original)
 
 
-def test_commands_run_and_files_are_transferred_over_ssh(
+def test_the_ssh_connector_can_run_commands_and_transfer_files(
     over_ssh: TestCluster, tmp_path: Path
 ) -> None:
     with over_ssh.connector("h1") as connector:
@@ -143,7 +143,7 @@ def test_commands_run_and_files_are_transferred_over_ssh(
 def test_a_command_is_killed_on_timeout_or_when_its_stream_or_connection_closes(
     over_ssh: TestCluster,
 ) -> None:
-    # Random durations distinguish these `sleep` commands from the ones that other tests run.
+    # Use random durations, so that these `sleep` commands are not confused with another test's.
     lengths = secrets.SystemRandom().sample(range(10**8, 10**9), 4)
     timed_out, with_input, streamed, closed = (f"sleep {length}" for length in lengths)
     with over_ssh.connector("h1") as connector:
@@ -197,7 +197,7 @@ def test_a_command_is_killed_if_the_connection_closes_before_all_input_arrives(
     assert not (tmp_path / "whole").exists()
 
 
-def test_provision_and_destroy_refuse_a_host_locked_by_another_controller(
+def test_a_host_cannot_be_provisioned_or_destroyed_while_another_controller_holds_its_lock(
     over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A controller on another machine holds only the lock on the host, not the local lock."""
@@ -231,7 +231,7 @@ def lock_files(cluster: TestCluster) -> list[Path]:
 
 
 def test_no_passwords_are_generated_while_a_host_is_unreachable(over_ssh: TestCluster) -> None:
-    """The unreachable host may already have passwords, which the other hosts would need."""
+    """The unreachable host may already have passwords, and all hosts must use the same ones."""
     known = over_ssh.path.with_name("known_hosts")
     original = known.read_text()
     known.write_text("".join(original.splitlines(keepends=True)[1:]))

@@ -97,7 +97,7 @@ def test_the_login_command_works_in_any_directory(
 
 
 @pytest.mark.cluster
-def test_a_key_with_a_passphrase_works_only_after_it_is_added_to_ssh_agent(
+def test_an_encrypted_key_works_only_after_it_is_added_to_ssh_agent(
     over_ssh: TestCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
@@ -138,7 +138,7 @@ def test_a_key_with_a_passphrase_works_only_after_it_is_added_to_ssh_agent(
 def test_settings_for_persistent_connections_and_tunnels_are_overridden(
     over_ssh: TestCluster, home: Path, settings: str
 ) -> None:
-    """Despite these settings, a command must run, and must be killed when its connector closes."""
+    """A command should run as usual, and should be killed when its connector closes."""
     (home / ".ssh/config").write_text(f"{settings}\n")
     host = over_ssh.inventory.host("h1")
     # Keep the proxy out of ssh's process group, so that it behaves like a direct connection.

@@ -1,4 +1,7 @@
-"""Logging in to SSH hosts as a non-root user. The shell prints a greeting, and sudo a warning."""
+"""Logging in to SSH hosts as a non-root user.
+
+The user's shell prints a greeting, and sudo prints a warning.
+"""
 
 from __future__ import annotations
 
@@ -125,14 +128,14 @@ def without_linux(cluster: TestCluster) -> TestCluster:
     return replace(cluster, program=(sys.executable, "-c", FAB_WITHOUT_LINUX))
 
 
-def test_the_provisioned_hosts_are_healthy(provisioned: TestCluster) -> None:
+def test_hosts_are_healthy_after_a_non_root_user_provisions_them(provisioned: TestCluster) -> None:
     hosts = provisioned.json("status")["hosts"].values()
     assert [(host["error"], host["kernel"]) for host in hosts] == [("", "c"), ("", "c")]
     log = provisioned.fab("logs", "--host", "h1", "--process", "redis", "--lines", "500").stdout
     assert "Ready to accept connections" in log
 
 
-def test_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestCluster) -> None:
+def test_fab_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestCluster) -> None:
     (line,) = re.findall(r"^    (ssh .*)$", provisioned.fab("connect").stdout, re.MULTILINE)
     output = subprocess.check_output(["sh", "-c", line], input="id -u\n", text=True)
     assert "0" in output.splitlines()
@@ -247,7 +250,7 @@ def firewall_rules(cluster: TestCluster, host: str) -> str:
     return network.connector(host).run("iptables -w -S").stdout
 
 
-def test_destroy_removes_a_host_only_after_healing_its_faults(provisioned: TestCluster) -> None:
+def test_fab_destroy_removes_a_host_only_after_healing_its_faults(provisioned: TestCluster) -> None:
     """This test destroys the shared cluster, so it must come last."""
     group = Worker(provisioned, "h1", 0).group
     provisioned.fab("slow-worker", "--unmeasured", "--cpu", "20", "--for", "3600")

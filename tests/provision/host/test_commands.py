@@ -49,7 +49,7 @@ def test_a_new_user_joins_a_leftover_group_with_the_same_name(group: str) -> Non
     assert pwd.getpwnam(group).pw_gid == grp.getgrnam(group).gr_gid
 
 
-def test_a_group_that_has_members_is_not_reused(group: str) -> None:
+def test_a_leftover_group_is_not_reused_if_it_has_members(group: str) -> None:
     subprocess.run(["gpasswd", "-a", "nobody", group], check=True, capture_output=True)
     done = create(group)
     assert done.returncode != 0
@@ -78,7 +78,7 @@ def test_useradd_finishes_even_if_the_calling_shell_is_killed(group: str, tmp_pa
 
 
 def test_bundles_of_different_versions_do_not_overwrite_each_other(tmp_path: Path) -> None:
-    """An installer can outlive a killed `fab provision`, and deletes its bundle when it ends."""
+    """An installer can outlive a killed `fab provision`, and deletes its own bundle on exit."""
     install = b"import pathlib, sys; pathlib.Path(sys.argv[1]).mkdir()"
     commands = []
     for name in ("old", "new"):

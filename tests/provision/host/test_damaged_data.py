@@ -35,7 +35,7 @@ def is_ready(folder: Path) -> bool:
 
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The files of a killed Redis: a checkpoint, and an append-only file with its base."""
+    """A killed Redis server's folder, with a checkpoint, an append-only file and its base file."""
     folder = tmp_path_factory.mktemp("saved")
     process = start_redis(folder, "yes")
     poll(lambda: is_ready(folder))
@@ -81,7 +81,7 @@ def flip_bytes(content: bytes) -> bytes:
         ("dump.rdb", lambda c: b"no" + c, True),
     ],
 )
-def test_damage_is_reported_exactly_when_redis_refuses_to_start(
+def test_damage_is_reported_if_and_only_if_redis_refuses_to_start(
     saved: Path,
     tmp_path: Path,
     file: str,
@@ -109,7 +109,7 @@ def test_damage_is_reported_exactly_when_redis_refuses_to_start(
 
 @pytest.mark.parametrize("file", ["dump.rdb", f"appendonlydir/*{BASE}"])
 @pytest.mark.parametrize("header", [b"REDIS0099", b"VALKEY080"])
-def test_data_from_valkey_or_a_newer_redis_is_not_reported_as_damaged(
+def test_data_is_not_reported_as_damaged_if_it_comes_from_valkey_or_a_newer_redis(
     saved: Path, tmp_path: Path, file: str, header: bytes
 ) -> None:
     shutil.copytree(saved, tmp_path / "redis", ignore=shutil.ignore_patterns("log", "socket"))

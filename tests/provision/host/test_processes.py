@@ -66,7 +66,7 @@ def restarts(infos: list[dict[str, Any]], log: str) -> dict[str, int]:
     return {process.name: process.restarts for process in parse_processes(infos, log.splitlines())}
 
 
-def test_every_start_after_the_first_counts_as_a_restart() -> None:
+def test_every_start_except_the_first_is_counted_as_a_restart() -> None:
     assert restarts(TWO, FIRST_LOG) == {"redis": 2, "worker-0": 0}
 
 

@@ -51,7 +51,7 @@ def test_a_missing_server_is_refused(inventory: Inventory) -> None:
         list(software(facts))
 
 
-def test_a_module_that_other_users_can_modify_is_refused(inventory: Inventory) -> None:
+def test_a_module_is_refused_if_other_users_can_modify_it(inventory: Inventory) -> None:
     module = inventory.redis.raft_module
     os.chmod(module, 0o666)
     output = run(server_commands.problems_script(inventory))[1]
@@ -59,7 +59,7 @@ def test_a_module_that_other_users_can_modify_is_refused(inventory: Inventory) -
     assert f"non-root users can modify {module}" in output
 
 
-def test_the_raft_settings_are_not_checked_in_other_modes(inventory: Inventory) -> None:
+def test_the_raft_settings_are_not_checked_unless_raft_is_in_use(inventory: Inventory) -> None:
     assert server_commands.problems_script(with_redis(inventory, replication="crdt")) == ":"
 
 
@@ -73,7 +73,7 @@ def test_tls_is_refused_if_the_raft_module_lacks_tls_support(inventory: Inventor
 
 
 @needs_root
-def test_a_failed_trial_start_prints_the_servers_error(inventory: Inventory):
+def test_the_servers_error_is_printed_if_its_trial_run_fails(inventory: Inventory):
     script = server_commands.trial(with_redis(inventory, raft_module="/etc/os-release"))
     with subprocess.Popen(
         ["sh", "-c", script], stderr=subprocess.PIPE, text=True, start_new_session=True
@@ -89,7 +89,7 @@ def test_a_failed_trial_start_prints_the_servers_error(inventory: Inventory):
     not {"FAULTLINE_RAFT_SERVER", "FAULTLINE_RAFT_MODULE"} <= os.environ.keys(),
     reason="FAULTLINE_RAFT_SERVER and FAULTLINE_RAFT_MODULE are not set",
 )
-def test_a_trial_start_succeeds_only_if_the_server_supports_the_module(
+def test_a_trial_run_succeeds_only_if_the_server_supports_the_module(
     inventory: Inventory,
 ) -> None:
     server, module = os.environ["FAULTLINE_RAFT_SERVER"], os.environ["FAULTLINE_RAFT_MODULE"]

@@ -79,7 +79,7 @@ def test_the_repair_daemon_runs_only_if_it_is_enabled_and_there_are_several_repl
     ],
     ids=["by default", "spare workers", "spare workers and one driver"],
 )
-def test_only_hosts_with_a_driver_and_spare_workers_get_a_scaler(
+def test_a_host_gets_a_scaler_only_if_it_has_a_driver_and_spare_workers(
     tmp_path: Path, tables: str, scaled: list[str]
 ) -> None:
     text = INVENTORY.format(connection="netns") + tables
@@ -122,7 +122,7 @@ def test_redis_servers_on_one_machine_share_most_of_its_memory(
 
 
 def test_a_password_is_not_reported_missing_for_a_newly_added_redis_user() -> None:
-    """A user that no ACL file mentions is new in this version, so it has no password to lose."""
+    """If no ACL file mentions a user, the user is new in this version and has no password yet."""
     no_host, fresh = [], Facts()
     older = replace(Facts(), redis_users=frozenset(USERS[:-1]))
     current = replace(Facts(), redis_users=frozenset(USERS))
@@ -156,7 +156,7 @@ def test_a_host_is_refused_if_a_newer_version_provisioned_it() -> None:
 def test_each_durability_setting_configures_redis_and_the_driver(
     tmp_path: Path, keys: str, lines: list[str]
 ) -> None:
-    """The driver starts the checkpoints.
+    """The driver normally triggers the checkpoints.
 
     Redis has its own, much longer `save` interval as a fallback in case the driver dies. Setting
     an interval also makes Redis save on shutdown.

@@ -53,7 +53,7 @@ def server(folder: Path, socket: Path) -> Iterator[redis.Redis]:
 
 
 def test_the_acl_does_not_prevent_replaying_the_append_only_file(tmp_path: Path) -> None:
-    """Redis replays transactions as the default user, which is disabled."""
+    """Redis replays transactions as the default user, but the ACL disables that user."""
     socket = tmp_path / "socket"
     # Write a key directly, two keys in a transaction, and two keys from a function.
     with server(tmp_path, socket) as client:

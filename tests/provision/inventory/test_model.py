@@ -26,7 +26,7 @@ def write(folder: Path, document: dict[str, Any]) -> Path:
     return path
 
 
-#: Invalid inventories, each with the phrases that its error must contain, separated by " ... ".
+#: Invalid inventories, each with the phrases expected in its error. " ... " separates the phrases.
 REFUSED = {
     "unknown table": ({"workrs": {}}, 'Unknown table [workrs] ... Did you mean "workers"?'),
     "unknown key": (
@@ -292,7 +292,7 @@ def test_omitted_settings_get_their_default_values(tmp_path: Path) -> None:
         inventory.host("h22")
 
 
-def test_an_ssh_cluster_in_single_mode_has_one_replica(tmp_path: Path) -> None:
+def test_an_ssh_cluster_has_one_replica_if_replication_is_set_to_single(tmp_path: Path) -> None:
     document = {"cluster": SSH, "redis": {"replication": "single"}}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.replicas] == ["h1"]
@@ -301,7 +301,7 @@ def test_an_ssh_cluster_in_single_mode_has_one_replica(tmp_path: Path) -> None:
     assert inventory.cluster.known_hosts == tmp_path / "known"
 
 
-def test_wait_mode_treats_all_redis_servers_as_one_replica(tmp_path: Path) -> None:
+def test_all_redis_servers_form_one_replica_if_replication_is_set_to_wait(tmp_path: Path) -> None:
     document = {"redis": {"replication": "wait"}, "hosts": THREE}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.redis_hosts] == ["h1", "h2", "h3"]
@@ -397,5 +397,5 @@ SHELL_WORDS = {
 
 
 @pytest.mark.parametrize("line", SHELL_WORDS)
-def test_shell_syntax_outside_a_shell_is_detected(line: str) -> None:
+def test_shell_syntax_is_detected_if_no_shell_would_interpret_it(line: str) -> None:
     assert shell_word(line, ["LEVEL"]) == SHELL_WORDS[line]

@@ -17,7 +17,9 @@ SPACES = st.sampled_from(["", " "])
 
 
 @given(st.integers(1, 1000), NAMES, CASES, SPACES)
-def test_size_units_ignore_case_and_spaces(number: int, unit: str, case, space: str) -> None:
+def test_a_size_is_parsed_regardless_of_letter_case_and_spaces(
+    number: int, unit: str, case, space: str
+) -> None:
     written = f"{number}{space}{case(unit)}"
     assert units.size().parse(written) == number * units.SIZES[unit]
 
@@ -41,7 +43,9 @@ def test_a_duration_is_formatted_in_a_convenient_unit(seconds: float, text: str)
 
 
 @given(st.floats(0, 100))
-def test_shares_and_percentages_accept_an_optional_percent_sign(value: float) -> None:
+def test_a_fraction_or_percentage_can_be_written_with_or_without_a_percent_sign(
+    value: float,
+) -> None:
     assert units.percent(0, 100).parse(f"{value:.6f}") == pytest.approx(value, abs=1e-6)
     assert units.percent(0, 100).parse(f"{value:.6f}%") == pytest.approx(value, abs=1e-6)
     assert units.share().parse(f"{value:.6f}%") == pytest.approx(value / 100, abs=1e-6)
@@ -49,7 +53,7 @@ def test_shares_and_percentages_accept_an_optional_percent_sign(value: float) ->
 
 
 @given(st.integers(), st.integers(0, 50), st.integers(51, 100))
-def test_the_error_states_the_valid_range_if_a_count_is_outside_it(
+def test_the_error_gives_the_valid_range_if_a_count_is_out_of_range(
     number: int, least: int, most: int
 ) -> None:
     allowed = units.count(least, most)
@@ -62,7 +66,7 @@ def test_the_error_states_the_valid_range_if_a_count_is_outside_it(
         assert fact in str(refused.value)
 
 
-def test_the_error_states_the_valid_count_if_there_is_only_one() -> None:
+def test_the_error_gives_the_required_value_if_only_one_count_is_valid() -> None:
     assert units.count(1, 1).option("--many", "1") == 1
     with pytest.raises(UsageError, match="must be 1, got '2'"):
         units.count(1, 1).option("--many", "2")

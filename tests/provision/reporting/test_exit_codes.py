@@ -49,7 +49,9 @@ def test_each_error_has_a_message_a_kind_and_an_exit_code(
     assert err == f"{message}\n"
 
 
-def test_faultline_debug_lets_unexpected_errors_propagate(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unexpected_errors_propagate_if_faultline_debug_is_set(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("FAULTLINE_DEBUG", "1")
     with pytest.raises(ValueError, match="odd"):
         exit_code(fails_with(ValueError("odd")))

@@ -32,7 +32,7 @@ def read_and_close(terminal: int) -> bytes:
     return output
 
 
-def test_lines_written_to_a_terminal_are_wrapped_between_words(
+def test_terminal_output_is_wrapped_between_words(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
@@ -45,7 +45,7 @@ def test_lines_written_to_a_terminal_are_wrapped_between_words(
     assert " ".join(lines) == LINE
 
 
-def test_lines_written_to_a_file_are_not_wrapped(tmp_path: Path) -> None:
+def test_output_is_not_wrapped_if_it_goes_to_a_file(tmp_path: Path) -> None:
     with (tmp_path / "out").open("w") as out:
         print_text(LINE, out)
     assert (tmp_path / "out").read_text() == LINE + "\n"
@@ -83,7 +83,7 @@ print_text("/in/\\udcff\\u738b")
 def test_characters_are_escaped_if_the_locale_cannot_encode_them(
     encoding: str, word: bytes
 ) -> None:
-    """Invalid UTF-8 in a file name is an exception: its original bytes are printed."""
+    """Invalid UTF-8 in a file name is not escaped. Its original bytes are printed."""
     printed = subprocess.check_output(
         [sys.executable, "-c", WORDS], cwd=CHECKOUT, env={"PYTHONIOENCODING": encoding}, timeout=60
     )

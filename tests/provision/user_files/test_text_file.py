@@ -1,4 +1,4 @@
-"""Reading text files in the various encodings that editors use."""
+"""Reading text files in the encodings that are common in text editors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_every_unicode_encoding_and_line_ending_gives_the_same_text(
         ("a = 1".encode("utf-16")[:-1], "line 1: Byte 0x31 .* UTF-16.* Save"),
     ],
 )
-def test_an_undecodable_file_is_refused_with_the_line_number(
+def test_a_decoding_error_is_reported_with_its_line_number(
     content: bytes, reason: str, tmp_path: Path
 ) -> None:
     path = tmp_path / "saved.toml"
@@ -43,7 +43,9 @@ def test_a_toml_error_reveals_an_invisible_character() -> None:
         parse_toml("a = 1\nb =\xa01\n", "x.toml")
 
 
-def test_reading_credentials_strips_comments_quotes_and_the_export_keyword(tmp_path: Path) -> None:
+def test_comments_quotes_and_the_export_keyword_are_stripped_from_credentials(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "store.env"
     text = """
         # a comment

@@ -24,7 +24,7 @@ def test_writing_preserves_symlinks_permissions_and_neighbouring_files(tmp_path:
     assert set(tmp_path.iterdir()) == {link, file, neighbour}
 
 
-def test_a_pipe_and_a_symlink_loop_are_refused(tmp_path: Path) -> None:
+def test_writing_to_a_pipe_or_a_symlink_loop_is_refused(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "loop").symlink_to("loop")
     for name in ("pipe", "loop"):
@@ -34,7 +34,9 @@ def test_a_pipe_and_a_symlink_loop_are_refused(tmp_path: Path) -> None:
 
 
 @needs_root
-def test_root_writes_through_a_symlink_only_if_the_links_owner_could(tmp_path: Path) -> None:
+def test_root_does_not_follow_a_symlink_if_its_owner_cannot_write_to_the_target(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "file").write_text("root's")
     (tmp_path / "link").symlink_to("file")
     os.lchown(tmp_path / "link", 65534, 65534)

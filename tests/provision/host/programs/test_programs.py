@@ -49,7 +49,7 @@ def nodes(tmp_path_factory):
         yield cluster
 
 
-def test_only_the_users_program_runs_when_counting_is_off(nodes):
+def test_a_host_runs_only_the_users_program_if_the_word_count_is_disabled(nodes):
     assert list(nodes.programs("h1")) == ["node"]
     assert nodes.json("logs", "--host", "h1", "--process", "node")["lines"][0] == "serving h1"
     assert provision(nodes).changed == 0
@@ -90,9 +90,9 @@ def test_provisioning_restarts_a_program_if_its_file_has_changed(nodes):
     assert len(starts(nodes, "h2")) == before["h2"]
 
 
-def test_status_reports_a_crash_loop_while_the_program_is_running(nodes):
-    """The forged crashes are dated tomorrow, so the loop cannot expire during the test."""
-    nodes.fab("restart", "--host", "h1")  # only a program that has exited can be in a loop
+def test_fab_status_reports_a_crash_loop_even_while_the_program_is_running(nodes):
+    """The fake log entries are dated tomorrow, so the crash loop cannot end during the test."""
+    nodes.fab("restart", "--host", "h1")  # a crash loop requires at least one real exit
     wait_for_programs(nodes)
     log = nodes.folder("h1") / "log/supervisord.log"
     original = log.read_text()
@@ -110,7 +110,7 @@ def test_status_reports_a_crash_loop_while_the_program_is_running(nodes):
 
 
 @pytest.mark.needs("openssh-client", "openssh-server")
-def test_a_program_on_an_ssh_host_can_be_restarted_with_an_empty_folder(tmp_path):
+def test_restarting_a_program_can_empty_its_folder_on_an_ssh_host(tmp_path):
     (tmp_path / "node.py").write_text(SERVER)
     with ssh_cluster(tmp_path, hosts=1) as cluster:
         run_only(cluster, NODE)
@@ -179,7 +179,7 @@ def test_programs_can_depend_on_programs_on_other_hosts(tmp_path):
 
 @pytest.fixture(scope="module")
 def scratch(tmp_path_factory):
-    """One host, for tests that each provision their own version of the program `node`."""
+    """A one-host cluster. Each test provisions it with its own version of the program `node`."""
     folder = tmp_path_factory.mktemp("scratch")
     (folder / "node.py").write_text(SERVER)
     with netns_cluster(folder, hosts=1) as cluster:

@@ -1,4 +1,4 @@
-"""Which of a program's files are sent to hosts, when they are unpacked, and when `init` runs."""
+"""Shipping a program's files to hosts, unpacking them, and running its `init` command."""
 
 from __future__ import annotations
 
@@ -67,12 +67,12 @@ def sent(node: Node, line: str, *files: str) -> list[str]:
         '''run "it's ./a.conf"''',
     ],
 )
-def test_a_file_mentioned_in_the_command_is_sent(node: Node, line: str) -> None:
+def test_a_file_is_shipped_if_the_command_mentions_it(node: Node, line: str) -> None:
     node.ship(**{"a.conf": "", "conf": ""})
     assert sent(node, line) == ["a.conf"]
 
 
-def test_a_symlinked_folder_is_sent_unless_the_link_loops_or_leaves_the_inventorys_folder(
+def test_a_symlinked_folder_is_shipped_only_if_the_link_is_safe_to_follow(
     node: Node,
 ) -> None:
     (node.source / "lib").mkdir()
@@ -88,12 +88,14 @@ def test_a_symlinked_folder_is_sent_unless_the_link_loops_or_leaves_the_inventor
             sent(node, "run", "lib")
 
 
-def test_a_programs_file_list_must_not_name_a_missing_file(node: Node) -> None:
+def test_shipping_fails_if_a_listed_file_is_missing(node: Node) -> None:
     with pytest.raises(PreconditionError, match=f"{node.source}/missing does not exist"):
         sent(node, "run", "missing")
 
 
-def test_a_listed_symlink_must_not_point_outside_the_inventorys_folder(node: Node) -> None:
+def test_shipping_fails_if_a_listed_symlink_points_outside_the_inventorys_folder(
+    node: Node,
+) -> None:
     """Provisioning runs as root, so following the link could leak another user's private file."""
     (node.root / "secret").touch()
     (node.source / "link").symlink_to(node.root / "secret")
@@ -129,8 +131,8 @@ def test_an_unfinished_init_is_rolled_back_and_retried(node: Node, end: str, cod
     assert node.start("printf x >> made") == {"a": "1", "made": "x"}
 
 
-def test_init_runs_once_for_each_empty_folder(node: Node) -> None:
-    """The init command is added after the first start, and leaves the program's folder empty."""
+def test_the_init_command_runs_again_only_after_the_folder_is_wiped(node: Node) -> None:
+    """The init command is added after the first start. It creates no files in the folder."""
     node.ship()
     node.start()
     for runs in ("x", "xx"):

@@ -142,7 +142,7 @@ def test_provisioning_reuses_the_ca_key_after_an_interruption(tmp_path: Path, wr
     hosts.assert_trust()
 
 
-def test_a_host_can_be_replaced_or_change_address_while_another_is_down(hosts: Cluster) -> None:
+def test_a_new_certificate_can_be_issued_while_another_host_is_down(hosts: Cluster) -> None:
     shutil.rmtree(hosts.etc("h1"))
     del hosts.configs["h1"]
     h1, h2, h3 = hosts.inventory.hosts
@@ -191,8 +191,8 @@ def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bo
     hosts.inventory = replace(hosts.inventory, redis=replace(hosts.inventory.redis, tls=on))
     with pytest.raises(PreconditionError, match="Cannot reach h3"):
         hosts.provision(down="h3")
-    # After an interrupted run has switched h1, a partial run is allowed only if it switches more
-    # hosts.
+    # Suppose that an interrupted run changed the setting only on h1. A partial run is then allowed
+    # only if it changes the setting on at least one more host.
     hosts.configs["h1"] = configs[on]
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
         hosts.provision("h1")
@@ -201,7 +201,7 @@ def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bo
     assert "h3" in note
 
 
-def test_provisioning_warns_if_a_host_outside_the_limit_needs_a_restart(hosts: Cluster) -> None:
+def test_provisioning_warns_if_an_excluded_host_needs_a_restart(hosts: Cluster) -> None:
     hosts.pending = frozenset({"redis"})
     hosts.provision("h1", "h2")
     (note,) = hosts.notes

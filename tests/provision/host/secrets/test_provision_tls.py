@@ -60,7 +60,7 @@ def test_certificates_are_created_renewed_and_removed(tmp_path):
         owners = {"ca": "root", "client": inventory.worker_user, "server": inventory.redis_user}
         assert keys == {name: (owner, 0o600) for name, owner in owners.items()}
 
-        # The doctor reports an expired CA certificate, and a host certificate that expires soon.
+        # `fab doctor` reports an expired CA certificate, and a host certificate that expires soon.
         ca_key, client_key = ((etc / f"secrets/{n}.key").read_bytes() for n in ("ca", "client"))
         expired = certificates.for_authority(ca_key, datetime(2020, 1, 1, tzinfo=UTC))
         (etc / "tls/ca.crt").write_bytes(expired.pem)
