@@ -36,7 +36,7 @@ from tests.netns import write_inventory
 def snapshot(
     at: float, host: str, dots: str, kind: str = "read", job: str = "j", **words: int
 ) -> Operation:
-    """Return a read of a replica. ``dots`` is a hex bitmap of the splits counted from h1."""
+    """Return a read of a replica. ``dots`` is a hex bitmap of h1's counted splits."""
     return Operation(host, kind, job, at, at, OK, {"dots": {"h1": dots}, "words": words})
 
 
@@ -65,7 +65,7 @@ def test_a_correct_history_is_valid() -> None:
     assert list(judged["seen"].values()) == [2, 1, 2, 1, 1, 1]
 
 
-def test_a_killed_redis_may_lose_splits() -> None:
+def test_losing_splits_is_not_a_violation_if_redis_was_killed() -> None:
     assert judge(run(*READS, KILLED, snapshot(4, "h1", "80"), FINAL))["verdict"] == "valid"
 
 
@@ -124,7 +124,7 @@ def test_the_verdict_is_unknown_if_every_fault_failed() -> None:
     assert judge(run(failed, *READS, KILLED, FINAL))["verdict"] == "valid"
 
 
-def test_the_evidence_counts_the_reads_during_each_fault() -> None:
+def test_the_evidence_includes_the_number_of_reads_during_each_fault() -> None:
     """Redis is stopped from 2 s to 5 s, and the read at 4 s gets no response."""
     stopped = replace(KILLED, of="stop-redis", value={"forgets": ["h1"], "until": 5})
     away = Operation("h1", "read", "j", 4, 4, FAIL, "away")
@@ -150,14 +150,14 @@ def test_a_target_is_not_counted_as_hit_after_an_error_or_a_dry_run() -> None:
 
 
 def test_cleanup_deletes_only_the_jobs_of_its_own_run() -> None:
-    """A map-reduce job has a second job for its map phase, whose name ends in `-map`."""
+    """The map phase of a map-reduce job is a separate job, whose name ends in `-map`."""
     jobs = [{"name": name} for name in ("chaos-1-1", "chaos-1-1-map", "chaos-12-1", "books")]
     leftovers.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
     deleted = [call.kwargs["job"] for call in cluster.cancel_job.call_args_list]
     assert deleted == ["chaos-1-1", "chaos-1-1-map"]
 
 
-def test_a_run_does_not_start_if_it_would_delete_existing_jobs() -> None:
+def test_a_chaos_run_refuses_to_start_if_one_of_its_job_names_is_taken() -> None:
     cluster = Mock(
         status=lambda: {"hosts": {}, "replicas": {}}, jobs=lambda: {"jobs": [{"name": "chaos-1-1"}]}
     )
@@ -169,7 +169,8 @@ def test_a_run_does_not_start_if_it_would_delete_existing_jobs() -> None:
     cluster.cancel_job.assert_not_called()
 
 
-def test_timeline_suggests_a_job_run_when_given_a_chaos_run(tmp_path: Path) -> None:
+def test_the_timeline_command_rejects_a_chaos_run_with_a_hint(tmp_path: Path) -> None:
+    """If the chaos run recorded any jobs, the hint suggests the run of one of those jobs."""
     inventory = tmp_path / "inventory.toml"
     inventory.write_text(
         f'{Path("inventory.toml").read_text()}\n[runs]\nfolder = "{tmp_path}/runs"'
@@ -266,7 +267,7 @@ def test_repeated_runs_generate_scenarios_from_consecutive_seeds() -> None:
     ]
 
 
-def test_scenarios_target_a_user_program_only_on_its_hosts(tmp_path: Path) -> None:
+def test_scenarios_target_only_the_hosts_that_run_the_user_program(tmp_path: Path) -> None:
     program = {"name": "node", "command": "./node", "hosts": ["h1", "h3"]}
     cluster = {"name": "own", "connection": "netns", "counting": False}
     document = {"cluster": cluster, "programs": [program]}
@@ -333,4 +334,4 @@ def test_shrinking_finds_the_smallest_failing_subset() -> None:
 
     assert shrink(range(16), fails) == [3, 11]
     assert len(tried) < 50
-    assert shrink([1], lambda _: True) == []  # this check fails even for an empty list
+    assert shrink([1], lambda _: True) == []  # even the empty list fails, so no item is needed

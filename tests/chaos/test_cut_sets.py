@@ -49,7 +49,7 @@ def leftovers(name: str) -> list[Path]:
 
 @pytest.mark.cluster
 @large
-def test_a_long_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) -> None:
+def test_a_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) -> None:
     require_root()
     name, page = unique_name(), tmp_path / "cuts.md"
     links = "h1:h2,h1:h3,h2:h1,h3:h1"
@@ -64,7 +64,7 @@ def test_a_long_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Pat
 
 
 @pytest.mark.cluster
-def test_a_temporary_cluster_is_destroyed_when_its_with_block_ends() -> None:
+def test_a_temporary_cluster_is_destroyed_when_its_context_manager_exits() -> None:
     require_root()
     with (
         patch("faultline.dispatch.temporary_cluster.handle_hangup"),
@@ -80,7 +80,9 @@ def test_a_temporary_cluster_is_destroyed_when_its_with_block_ends() -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_during_provisioning_destroys_the_temporary_cluster(number: int) -> None:
+def test_the_temporary_cluster_is_destroyed_if_a_signal_interrupts_provisioning(
+    number: int,
+) -> None:
     require_root()
     name = unique_name()
     process = start("--only", "1", "--name", name)

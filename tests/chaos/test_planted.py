@@ -1,4 +1,4 @@
-"""Random chaos runs find a planted bug.
+"""Check that a planted bug is found by running random chaos scenarios.
 
 tests/faults/network/test_partition_job.py has a quicker test that uses a fixed scenario.
 """
@@ -18,8 +18,8 @@ from tests.wc.support import mutants
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]
 MAX_RUNS = 10
-#: The name of a checker to ignore. It always fails here, because planting the bug changes the
-#: provisioned Redis library.
+#: The name of a checker that this test ignores. The checker always fails here, because planting
+#: the bug changes the provisioned Redis library.
 LEFTOVERS = "every fault ends, and leaves nothing"
 
 

@@ -46,7 +46,7 @@ def cluster(
     subprocess.run(["ip", "netns", "delete", name], check=True)
 
 
-def test_a_socket_created_inside_a_host_can_be_used_from_any_thread(cluster):
+def test_any_thread_can_use_a_socket_that_was_created_inside_a_host(cluster):
     home = os.readlink("/proc/thread-self/ns/net")
     with cluster.inside("h1"), cluster.inside("h1"):
         server = socket.create_server(("127.0.0.1", 0))
@@ -61,7 +61,7 @@ def test_a_socket_created_inside_a_host_can_be_used_from_any_thread(cluster):
     server.close()
 
 
-def test_a_thread_started_inside_a_host_uses_its_network(cluster):
+def test_a_new_thread_inherits_the_network_of_the_current_host(cluster):
     with cluster.inside("h1"), ThreadPoolExecutor(1) as inherits:
         inherits.submit(int).result()
         made = inherits.submit(socket.socket)
@@ -74,7 +74,7 @@ def test_host_names_resolve_inside_a_host(cluster):
 
     with cluster.inside("h1"), socket.socket() as unbound:
         assert asyncio.run(resolve()) == (socket.gethostbyname("h2"), 7000) == ("198.18.0.2", 7000)
-        unbound.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)  # h1 has no address yet
+        unbound.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)  # allow a nonlocal address
         unbound.bind(("h1", 0))
         assert unbound.getsockname()[0] == "198.18.0.1"
     with pytest.raises(socket.gaierror):
@@ -106,7 +106,7 @@ def test_entering_an_unavailable_host_raises_an_error_with_the_reason(cluster):
 def test_the_fork_server_exits_when_the_calling_program_is_killed(
     unprovisioned: TestCluster,
 ) -> None:
-    """The calling program forks a child, which starts a second fork server. Both must exit."""
+    """The program's child starts a second fork server. Both servers should exit."""
     program = (
         f"import faultline, os, signal\ncluster = faultline.Cluster({str(unprovisioned.path)!r})\n"
         "assert cluster.runs()['runs'] == []\n"

@@ -69,7 +69,7 @@ def cluster(
     """A cluster with hosts h1 and h2. Its directory has a fabfile that defines TASKS.
 
     A connection only needs a host's network, directory and Python, so the fixture creates just
-    those. The last test in this file uses a fully provisioned host.
+    these three things. The last test in this file uses a fully provisioned host.
     """
     folder = tmp_path_factory.mktemp(request.param)
     (folder / "fabfile.py").write_text((CHECKOUT / "fabfile.py").read_text() + TASKS)
@@ -138,7 +138,9 @@ def test_a_task_does_not_run_on_any_host_if_one_host_is_unknown(cluster: TestClu
     assert refusal.count("\n") == 1
 
 
-def test_fab_suggests_provisioning_if_a_tasks_host_is_not_provisioned(cluster: TestCluster) -> None:
+def test_a_custom_task_fails_with_a_hint_if_its_host_is_not_provisioned(
+    cluster: TestCluster,
+) -> None:
     environment = cluster.folder("h2") / "env"
     environment.unlink()
     try:
@@ -157,7 +159,8 @@ def test_a_connection_error_suggests_provisioning_if_the_namespace_is_missing(
         faultline.Cluster(cluster.path).connection("h1").open()
 
 
-def test_custom_tasks_are_listed_and_cannot_replace_built_in_commands(tmp_path: Path) -> None:
+def test_custom_tasks_appear_in_the_command_list_and_in_the_help(tmp_path: Path) -> None:
+    """A custom task is refused if it has the name of a built-in command."""
     fabfile, nowhere = tmp_path / "fabfile.py", TestCluster(tmp_path / "none.toml")
     fabfile.write_text((CHECKOUT / "fabfile.py").read_text() + TASKS)
     assert fab(nowhere, "-l").endswith("  second\n  where           Say where.\n")
@@ -167,7 +170,9 @@ def test_custom_tasks_are_listed_and_cannot_replace_built_in_commands(tmp_path: 
     assert "Rename your task" in fab(nowhere, "status", code=2)
 
 
-def test_run_supports_fabrics_options(cluster: TestCluster, c: Connection) -> None:
+def test_a_connection_supports_the_standard_fabric_features(
+    cluster: TestCluster, c: Connection
+) -> None:
     with c.cd("etc"), c.prefix("A=1"), pytest.raises(UnexpectedExit) as failed:
         c.run("pwd; echo $A$B >&2; exit 3", env={"B": "2"})
     result = failed.value.result
@@ -188,7 +193,7 @@ def test_run_supports_fabrics_options(cluster: TestCluster, c: Connection) -> No
     assert len(networks) == (1 if cluster.inventory.cluster.connection == "loopback" else 2)
 
 
-def test_put_and_get_preserve_contents_and_mode(
+def test_file_transfers_preserve_contents_and_permissions(
     cluster: TestCluster, c: Connection, tmp_path: Path
 ) -> None:
     file = tmp_path / "it's bytes"
@@ -206,7 +211,7 @@ def test_a_command_is_killed_when_its_caller_stops_waiting(
     cluster: TestCluster, c: Connection
 ) -> None:
     sleep = unique_sleep()
-    line = f"{' '.join(sleep)} & true"  # the shell exits, but its child keeps stdout open
+    line = f"{' '.join(sleep)} & true"  # the shell exits, but `sleep` keeps stdout open
     for number, code in ((signal.SIGINT, 130), (signal.SIGKILL, -9)):
         with start(cluster, FAB, "second", line) as caller:
             poll(lambda: is_running(sleep))
@@ -222,7 +227,7 @@ def test_a_command_is_killed_when_its_caller_stops_waiting(
     poll(lambda: not is_running(sleep))
 
 
-def test_run_is_refused_if_sigchld_is_ignored(c: Connection) -> None:
+def test_a_connection_refuses_to_run_commands_if_sigchld_is_ignored(c: Connection) -> None:
     """With SIGCHLD ignored, every command would seem to exit with code 0."""
     previous = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:

@@ -15,14 +15,14 @@ import fabfile
 from tests.netns import CHECKOUT
 
 TASKS = dict(fabfile.namespace.tasks)
-del TASKS["experiments"]  # it has no option that the test could use to make it fail
+del TASKS["experiments"]  # no option can make this command fail early
 
 
 @pytest.mark.parametrize("name", sorted(TASKS))
 def test_a_command_accepts_the_defaults_of_all_its_options(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A missing inventory or an invalid --runs stops the command before it does any work."""
+    """To stop the command early, pass a missing inventory or an invalid --runs value."""
     task = TASKS[name]
     missing = {"inventory": str(tmp_path / "none.toml"), "runs": "none", "json": True}
     options = inspect.signature(task.body).parameters

@@ -115,7 +115,7 @@ def test_a_harmless_option_causes_a_warning_if_it_is_ignored(
     assert [warning.split()[1] for warning in listener.warnings] == ignored.split()
 
 
-def test_kill_redis_refuses_off_together_with_primary() -> None:
+def test_kill_redis_refuses_to_combine_the_off_and_primary_flags() -> None:
     with pytest.raises(UsageError, match="--off and --primary"):
         COMMANDS["kill-redis"].run(None, {"off": True, "primary": True}, Listener())
 
@@ -133,7 +133,7 @@ def test_chaos_refuses_options_that_conflict(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, options: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)
-    monkeypatch.delattr("faultline.chaos.commands.trials")  # the hosts do not exist
+    monkeypatch.delattr("faultline.chaos.commands.trials")  # never run a real trial
     command, given = parse(["chaos", *options.split()], COMMANDS)
     with pytest.raises(UsageError, match=f"^{options.split()[2]} (does not match|cannot be used)"):
         command.run(None, given, Listener())

@@ -57,7 +57,7 @@ def test_an_invalid_split_size_is_refused(typed: str) -> None:
 
 
 @pytest.mark.parametrize(("typed", "value"), [("0", 0), ("25", 25)])
-def test_limit_accepts_non_negative_integers(typed: str, value: int) -> None:
+def test_the_row_limit_may_be_any_non_negative_integer(typed: str, value: int) -> None:
     assert option_values.ROWS.option("--limit", typed) == value
 
 
@@ -81,7 +81,7 @@ def test_an_invalid_interval_is_refused(typed: str) -> None:
         option_values.EVERY.option("--every", typed)
 
 
-def test_tokenizer_and_publish_accept_only_known_keywords() -> None:
+def test_the_tokenizer_and_publish_options_reject_unknown_keywords() -> None:
     assert option_values.TOKENIZER.option("--tokenizer", "tweets-csv") == "tweets-csv"
     assert option_values.PUBLISH.option("--publish", "all") == 0
     assert (

@@ -58,7 +58,9 @@ def test_a_usage_error_exits_with_code_2_and_suggests_a_fix(
         assert out == ""
 
 
-def test_json_is_refused_with_several_commands(capfd: pytest.CaptureFixture[str]) -> None:
+def test_json_output_is_refused_if_several_commands_are_given(
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     program = Program(executor_class=Executor, config_class=Config)
     with pytest.raises(SystemExit) as ended:
         program.run(["fab", "--search-root", str(CHECKOUT), "top", "--json", "status"])
@@ -116,8 +118,8 @@ def test_exec_accepts_a_program_with_a_space_in_its_path(
     assert json.loads(capfd.readouterr().out)["output"] == "a\n"
 
 
-def test_the_real_fab_program_and_the_scripts_report_usage_errors_as_json() -> None:
-    """Fabric's `fab` only switches to our error handling once it has loaded the fabfile."""
+def test_standalone_programs_report_usage_errors_as_json() -> None:
+    """Fabric's `fab` is a special case, because it gets our error handling from the fabfile."""
     for command in (["-m", "fabric", "top", "--limt"], ["scripts/read_repair", "--limt"]):
         done = subprocess.run(
             [sys.executable, *command, "--json"],
@@ -147,7 +149,7 @@ def test_the_real_fab_program_and_the_scripts_report_usage_errors_as_json() -> N
         ("count the", "mean --words the?"),
     ],
 )
-def test_help_and_usage_errors_show_what_to_type(
+def test_help_pages_and_usage_errors_show_what_to_type(
     line: str, shown: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)
@@ -178,7 +180,7 @@ def test_a_command_warns_if_it_ignores_a_fabric_option(
         ("start-redis", set()),
     ],
 )
-def test_an_alias_offers_only_the_options_for_its_process(
+def test_an_alias_offers_only_the_options_that_apply_to_its_target_process(
     name: str, offered: set[str], capfd: pytest.CaptureFixture[str]
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)

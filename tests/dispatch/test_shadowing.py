@@ -46,7 +46,7 @@ def test_commands_ignore_files_in_the_working_directory(tmp_path: Path) -> None:
 
 
 def test_only_custom_tasks_import_modules_from_the_fabfiles_directory(tmp_path: Path) -> None:
-    # The user's task imports the user's wave.py, which has the name of a standard module.
+    # The custom task should import the user's wave.py rather than the standard `wave` module.
     add_decoys(tmp_path, *PACKAGES, *LIBRARIES)
     (tmp_path / "wave.py").write_text("print('hello from wave.py')")
     task = "from fabric import task\n@task\ndef greet(c): import wave\n"
@@ -67,7 +67,7 @@ def test_the_pytest_plugin_does_not_hide_a_users_wc_module(tmp_path: Path) -> No
 
 
 def test_helper_processes_ignore_user_files_in_the_checkout(tmp_path: Path) -> None:
-    # Make a copy of the checkout that has a user's files in its root.
+    # Copy the checkout, and add a user's files to the root of the copy.
     for name in ("faultline", *PACKAGES):
         shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pyc*"))
     for name in ("setup.py", "inventory.toml", "labs"):

@@ -1,4 +1,4 @@
-"""Helpers that run commands with little overhead, or kill `fab` in the middle of a command."""
+"""Helpers for running commands quickly, and for killing `fab` in the middle of a command."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def active_faults(cluster: TestCluster) -> list[tuple[str, str]]:
 
 
 def kill_controller(cluster: TestCluster, line: str, *, when: Callable[[], object]) -> None:
-    """Start `fab` and kill it as soon as a condition holds, unless it finishes first."""
+    """Start `fab`, and kill it as soon as ``when()`` is true, unless `fab` finishes first."""
     with subprocess.Popen(
         cluster.command(*line.split()),
         cwd=CHECKOUT,

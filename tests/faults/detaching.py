@@ -1,6 +1,6 @@
 """A test program whose child processes detach from their parent, each in a different way.
 
-As a heartbeat, every process keeps appending bytes to its own `.beats` file. Tests control the
+As a heartbeat, every process keeps appending bytes to its own `.beats` file. A test controls the
 program by creating files in its directory:
 
 - `exit`: exit with the status in the file. A negative number means dying from that signal.
@@ -27,7 +27,7 @@ def beat(folder: str, way: str, step: Callable[[], object] = lambda: None) -> No
     while True:
         os.write(file, b".")
         step()
-        # The "forking" process gets a new PID on every beat. A short sleep makes it hard to kill.
+        # The "forking" process changes its PID on every beat, and beats faster to evade a kill.
         time.sleep(0.01 if way == "forking" else 0.05)
 
 

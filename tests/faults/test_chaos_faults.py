@@ -1,4 +1,4 @@
-"""Which faults a chaos run generates, and how it finds out whether they took effect."""
+"""Generating the faults of a chaos run, and checking whether they took effect."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ def test_every_worker_runs_unprivileged_in_its_own_cgroup(cluster, workers):
         assert (status.st_uid, status.st_gid) == (user.pw_uid, user.pw_gid)
 
 
-def test_slow_worker_limits_cpu_usage_until_restore_worker_is_run(cluster, workers):
+def test_a_cpu_limit_throttles_a_worker_until_the_worker_is_restored(cluster, workers):
     worker = workers[0]
     answer = run(cluster, "slow-worker --cpu 5 --for 10m")
     assert [(one["host"], one["target"]) for one in answer["faults"]] == [("h1", "worker-0")]
@@ -53,7 +53,7 @@ def test_a_relative_limit_replaces_the_current_limit(cluster, workers):
     worker = workers[3]
     run(cluster, "slow-worker --cpu 20 --unmeasured --for 10m", *worker.options)
     run(cluster, "slow-worker --to 50% --unmeasured --for 10m", *worker.options)
-    assert 1 <= worker.limit <= 13  # the measurement may exceed 20% by a few points
+    assert 1 <= worker.limit <= 13  # half of the measured usage, which may be a little over 20%
     run(cluster, "restore-worker")
     assert worker.limit is None
 
@@ -130,7 +130,7 @@ def test_two_faults_on_one_worker_expire_independently(cluster, workers):
     assert worker.limit == 40
 
 
-def test_provision_heals_leftover_faults(cluster, workers):
+def test_provisioning_heals_leftover_faults(cluster, workers):
     """The leftovers are a CPU limit whose timer was killed, and a stopped Redis."""
     run(cluster, "slow-worker --cpu 40 --unmeasured --for 10m")
     (timer,) = timers(cluster.name)
@@ -206,7 +206,7 @@ def test_the_suggested_command_heals_the_whole_fault(cluster, inject):
     assert not records(cluster)
 
 
-def test_the_all_option_selects_every_worker(cluster, workers):
+def test_a_fault_can_target_every_worker_at_once(cluster, workers):
     assert len(run(cluster, "pause-worker --all --for 0.1")["faults"]) == 4
     poll(lambda: all(worker.sound for worker in workers) and not records(cluster))
 
@@ -251,7 +251,7 @@ def test_a_fault_can_target_a_list_of_hosts(cluster, workers):
     ("command", "options"),
     [("slow_worker", {"cpu": 50, "unmeasured": True}), ("crash_worker", {"at": "before-exit"})],
 )
-def test_a_nested_with_block_cannot_replace_the_outer_blocks_fault(
+def test_a_nested_context_manager_cannot_replace_the_outer_fault(
     cluster, workers, command, options
 ):
     inject = partial(getattr(faultline.Cluster(cluster.path), command), for_=600, **options)
@@ -266,7 +266,7 @@ def test_a_nested_with_block_cannot_replace_the_outer_blocks_fault(
         assert not workers[0].sound
 
 
-def test_a_with_block_raises_if_its_fault_cannot_be_healed(cluster, workers):
+def test_a_context_manager_raises_if_its_fault_cannot_be_healed(cluster, workers):
     file = workers[0].crash_file
     fault = faultline.Cluster(cluster.path).crash_worker(at="before-exit", for_=600)
     # Replace the crash file with a directory, so that healing fails to delete it.
@@ -310,7 +310,7 @@ os.kill(os.getpid(), signal.SIGKILL)
     poll(lambda: len(records(cluster)) == 1)
     assert (workers[0].stopped, workers[2].stopped) == (True, False)
 
-    # The timer's command line differs from the program's, so killing by name would miss the timer.
+    # The timer has its own command line, so it survives if a user kills the program by name.
     (timer,) = (cluster.folder("h1") / "run/faults").glob("*.timer")
     command = Path(f"/proc/{json.loads(timer.read_text())['pid']}/cmdline").read_text()
     assert "command_server" in command

@@ -34,8 +34,8 @@ from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
 
 NODE = {"name": "node", "init": "sh -c 'echo 1 >made'", "command": "sh node.sh"}
-#: The program's script. It exits at once if the file that `init` wrote is empty, and it creates
-#: `saved` on a clean shutdown.
+#: The program's script. It exits at once if the file `made`, written by `init`, is empty. On a
+#: clean shutdown, it creates the file `saved`.
 SCRIPT = "[ -s made ] && trap 'echo 1 >saved; sync saved; exit' TERM && { sleep 3600 & wait; }"
 
 
@@ -63,7 +63,7 @@ def cluster(shared):
     if records(shared):
         run(shared, "heal --all")
     run(shared, "wait-ready")
-    for host in ("h1", "h2"):  # overwriting this file would free up space on a full disk
+    for host in ("h1", "h2"):  # a leftover file would free up space when it is overwritten
         file(shared, host, "large").unlink(missing_ok=True)
         subprocess.run(["sync", file(shared, host, "")], check=True)
     return shared
@@ -98,10 +98,10 @@ def assert_disk_is_full(cluster, host):
         write(file(cluster, host, "large"), bytes(1 << 20))
 
 
-def test_a_power_cut_restarts_one_hosts_programs_without_a_clean_shutdown(cluster):
+def test_a_power_cut_restarts_programs_without_a_clean_shutdown(cluster):
     before = {host: cluster.programs(host) for host in ("h1", "h2")}
     exits = run(cluster, "faults")["exits"]
-    # An earlier test may have stopped the program cleanly, which creates this file.
+    # Remove the file `saved`, which an earlier test may have created by a clean shutdown.
     file(cluster, "h2", "saved").unlink(missing_ok=True)
     subprocess.run(["sync", file(cluster, "h2", "")], check=True)
 
@@ -152,7 +152,8 @@ def test_a_host_stays_off_until_its_last_fault_is_healed(cluster):
     assert states() == ["RUNNING", "STOPPED"]
 
 
-def test_provision_powers_on_a_host_that_restart_and_start_leave_off(cluster):
+def test_provisioning_turns_a_host_back_on_after_a_power_cut(cluster):
+    """The `restart` and `start` commands leave the host off, and suggest `fab power-on`."""
     run(cluster, "power-cut --for 10m")
     refusal = cluster.fab("restart", "--host", "h1", code=2).stderr
     assert refusal.strip() == "h1: The host is powered off. Run `fab power-on` first."
@@ -172,7 +173,7 @@ def test_power_returns_even_if_the_deadline_passes_during_the_cut(cluster):
 
 
 def test_powering_on_recovers_the_disk_after_an_interrupted_power_cut(cluster, tmp_path):
-    """The power cut is killed while the disk is unmounted and its image is half copied."""
+    """The power-cut process is killed halfway through copying the unmounted disk's image."""
     folder = cluster.folder("h1")
     write(file(cluster, "h1", "log"), b"kept" * 100_000)
     power = f"{folder}/env/bin/python -I -m faults.host.power"
@@ -215,7 +216,7 @@ def test_a_disk_stays_full_until_its_last_fault_is_healed(cluster):
     assert_disk_is_full(cluster, "h1")
 
 
-def test_a_program_exit_is_listed_separately_if_the_disk_was_full(cluster):
+def test_a_crash_is_not_listed_as_unexpected_if_the_disk_was_full(cluster):
     exits, old = run(cluster, "faults")["exits"], cluster.programs("h2")["node"]
     run(cluster, "fill-disk --host h2 --for 10m")
     os.kill(old, signal.SIGHUP)  # simulate a crash after a failed write
@@ -235,7 +236,7 @@ def test_heal_reports_disk_faults_that_were_undone_externally(cluster):
 
 
 def test_filling_a_fragmented_disk_leaves_no_free_block(tmp_path):
-    """A fragmented filler file needs extra blocks for its own list of extents."""
+    """On a fragmented disk, the file that fills it needs extra blocks to list its extents."""
     require_disks()
     disk, rng = Disk(str(tmp_path)), random.Random(1)
     try:
@@ -285,7 +286,7 @@ steps = [
 """
 
 
-def test_a_chaos_run_on_user_programs_says_that_no_history_was_checked(cluster, tmp_path):
+def test_chaos_reports_that_no_history_was_checked_for_user_programs(cluster, tmp_path):
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (result,) = run(cluster, f"chaos --schedule {tmp_path}/scenario.toml")["runs"]
     assert result["faults"] == {"power-cut": 1, "pause": 1, "fill-disk": 1, "partition": 1}

@@ -19,7 +19,7 @@ def test_the_legacy_commands_can_inject_list_and_heal_faults(workers: list[Worke
     def run(words: str, stdin: str = "") -> str:
         return cluster.connector("h1").run(program + words, stdin=stdin).stdout
 
-    # In the old format, shell commands describe the fault.
+    # The legacy request format describes a fault as a set of shell commands.
     request = {
         **{"id": "pause-1", "fault": "pause", "target": worker.name, "text": "paused"},
         **{"seconds": 600, "inherit": False},

@@ -128,7 +128,7 @@ def wait_until_running(cluster):
 
 
 def assert_down(cluster):
-    """Check that the program is down. Heartbeats reveal a process that forks too fast to list."""
+    """Check that the program is down, using heartbeats to catch a process that keeps forking."""
     before = heartbeats(cluster)
     assert not process_tree(cluster)
     assert not cluster.programs("h1")
@@ -140,7 +140,7 @@ def unexpected_exits(cluster):
 
 
 @with_and_without_cgroups
-def test_slow_limits_all_processes(cluster):
+def test_a_cpu_limit_applies_to_every_process_of_a_program(cluster):
     """The command fails if its measurement finds a process outside the limit."""
     wait_until_running(cluster)
     assert cluster.run("slow --cpu 20 --for 10m")["measured"]
@@ -164,7 +164,7 @@ def test_all_processes_stay_paused_while_a_cpu_limit_is_added_and_removed(cluste
 
 
 @with_and_without_cgroups
-def test_kill_restart_and_stop_end_all_processes(cluster):
+def test_no_process_survives_when_a_program_is_killed_restarted_or_stopped(cluster):
     earlier = unexpected_exits(cluster)
     for line in ("kill", "restart --empty"):
         old = wait_until_running(cluster)
@@ -224,7 +224,7 @@ def test_a_program_is_killed_before_supervisord_is_asked_to_keep_it_down(cluster
 
 
 @with_cgroups
-def test_a_killed_program_stays_down_until_the_with_block_ends(cluster):
+def test_a_killed_program_stays_down_until_the_context_manager_exits(cluster):
     wait_until_running(cluster)
     cluster.run("wait-ready")  # `status` fails during the program's first second
     (shown,) = cluster.run("status")["hosts"]["h1"]["processes"]
@@ -232,7 +232,7 @@ def test_a_killed_program_stays_down_until_the_with_block_ends(cluster):
     api = faultline.Cluster(cluster.path)
     with api.kill(host="h1", for_="10m") as fault:
         assert fault["killed"] == [{"host": "h1", "target": "node", "pid": shown["pid"]}]
-        # Healing an overlapping stop must not start the program.
+        # The program should stay down when an overlapping `stop` fault is healed.
         api.stop(for_="10m").end()
         assert_down(cluster)
     wait_until_running(cluster)
@@ -244,7 +244,7 @@ def test_a_killed_program_stays_down_until_the_with_block_ends(cluster):
 def test_a_second_kill_replaces_the_deadline_of_the_first(cluster):
     wait_until_running(cluster)
     cluster.run("kill --for 10m")
-    asked = time.time()  # the fault's duration includes the time that the injection takes
+    asked = time.time()  # the duration starts before the `kill` command returns
     cluster.run("kill --for 1")
     wait_until_running(cluster)
     poll(lambda: cluster.run("faults")["faults"][-1]["ended"])
@@ -264,7 +264,7 @@ def test_restart_heals_a_fault_that_keeps_the_program_down(cluster, fault):
 
 
 @with_cgroups
-def test_stop_warns_when_a_process_ignores_sigterm(cluster):
+def test_stopping_a_program_prints_a_warning_if_a_process_ignores_sigterm(cluster):
     program_file(cluster, "stubborn").touch()
     cluster.run("restart")
     wait_until_running(cluster)
@@ -277,7 +277,7 @@ def test_stop_warns_when_a_process_ignores_sigterm(cluster):
 
 
 @with_cgroups
-def test_chaos_reports_an_unexpected_exit_but_not_its_own_kill(cluster, tmp_path):
+def test_chaos_reports_a_program_exit_only_if_no_fault_caused_it(cluster, tmp_path):
     wait_until_running(cluster)
     cluster.run("wait-ready")
     program_file(cluster, "fail-once").touch()

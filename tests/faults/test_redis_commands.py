@@ -56,14 +56,14 @@ def test_kill_redis_with_an_interval_repeats_until_it_is_turned_off(cluster):
     assert run(cluster, "kill-redis --off")["healed"] == []
 
 
-def test_a_stopped_redis_restarts_with_its_data_at_the_deadline(cluster):
+def test_a_stopped_redis_restarts_with_its_data_when_the_fault_expires(cluster):
     poll(lambda: run_id(cluster))
     admin(cluster, "h1").set("{job}:probe", "kept")
     run(cluster, "stop-redis --for 10m")
     assert redis_pid(cluster) == 0
     assert "redis is not running" in errors_of(run(cluster, "kill-redis", code=1))
 
-    # A second stop replaces the first one, so the shorter deadline applies.
+    # A second `stop-redis` replaces the first one, so the shorter deadline applies.
     run(cluster, "stop-redis --for 0.1")
     poll(lambda: not records(cluster) and run_id(cluster))
     assert admin(cluster, "h1").get("{job}:probe") == b"kept"
@@ -79,7 +79,7 @@ def test_start_redis_starts_a_server_that_was_paused_and_then_stopped(cluster):
     assert "nothing to heal" in cluster.fab("start-redis").stdout
 
 
-def test_start_redis_starts_a_server_that_a_kill_fault_keeps_down(cluster):
+def test_start_redis_heals_a_fault_that_keeps_a_killed_server_down(cluster):
     (fault,) = run(cluster, "kill-redis --for 10m")["faults"]
     assert redis_pid(cluster) == 0
     # `--off` only heals faults started with `--every`, so it suggests `fab heal` for this fault.
@@ -93,7 +93,7 @@ def test_start_redis_suggests_how_to_heal_a_pause(cluster):
     assert f"`fab heal --only {fault['id']}`" in cluster.fab("start-redis").stderr
 
 
-def test_a_stop_fault_ends_if_redis_is_started_through_supervisord(cluster):
+def test_a_stop_redis_fault_ends_if_redis_is_started_through_supervisord(cluster):
     run(cluster, "stop-redis --for 10m")
     folder = str(cluster.folder("h1"))
     supervisord.start(folder, supervisord.info(folder, "redis"))
@@ -109,7 +109,8 @@ def test_heal_does_not_wait_for_redis_while_a_fault_keeps_it_down(cluster, monke
     assert not heal(cluster.inventory, Listener(), [], every=False).answer["reachable"]
 
 
-def test_wipe_redis_keeps_only_users_and_functions_even_during_a_save(cluster):
+def test_wiping_redis_deletes_the_data_even_during_a_background_save(cluster):
+    """Redis keeps its ACL users and its function library."""
     poll(lambda: run_id(cluster))
     client = admin(cluster, "h1")
     client.mset({f"{{job}}:{number}": "lost" for number in range(1000)})
@@ -134,5 +135,5 @@ def test_wipe_redis_keeps_only_users_and_functions_even_during_a_save(cluster):
 
 
 def users_of(client):
-    """Return each user's ACL rules, sorted because Redis lists them in no particular order."""
+    """Return each user's ACL rules. They are sorted, because Redis lists them in any order."""
     return [sorted(user.split()) for user in client.acl_list()]

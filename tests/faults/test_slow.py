@@ -49,18 +49,20 @@ def slow_worker(tmp_path, monkeypatch):
         ({"share": 5.0, "idle": 100.0}, "its hypervisor may be busy"),
     ],
 )
-def test_slow_explains_why_cpu_usage_is_far_below_the_limit(slow_worker, measurement, remark):
+def test_the_slow_command_explains_why_cpu_usage_is_far_below_the_limit(
+    slow_worker, measurement, remark
+):
     output, errors = slow_worker(measurement, cpu=20)
     assert remark in output
     assert not errors
 
 
-def test_slow_fails_if_cpu_usage_is_far_above_the_limit(slow_worker):
+def test_the_slow_command_fails_if_cpu_usage_is_far_above_the_limit(slow_worker):
     _, errors = slow_worker({"share": 90.0}, cpu=20)
     assert "20% CPU limit has no effect" in errors
 
 
-def test_slow_succeeds_if_the_limit_expires_during_the_measurement(slow_worker):
+def test_the_slow_command_succeeds_if_the_limit_expires_during_the_measurement(slow_worker):
     output, errors = slow_worker(
         {"share": 90.0, "limit": None}, cpu=20, seconds=0.1, probe_seconds=0.1
     )

@@ -92,7 +92,7 @@ def test_an_invalid_selection_is_rejected(inventory: Inventory, message: str) ->
         select(FaultCall(inventory, Listener(), **{"process": "worker"} | ERRORS[message]), ANY)
 
 
-def test_the_crash_command_offers_exactly_the_workers_crash_points() -> None:
+def test_the_crash_command_and_the_worker_define_the_same_crash_points() -> None:
     assert POINTS == NAMES
 
 
@@ -116,7 +116,7 @@ def test_an_alias_runs_the_general_command_with_a_preset_process(name: str) -> N
     assert alias.doc.startswith(f"Alias for `{verb} --process {process}`.")
 
 
-def test_a_healing_command_is_recognized_with_or_without_its_alias() -> None:
+def test_a_healing_command_is_recognized_in_both_its_alias_and_its_general_form() -> None:
     for line in ("kill-redis --off", "kill --process redis --off"):
         assert table.ended_by(line.split()) is table.KINDS["kill-redis"]
     assert table.ended_by(["kill", "--process", "redis"]) is None

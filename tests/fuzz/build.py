@@ -61,11 +61,11 @@ BUGS = {
     ),
     # This bug lets a search run past the spare slots at the end of the table.
     "spare": Bug("count", "table/slots.h", "(FARTHEST + BATCH + 1)", "(FARTHEST / 3)"),
-    # This bug makes the sort move a word back by at most one position.
+    # This bug stops the insertion sort after it has moved a word by one position.
     "cluster": Bug("count", "deltas/pack.h", "at > 0 && is_before", "at == i && is_before"),
-    # This bug keeps the old hashes of long words after the table switches to a random seed.
+    # This bug fails to rehash long words after the table switches to a random seed.
     "mixed": Bug("count", "table/rebuild.h", "seed[0] != table->seed[0]", "seed == table->seed"),
-    # This bug overwrites words that have not been moved yet when the table grows.
+    # When the table grows, this bug overwrites words that have not been moved yet.
     "growth": Bug("count", "table/rebuild.h", "(4 * FARTHEST)", "(FARTHEST / 3)"),
     # This bug mistakes a non-ASCII word for ASCII when it spans two scan windows.
     "runs": Bug(
@@ -105,7 +105,8 @@ class Build:
     corpus: str = "corpus"
 
 
-#: Compiler flags that select the fallback code, which assumes no SSE2, byte order or 128-bit type.
+#: Compiler flags that select the fallback code. That code works with any byte order, and needs
+#: neither SSE2 nor 128-bit integers.
 PORTABLE = ("-U__SSE2__", "-U__BYTE_ORDER__", "-U__SIZEOF_INT128__")
 BUILDS = (
     Build("shipped"),

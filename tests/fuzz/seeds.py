@@ -55,8 +55,8 @@ def write_seeds(target: str, folder: Path) -> None:
 def _texts() -> list[bytes]:
     lengths = bytes([1, 2, 3, 5, 7, 11, 13, 64, 63, 65, 0, 17, 31, 127, 128, 255])
     whole = [bytes(8) + b"\0\5" + how + text for how in (b"\0", b"\2") for text in TEXTS + RUNS]
-    # These bytes tell take_cuts() in cut_text.h how to split the text. The first selects all 16
-    # chunk lengths. The second selects 8 lengths, and counts runs of letters as words.
+    # These bytes tell take_cuts() in cut_text.h how to split the text. The first byte selects all
+    # 16 chunk lengths. The second byte selects 8 lengths, and treats runs of letters as words.
     cut = [b"\x3d", b"\x1f"]
     return whole + [
         bytes(8) + b"\0\2" + how + text + lengths for how in cut for text in TEXTS + RUNS
@@ -76,7 +76,8 @@ def _records() -> list[bytes]:
 
 
 def _deltas() -> list[bytes]:
-    # A first byte of 0 is followed by a delta. Other values make the harness build and corrupt one.
+    # If the first byte is 0, the rest of the input is a packed delta. Otherwise, the harness builds
+    # a delta from the input and then corrupts it.
     raw = [b"\0" + delta.pack(counts) for counts in COUNTS]
     return raw + [b"\1\20\0\0" + text for text in TEXTS] + [b"\3\60\0\0" + text for text in TEXTS]
 

@@ -25,8 +25,8 @@ from tests.machine import skip
 
 pytestmark = pytest.mark.needs("clang", "libclang-rt-dev")
 
-#: A build of the portable code, with tiny buffers. The code for this CPU is already exercised by
-#: the runs with deliberate bugs, and by all the other tests that count words.
+#: A build of the portable code, with tiny buffers. The CPU-specific code is left out, because the
+#: runs with deliberate bugs and the word count tests already exercise it.
 SHORT = Build("short", ("-O0", *PORTABLE), sizes=SMALL)
 RUNS = 500
 #: The fuzzer must find each deliberate bug within this many inputs.
@@ -79,7 +79,7 @@ def test_overriding_an_unknown_size_constant_is_an_error(tmp_path: Path) -> None
         copy_headers(tmp_path, {"STEP": "100u", "GONE": "1u"})
 
 
-def test_a_run_ignores_findings_that_other_fuzzers_save_in_its_folder(tmp_path: Path) -> None:
+def test_a_fuzzer_ignores_the_findings_of_other_fuzzers_in_a_shared_folder(tmp_path: Path) -> None:
     fuzzer = tmp_path / "quiet"
     fuzzer.write_text(f"#!/bin/sh\ntouch {tmp_path}/findings/other-crash-1f\n")
     fuzzer.chmod(0o755)

@@ -138,7 +138,7 @@ def test_verdicts_match_brute_force_on_random_histories() -> None:
             increments.append(done(at, "increment", rng.randint(-4, 4), result))
             seen = sum(one.value for one in increments if one.result != FAIL and rng.random() < 0.5)
             stale.append(done(at, "read_counter", seen, client="b"))
-        increments.append(done(9, "increment", 1))  # this makes every stale read non-final
+        increments.append(done(9, "increment", 1))  # so that no stale read is a final read
         chance = {OK: 0.95, UNKNOWN: 0.5, FAIL: 0.05}
         values = [
             sum(one.value for one in increments if rng.random() < chance[one.result]) for _ in "abc"

@@ -1,4 +1,4 @@
-"""Too little evidence makes the verdict unknown, but healthy runs must still be valid."""
+"""The verdict is unknown if there is too little evidence, and valid if the run is healthy."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def test_too_little_evidence_makes_the_verdict_unknown(
     assert verdict.verdict == "unknown"
     assert reason in verdict.reason
 
-    # A violation on another key takes precedence.
+    # A violation on another key makes the verdict invalid, despite the lack of evidence.
     stale = [*pairs(range(2), key="z"), done(3, "read", 0, key="z")]
     assert judge([*history, *stale], **options).verdict == "invalid"
 
@@ -275,7 +275,7 @@ def test_every_invalid_register_is_reported() -> None:
     assert verdict.reason.count("not linearizable") == 2
 
 
-def test_a_valid_verdict_on_a_counter_says_what_was_not_checked() -> None:
+def test_the_counter_checker_says_what_it_did_not_check() -> None:
     updates = [done(0, "increment", 5), done(2, "increment", -1)]
     verdict = judge([*updates, done(1, "read_counter", 0), done(3, "read_counter", 4)])
     assert verdict

@@ -1,4 +1,4 @@
-"""Reading history files that programs in other languages have written."""
+"""Reading history files that were written by programs in other languages."""
 
 from __future__ import annotations
 

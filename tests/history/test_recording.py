@@ -19,7 +19,7 @@ from provision.reporting.exit_codes import UsageError
 
 
 def test_a_write_is_recorded_as_unknown_if_it_raises_an_exception() -> None:
-    """The `with` block suppresses an exception only if it means the server did not respond."""
+    """The `with` block suppresses only exceptions that indicate a missing response."""
     history = faultline.History(no_answer=(EOFError,))
     for error in (TimeoutError, EOFError):
         with history.write("x", 1):
@@ -57,7 +57,7 @@ def test_mistakes_in_client_code_are_explained() -> None:
     assert history.judge().reason.endswith("never read successfully: the block did not set a value")
 
 
-def test_the_witness_of_a_lost_write_has_only_the_operations_that_prove_it(
+def test_a_witness_contains_only_the_operations_that_prove_a_write_was_lost(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     history = faultline.History()
@@ -185,7 +185,7 @@ def test_operations_in_forked_children_are_recorded() -> None:
 def test_a_stale_read_is_detected_even_if_the_clock_is_frozen(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    for name in ("time", "monotonic", "perf_counter"):  # as freezegun does
+    for name in ("time", "monotonic", "perf_counter"):  # freeze the clocks, like freezegun
         monkeypatch.setattr(time, name, lambda: 1.8e9)
     history = faultline.History()
     for value in (1, 2):

@@ -1,4 +1,4 @@
-"""The set checker reports everything that it finds, starting with losses."""
+"""The checker for sets reports every violation, starting with lost elements."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_losses_are_reported_before_violations_on_other_keys() -> None:
     assert "on r are not linearizable" in judge(duplicates("a") + register).reason
 
 
-def test_the_evidence_notes_a_failed_final_read() -> None:
+def test_the_evidence_mentions_that_a_final_read_failed() -> None:
     reads = [done(0, "read_all", [], client="b"), done(20, "read_all", None, FAIL, "b")]
     verdict = judge([*ADDS, *reads, done(21, "read_all", ALL)])
     assert verdict

@@ -89,7 +89,7 @@ def test_read_all_accepts_any_iterable(elements: Any) -> None:
     assert judged(("add", 1), ("read_all", elements))
 
 
-def test_each_clients_final_read_must_contain_every_element() -> None:
+def test_every_client_must_see_every_element_in_its_final_read() -> None:
     polled = [("add", 1), ("add", 2), ("read_all", [1]), ("read_all", [1, 2])]
     assert judged(*polled)
     behind = judged(*polled[:2], ("read_all", [1], OK, "b"), *polled[2:])

@@ -1,4 +1,4 @@
-"""An example of a user's module, for test_clients.py. Its random values differ per import."""
+"""An example user module for test_clients.py. Each import generates new random values."""
 
 import threading
 from dataclasses import dataclass

@@ -28,7 +28,8 @@ from tests.testing import settings
 
 pytestmark = pytest.mark.cluster
 REDIS = "redis-server --protected-mode no --port 7000"
-#: A global thread pool, like gRPC's. A client must not inherit its thread from the test process.
+#: A global thread pool, like gRPC's. Each client must get a new pool, because the pool's thread in
+#: the test process runs outside the hosts.
 POOL = ThreadPoolExecutor(1)
 KEY = str(uuid.uuid4())
 
@@ -161,7 +162,7 @@ def test_the_verdict_names_a_client_that_never_got_a_response(cluster: faultline
     )
 
 
-def test_the_with_block_raises_if_a_client_raises(cluster: faultline.Cluster) -> None:
+def test_the_context_manager_raises_if_a_client_raises(cluster: faultline.Cluster) -> None:
     async def divides(history: Any, host: Any) -> None:
         for _ in history.values():
             pass
@@ -174,7 +175,7 @@ def test_the_with_block_raises_if_a_client_raises(cluster: faultline.Cluster) ->
     assert str(raised.value).endswith("ZeroDivisionError: division by zero")
 
 
-def test_the_with_block_raises_if_a_client_records_nothing(cluster: faultline.Cluster) -> None:
+def test_the_context_manager_raises_if_a_client_records_nothing(cluster: faultline.Cluster) -> None:
     idle = pytest.raises(faultline.Error, match="No operations were recorded by h1, h2")
     with idle, cluster.clients(lambda history, host: None):
         pass
@@ -220,7 +221,7 @@ def reports_values(history, host):
 
 @pytest.mark.parametrize("level", ["very/strong"])
 def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
-    """The values are random or patched, so a client would see different ones if it reimported."""
+    """The values are random or patched, so a client cannot get them by importing the modules."""
     settings.OPTIONS["quorum"] = 2
     settings.run_id()
     monkeypatch.setattr(settings, "LEVEL", level)
@@ -238,7 +239,7 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     assert len({one.value for one in operations(history) if one.of == "random"}) == 2
     assert history.run.name.startswith("test_clients_see_the_same_values_as_the_test-very-strong-")
 
-    # A patched value that cannot be copied makes the client fail, rather than use the old value.
+    # If a patched value cannot be copied, the client fails instead of using the original value.
     error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
     with error, cluster.clients(lambda history, host: settings.DB.ping(), hosts="h1"):
         pass
@@ -290,7 +291,7 @@ def test_clients_can_be_paused_and_killed(inventory):
         cluster.kill(process="client")
         wait_for_progress("h2.1")
 
-        # A fault with a duration stops only its target, and only during its block.
+        # Each fault stops only the targeted client, and only until the `with` block ends.
         for fault in (cluster.pause, cluster.kill):
             with fault(host="h2", process="client-2", for_="5m"):
                 before = started("h2.2")
@@ -302,7 +303,7 @@ def test_clients_can_be_paused_and_killed(inventory):
         with pytest.raises(faultline.Error, match="cannot target a client"):
             cluster.stop(process="client")
 
-        # Faults that are still active at the end must not prevent the final reads.
+        # The clients should make their final reads even if these faults are never healed.
         cluster.pause(process="client-1", for_="5m")
         cluster.kill(process="client-2", for_="5m")
     assert (verdict := history.judge()), verdict
@@ -334,7 +335,7 @@ def test_a_client_can_pause_itself(cluster):
     assert pause.text == "h1 client-1 stopped by SIGSTOP"
 
 
-def test_a_with_block_raises_if_another_user_ends_its_fault(cluster):
+def test_a_context_manager_raises_if_another_user_ends_its_fault(cluster):
     other_user = copy.copy(cluster)
     for fault, command in (
         (lambda: cluster.partition(isolate="h2", unmeasured=True, for_="5m"), "heal"),

@@ -31,8 +31,8 @@ sh -c 'echo {{host}} begins; test -e old && echo an old file; touch old;
 """
 ready = "tcp:6379"
 '''
-#: The default inventory. It has the same cluster name as STORE, so the plugin must destroy that
-#: cluster first.
+#: The default inventory. It has the same cluster name as STORE, so the plugin must destroy the
+#: STORE cluster before it provisions this one.
 WORD_COUNT = """
 [cluster]
 name = "{name}"
@@ -102,7 +102,7 @@ def name() -> str:
 
 @pytest.fixture(scope="module")
 def session(tmp_path_factory: pytest.TempPathFactory, name: str) -> subprocess.CompletedProcess:
-    """The finished pytest process, which discovered the plugin without any configuration."""
+    """The result of running the example tests. pytest finds the plugin without configuration."""
     require_root()
     folder = tmp_path_factory.mktemp("plugin")
     (folder / "inventory.toml").write_text(WORD_COUNT.format(name=name))
@@ -138,7 +138,7 @@ def test_each_test_starts_without_faults_or_old_files(output, report):
     assert re.search(r"log of redis on h2 -+\nh2 begins\n[-=]", report)
 
 
-def test_the_report_of_a_failed_test_lists_only_its_own_faults(report):
+def test_a_failure_report_lists_only_the_faults_of_the_failed_test(report):
     assert re.search(r"\n\d+\.\d+ s  h1 redis: killed by SIGKILL\n", report)
     assert re.search(r"\n\d+\.\d+ s  h1: no packets from h2, until \d", report)
     assert "SIGSTOP" not in report

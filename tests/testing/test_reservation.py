@@ -126,7 +126,7 @@ def test_each_xdist_worker_gets_its_own_cluster(provisioned: TestCluster) -> Non
 
 
 @pytest.mark.parametrize("line", ["kill --worker 1", "crash-worker --at after-claim"])
-def test_worker_options_reject_a_user_program_named_like_a_worker(provisioned, line) -> None:
+def test_a_user_program_is_not_mistaken_for_a_worker_because_of_its_name(provisioned, line) -> None:
     assert "counting = false" in run(provisioned, line, code=2)["error"]["message"]
 
 
@@ -144,7 +144,7 @@ def test_a_readiness_timeout_mentions_the_ready_seconds_setting(provisioned) -> 
 
 
 def test_a_session_waits_until_a_killed_session_has_released_its_port(tmp_path, monkeypatch):
-    """Two checkouts use plain processes, and their program listens on the same address."""
+    """Two projects use loopback hosts, and their programs listen on the same port."""
     require_root()
     monkeypatch.setattr(locks, "SILENT_SECONDS", 0)
     with closing(socket.socket()) as reserved:
@@ -210,7 +210,9 @@ def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
         yield cluster
 
 
-def test_ssh_hosts_are_refused_while_another_controller_tests_them(ssh: TestCluster) -> None:
+def test_ssh_hosts_cannot_be_reserved_while_another_controller_is_using_them(
+    ssh: TestCluster,
+) -> None:
     message = f"h1: Another pytest process is using cluster {ssh.name}"
     with (
         Hosts(ssh.inventory) as hosts,
@@ -237,7 +239,9 @@ def test_ssh_hosts_are_destroyed_after_the_session_if_they_started_empty(ssh: Te
 
 
 @pytest.mark.parametrize("is_reachable", [True, False], ids=["reachable", "unreachable"])
-def test_ssh_hosts_are_kept_if_they_may_have_had_data(ssh: TestCluster, is_reachable: bool) -> None:
+def test_ssh_hosts_are_not_destroyed_unless_they_were_known_to_be_empty(
+    ssh: TestCluster, is_reachable: bool
+) -> None:
     data, known_hosts = leave_data(ssh, "h2"), ssh.path.with_name("known_hosts")
     keys = known_hosts.read_text()
     with ExitStack() as session:
@@ -260,7 +264,9 @@ def test_ssh_hosts_are_kept_if_the_cluster_is_renamed_during_the_session(ssh: Te
     assert "was not destroyed" in messages[0]
 
 
-def test_a_temporary_cluster_does_not_take_over_an_existing_one(provisioned, tmp_path) -> None:
+def test_a_temporary_cluster_cannot_use_the_name_of_an_existing_cluster(
+    provisioned, tmp_path
+) -> None:
     arguments = ["--only=1", "--name", provisioned.name]
     assert forked.Daemon("faultline.chaos.cuts", arguments, tmp_path / "output").wait(SECONDS) == 2
     assert "already exists" in (tmp_path / "output").read_text()

@@ -1,4 +1,4 @@
-"""The command that runs an example user's tests in a separate pytest process."""
+"""The command that runs a user's example tests in a separate pytest process."""
 
 import sys
 

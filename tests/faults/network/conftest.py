@@ -1,4 +1,4 @@
-"""A cluster of three hosts that all the partition tests share."""
+"""A three-host cluster that is shared by all the partition tests."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def dual_homed(cluster: TestCluster) -> Iterator[TestCluster]:
 
 
 def open_prefixes(cluster: TestCluster, a: int, b: int) -> set[str]:
-    """Send a datagram from host a to each address of host b. Return the prefixes that work."""
+    """Return the prefixes of the addresses at which host ``a`` can reach host ``b``."""
     receivers, found = {}, set()
     with ExitStack() as sockets:
         for prefix in PREFIXES:
@@ -73,7 +73,7 @@ def test_a_partition_blocks_every_address_of_a_host(
 
 
 @pytest.mark.needs("nftables")
-def test_heal_removes_partition_rules_restored_from_a_saved_ruleset(
+def test_heal_removes_partition_rules_that_were_restored_from_a_saved_ruleset(
     dual_homed: TestCluster,
 ) -> None:
     run = dual_homed.connector("h1").run
@@ -113,7 +113,7 @@ def test_a_rate_limit_applies_to_every_device_that_has_no_queue(dual_homed: Test
     assert "htb 7:" in run("tc qdisc show dev eth1").stdout
 
 
-def test_a_shared_address_stays_open_unless_both_owners_are_blocked(
+def test_a_shared_address_stays_reachable_unless_both_of_its_hosts_are_blocked(
     dual_homed: TestCluster,
 ) -> None:
     with pytest.warns(UserWarning, match=r"198\.19\.1\.1 stays open.* h2"):

@@ -46,13 +46,13 @@ def queue_process(cluster: TestCluster) -> int:
 
 
 def test_a_delay_with_jitter_reorders_packets_without_losing_any(cluster: TestCluster) -> None:
-    """The delay exceeds TCP's 1 s retransmission timeout, but the link must not appear blocked."""
+    """The link should not appear blocked, although the delay exceeds TCP's 1 s timeout."""
     answer = partition(cluster, one_way="h1:h2", delay=timedelta(seconds=1.1), jitter="100ms")
     assert answer["round_trip_ms"]["h1"]["h2"] >= 1000
     assert answer["round_trip_ms"]["h2"]["h1"] >= 1000
     assert "reachability" not in answer
 
-    # A second delay is rejected, and rolled back on the hosts that accepted it.
+    # One host rejects a second delay, so the other hosts roll it back.
     assert "--delay at a time" in errors_of(partition(cluster, code=1, isolate="h1", delay="1ms"))
     assert len(records(cluster)) == 1
 
@@ -85,7 +85,9 @@ def test_a_delay_affects_only_the_chosen_direction_and_port(without_netem: TestC
         assert receiver.recv(8) == b"held"
 
 
-def test_packets_that_overflow_the_queue_do_not_arrive_early(without_netem: TestCluster) -> None:
+def test_delayed_packets_do_not_arrive_early_if_the_queue_overflows(
+    without_netem: TestCluster,
+) -> None:
     cluster = without_netem
     partition(cluster, one_way="h1:h2", port=PORT, delay=30, unmeasured=True)
     os.kill(queue_process(cluster), signal.SIGSTOP)
@@ -117,8 +119,8 @@ def test_the_queue_process_exits_at_its_deadline_without_a_timer(cluster: TestCl
     poll(lambda: pid not in timers(cluster.name))
 
 
-def test_partition_fails_if_the_delay_has_no_effect(without_netem: TestCluster) -> None:
-    """A NAT rule changes h1's source address, so the delay does not match its packets."""
+def test_the_partition_command_fails_if_the_delay_has_no_effect(without_netem: TestCluster) -> None:
+    """A NAT rule changes h1's source address, so h1's packets bypass the delay."""
     cluster = without_netem
     first = partition(cluster, one_way="h3:h2", delay="1ms", unmeasured=True)
     rule = "POSTROUTING -d 198.18.0.2 -j SNAT --to-source 198.18.0.99"
@@ -134,7 +136,7 @@ def test_partition_fails_if_the_delay_has_no_effect(without_netem: TestCluster) 
     assert [fault["id"] for fault in heal(cluster)["healed"]] == [first["id"]]
 
 
-def test_partition_prints_the_heal_command_if_its_measurement_is_interrupted(
+def test_an_interrupted_partition_command_prints_how_to_heal_the_fault(
     cluster: TestCluster,
 ) -> None:
     command = cluster.command("partition", "--one-way", "h1:h2", "--delay", "30", "--for", "600")

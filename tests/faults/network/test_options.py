@@ -103,13 +103,17 @@ def test_a_random_partition_reports_its_seed(inventory: Inventory) -> None:
         ({"links": "h1:h1,h1:h3"}, ["h1"]),
     ],
 )
-def test_only_hosts_that_need_rules_are_affected(inventory, options, expected) -> None:
+def test_a_partition_installs_rules_only_on_the_hosts_that_need_them(
+    inventory, options, expected
+) -> None:
     """Packets are dropped by their receiver. Rate limits and --links apply at the sender."""
     hosts = affected_hosts(inventory, parse_partition(inventory, PartitionOptions(**options))[0])
     assert [host.name for host in hosts] == expected
 
 
-def test_the_error_for_a_one_host_cluster_uses_the_actual_host_name(tmp_path: Path) -> None:
+def test_the_error_message_uses_the_actual_host_name_if_there_is_only_one_host(
+    tmp_path: Path,
+) -> None:
     document = {
         "cluster": {"name": "options", "connection": "netns"},
         "hosts": [{"name": "solo", "address": "198.18.0.1"}],
@@ -119,7 +123,7 @@ def test_the_error_for_a_one_host_cluster_uses_the_actual_host_name(tmp_path: Pa
         parse_partition(alone, PartitionOptions())
 
 
-def test_a_host_without_redis_is_reachable_if_only_its_programs_port_responds(
+def test_a_host_without_redis_counts_as_reachable_if_its_program_responds(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "keys").touch()

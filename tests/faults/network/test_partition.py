@@ -32,7 +32,7 @@ ALL_LINKS = set(topology.pairs(HOSTS))
 
 
 def unreachable(reachability):
-    """Return the (source, destination) pairs whose Redis connections fail in a measurement."""
+    """Return the (source, destination) pairs that a reachability table shows as blocked."""
     return {(a, b) for a, b in product(HOSTS, HOSTS) if not reachability[a][b]}
 
 
@@ -57,7 +57,7 @@ def test_a_one_way_partition_blocks_only_the_named_directions(cluster):
     assert_open_links(cluster, ALL_LINKS)
 
 
-def test_the_links_option_blocks_only_the_workers_connections_to_redis(cluster):
+def test_blocking_a_redis_link_affects_only_the_connections_of_workers(cluster):
     blocked = {("h1", "h1"), ("h1", "h3")}
     assert unreachable(partition(cluster, links="h1:h1,h1:h3")["reachability"]) == blocked
     assert_open_links(cluster, ALL_LINKS)
@@ -68,7 +68,7 @@ def test_the_links_option_blocks_only_the_workers_connections_to_redis(cluster):
     heal(cluster)
 
 
-def test_a_partition_of_some_ports_leaves_the_other_ports_open(cluster):
+def test_a_partition_blocks_only_the_specified_ports(cluster):
     answer = partition(cluster, one_way="h1:h2", port=[PORT, 9])
     assert f"no packets on ports 9, {PORT} from h1" in answer["faults"][0]["text"]
     assert_open_links(cluster, ALL_LINKS - {("h1", "h2")})
@@ -116,7 +116,7 @@ def assert_lossless(cluster, source, destination):
             assert receiver.recv(8) == b"x"
 
 
-def test_loss_drops_a_share_of_the_packets_in_one_direction(cluster):
+def test_a_lossy_link_drops_a_fraction_of_the_packets_in_one_direction(cluster):
     partition(cluster, one_way="h1:h2", loss="60")
     assert 100 < count_delivered(cluster, "h1", "h2") < 220  # the mean is 160; allow six sigma
     assert_lossless(cluster, "h1", "h3")
@@ -151,7 +151,7 @@ def test_a_rate_limit_slows_down_one_direction(cluster):
     assert transfer(cluster, "h1", "h2", 128_000) > 0.6  # about 1 s at 1 Mbit/s
     assert limited_bytes() > 128_000
 
-    # A second limit is rejected, and rolled back on the hosts that accepted it.
+    # One host rejects a second rate limit, so the other hosts roll it back.
     answer = partition(cluster, code=1, isolate="h3", rate="2mbit")
     assert "only one --rate or --delay at a time" in errors_of(answer)
     assert len(records(cluster)) == 1
@@ -162,7 +162,7 @@ def test_a_partition_overrides_existing_firewall_rules_without_changing_them(clu
     shell = cluster.connector("h2").run
     shell("iptables -w -N OTHER && iptables -w -A OTHER -s 10.1.1.1 -j DROP")
     shell("iptables -w -I INPUT 1 -j OTHER && iptables -w -A OUTPUT -d 10.1.1.1 -j DROP")
-    shell("iptables -w -A INPUT -s 198.18.0.0/24 -j ACCEPT")  # accepts packets from every host
+    shell("iptables -w -A INPUT -s 198.18.0.0/24 -j ACCEPT")  # the partition must override this
     before = rules(cluster, "h2")
     try:
         partition(cluster, isolate="h2", unmeasured=True)
@@ -189,12 +189,12 @@ def test_heal_reports_a_link_that_another_firewall_rule_blocks(cluster):
 
 def test_a_partition_expires_if_fab_is_killed_while_applying_it(cluster):
     kill_controller(cluster, "partition --isolate h2 --for 1", when=lambda: records(cluster))
-    # `timers` includes agents on the other hosts that have not recorded the fault yet.
+    # Wait for `timers` as well, because some agents may not have recorded the fault yet.
     poll(lambda: not timers(cluster.name) and not records(cluster))
     assert_open_links(cluster, ALL_LINKS)
 
 
-def test_a_with_block_heals_its_partition_after_an_exception(cluster):
+def test_a_context_manager_heals_its_partition_after_an_exception(cluster):
     def fail_during_partition():
         with faultline.Cluster(cluster.path).partition(isolate="h3", for_="10m") as fault:
             assert not fault["reachability"]["h1"]["h3"]
@@ -205,7 +205,7 @@ def test_a_with_block_heals_its_partition_after_an_exception(cluster):
     assert records(cluster) == []
 
 
-def test_the_outer_partition_stays_active_after_a_nested_with_block_ends(cluster):
+def test_the_outer_partition_stays_active_after_a_nested_context_manager_exits(cluster):
     api = faultline.Cluster(cluster.path)
     with api.partition(groups=[["h1"], ["h2", "h3"]], unmeasured=True, for_="10m"):
         with api.partition(one_way=[("h2", "h3")], unmeasured=True, for_="10m"):
@@ -213,13 +213,13 @@ def test_the_outer_partition_stays_active_after_a_nested_with_block_ends(cluster
         assert_open_links(cluster, {("h2", "h3"), ("h3", "h2")})
 
 
-def test_a_with_block_raises_if_its_partition_expires(cluster):
+def test_a_context_manager_raises_if_its_partition_expires(cluster):
     fault = faultline.Cluster(cluster.path).partition(isolate="h3", for_=0.5)
     with pytest.raises(faultline.Error, match=r"expired after 0\.5 s"), fault:
         poll(lambda: not records(cluster))
 
 
-def test_a_with_block_raises_if_its_firewall_rules_are_removed(cluster):
+def test_a_context_manager_raises_if_its_firewall_rules_are_removed(cluster):
     fault = faultline.Cluster(cluster.path).partition(one_way="h2:h1", unmeasured=True, for_="10m")
     with pytest.raises(faultline.Error, match="firewall rules were removed"), fault:
         cluster.connector("h1").run("iptables -w -F INPUT")

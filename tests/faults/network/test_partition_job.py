@@ -30,9 +30,10 @@ FILES, WORDS_PER_FILE, SPLIT_BYTES = 3, 100_000, 4096
 
 
 class Turnstile:
-    """Holds the workers of all hosts, and lets each of them count at most one batch per turn.
+    """A gate that lets each worker count at most one batch per call to `turn`.
 
-    One of two hold points is always held, so the job cannot finish early on a fast machine.
+    Workers are always blocked at one of two hold points, so the job cannot finish early on a fast
+    machine.
     """
 
     def __init__(self, cluster):
@@ -66,7 +67,7 @@ def submit_job(cluster, folder, job):
 
 
 def test_a_job_keeps_counting_correctly_during_every_kind_of_partition(cluster, folder):
-    """Ignoring host names, there are 15 ways to drop packets between three hosts."""
+    """Apart from renaming the hosts, there are 15 ways to partition three hosts."""
     shapes = [{"one_way": cuts} for cuts in topology.classes(topology.pairs(HOSTS), HOSTS)]
     shapes.insert(0, {"links": "h1:h1,h1:h3"})
     replicas = [admin(cluster, host) for host in HOSTS]

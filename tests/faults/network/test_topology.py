@@ -1,4 +1,4 @@
-"""Which links each shape of partition cuts. These tests need no network."""
+"""The links that are cut by each shape of partition. These tests need no network."""
 
 from __future__ import annotations
 

@@ -18,7 +18,8 @@ from tests.netns import SECONDS, TestCluster, poll
 
 #: A port that no program uses. Each host has its own namespace, so tests cannot collide on it.
 PORT = 40404
-#: How long to listen for a packet that must not arrive. A short wait cannot cause a false failure.
+#: How long to listen for a packet that should not arrive. If the wait is too short, a test may
+#: miss a bug, but it cannot fail spuriously.
 SILENCE_SECONDS = 0.1
 
 

@@ -84,7 +84,7 @@ def test_verdicts_match_brute_force(is_unique: bool) -> None:
 
 
 def test_the_zone_and_search_algorithms_agree() -> None:
-    """Each history has unique values. One read copies a nearby read, which may make it invalid."""
+    """One read is given the value of a nearby read, which makes some histories invalid."""
     verdicts: Counter[bool] = Counter()
     for seed in range(80):
         rng = random.Random(seed)
@@ -103,7 +103,7 @@ def test_the_zone_and_search_algorithms_agree() -> None:
 @pytest.mark.parametrize(
     ("clients", "unanswered", "values"), [(50, 40, 0), (30, 10, 300), (10, 40, 5), (30, 0, 5)]
 )
-def test_the_witness_of_a_stale_read_is_small_even_in_a_long_history(
+def test_a_stale_read_has_a_small_witness_even_in_a_long_history(
     clients: int, unanswered: int, values: int
 ) -> None:
     operations = simulated.history(1000, clients, unanswered, values)
@@ -134,7 +134,7 @@ def test_only_a_write_can_return_a_register_to_its_initial_empty_value(start: ob
     assert judge(sequential(*calls, ("read", start))).verdict == "invalid"
 
 
-#: The start of the reason "these N operations are not linearizable".
+#: The first word of the message "these N operations are not linearizable".
 NO_ORDER = "these "
 
 
