@@ -52,7 +52,7 @@ def test_a_request_is_accepted_only_with_the_token_and_a_local_origin(
         ("", None),
     ],
 )
-def test_a_command_line_must_be_exactly_one_allowed_command(
+def test_a_command_line_is_accepted_only_if_it_is_a_single_allowed_command(
     typed: str, expected: list[str] | None
 ) -> None:
     if expected is None:

@@ -45,7 +45,7 @@ def test_the_status_is_exported_as_metrics() -> None:
 
 
 def test_the_metrics_follow_the_prometheus_conventions() -> None:
-    """These are the rules of `promtool check metrics`.
+    """The test applies the same rules as `promtool check metrics`.
 
     Each metric is unique, has help text and uses base units. Only counters end in `_total`.
     """
@@ -64,7 +64,7 @@ def test_the_metrics_follow_the_prometheus_conventions() -> None:
         assert len(set(labels)) == len(labels)
 
 
-def test_the_grafana_panels_only_query_metrics_that_exist() -> None:
+def test_every_metric_in_the_grafana_panels_is_exported() -> None:
     exported = set(
         re.findall(r"^# TYPE (\w+)", metrics.text(lambda: STATUS).decode(), re.MULTILINE)
     )

@@ -1,4 +1,4 @@
-"""A fake meter of background load, because tests cannot control how busy the machine is."""
+"""A fake meter for background load. It is needed because a test cannot control the real load."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ def test_a_single_run_has_no_confidence_interval() -> None:
     assert re.match('Yes: "slow" .*1.50 times as long[^(]*no confidence interval', text)
 
 
-def test_the_answer_is_withheld_after_an_inconclusive_run_unless_a_count_was_wrong() -> None:
+def test_an_inconclusive_run_prevents_an_answer_unless_another_run_had_wrong_counts() -> None:
     found = result(none=[1.0], two=[2.0])
     found.wrong.append("two: unknown: the work ended before this fault")
     assert conclusion(found) == "No answer."
@@ -60,14 +60,14 @@ def test_the_answer_is_withheld_after_an_inconclusive_run_unless_a_count_was_wro
     assert conclusion(found).startswith("No: ")
 
 
-def test_a_confidence_interval_takes_its_level_from_the_sign_test() -> None:
+def test_the_confidence_level_is_computed_with_the_sign_test() -> None:
     """With enough runs, the interval excludes the smallest and largest measurements."""
     levels = [round(interval(range(number)).level, 2) for number in range(1, 7)]
     assert levels == [0, 0.5, 0.75, 0.88, 0.94, 0.97]
     assert interval([9, 1, 2, 3, 4, 5, 6, 7, 8])[:2] == (2, 8)
 
 
-#: A custom experiment whose fault comes too late until the workload is four times as large.
+#: A custom experiment. Its fault is injected too late unless the workload is scaled up four times.
 CUSTOM_EXPERIMENT = """
 from faultline.experiments.model import Arms, LabCluster, experiment
 

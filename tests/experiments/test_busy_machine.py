@@ -21,7 +21,7 @@ from faultline.experiments.theory import about, explanation
 from tests.experiments.scripted_meter import ScriptedMeter
 from tests.netns import CHECKOUT
 
-#: The CPU time that each call to burn() uses, in seconds.
+#: The CPU time used by each call to burn(), in seconds.
 BURN = 0.2
 DEFINE_BURN = f"""
 import os, sys, time
@@ -30,7 +30,7 @@ def burn():
     while time.process_time() - began < {BURN}: pass
 """
 #: A script that runs the meter while a daemon and a short-lived child use CPU time. After reading a
-#: line from stdin, it prints the CPU seconds attributed to other programs, and the remainder.
+#: line from stdin, it prints the CPU seconds used by other programs, then all other CPU seconds.
 MEASURE = f"""{DEFINE_BURN}
 import psutil, signal
 from faultline.experiments import background_load
@@ -60,8 +60,8 @@ print(meter.share * seconds, (1 - meter.share) * seconds)
 
 
 @pytest.mark.parametrize("cores", [1, 4096], ids=["one core", "all cores"])
-def test_the_meter_counts_other_programs_but_not_the_experiments_processes(cores: int) -> None:
-    """The assertions are loose enough to hold whatever else the machine is doing."""
+def test_background_load_includes_only_processes_outside_the_experiment(cores: int) -> None:
+    """The bounds are loose, so that the test passes even on a busy machine."""
     command = [sys.executable, "-c", MEASURE, str(cores)]
     first_core = min(os.sched_getaffinity(0))
     other_program = f"{DEFINE_BURN}os.sched_setaffinity(0, [{first_core}]); burn(); burn()"
@@ -75,7 +75,7 @@ def test_the_meter_counts_other_programs_but_not_the_experiments_processes(cores
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make experiments check only once for a quiet machine, instead of waiting for one."""
+    """Stop experiments from waiting for a quiet machine. They check the load only once."""
     monkeypatch.setattr(running, "QUIET_SECONDS", 0)
     monkeypatch.setattr(running, "PATIENCE_SECONDS", -1)
 
@@ -137,7 +137,7 @@ def test_the_answer_is_withheld_until_a_later_command_repeats_the_disturbed_run(
     assert explanation(result).startswith("Why: It has twice the work.")
 
 
-def test_counts_are_checked_even_on_a_busy_machine(tmp_path: Path) -> None:
+def test_word_counts_are_verified_even_on_a_busy_machine(tmp_path: Path) -> None:
     text = answer(measured(tmp_path, 0.5, 0.5, yes="right"))
     assert re.match("Yes: .*correct in both runs", text)
     assert re.search("not comparable.*busy.* 2 of 2 runs", text)
@@ -147,7 +147,7 @@ def test_counts_are_checked_even_on_a_busy_machine(tmp_path: Path) -> None:
     assert "invalid: a word differs" in answer(result)
 
 
-def test_an_experiment_started_by_an_older_version_can_be_resumed(tmp_path: Path) -> None:
+def test_an_experiment_can_be_resumed_from_a_result_in_an_older_format(tmp_path: Path) -> None:
     stored = {
         "name": "mine", "lab": "Lab", "question": "Does it?", "unit": "seconds", "quick": True,
         "seed": 1, "runs": 1, "machine": "a machine", "yes": "higher", "answer": "1 runs so far.",
@@ -160,7 +160,7 @@ def test_an_experiment_started_by_an_older_version_can_be_resumed(tmp_path: Path
     assert [row[-1] for row in report.table(result)] == ["background CPU load", "?", "0%"]
 
 
-def test_the_report_says_if_the_load_was_only_estimated(tmp_path: Path) -> None:
+def test_the_report_notes_when_the_background_load_is_an_estimate(tmp_path: Path) -> None:
     result = measured(tmp_path, 0, 0)
     assert "estimated" not in report.method(result)
     result.estimated = True

@@ -80,7 +80,7 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         def press(run: str) -> None:
             browser.find_element(By.CSS_SELECTOR, f'button[data-run="{run}"]').click()
 
-        # The token reaches the browser in a private file, so it is not on any command line.
+        # The token is passed to the browser in a private file, to keep it off the command line.
         assert page.startswith("file:///")
         assert Path(page.removeprefix("file://")).stat().st_mode & 0o777 == 0o600
         browser.get(page)
@@ -130,7 +130,7 @@ def check_metrics(address: str) -> None:
 
 
 def check_access_control(address: str) -> None:
-    """Check that the dashboard refuses requests without the token, and disallowed commands."""
+    """Check that the dashboard requires the token, and refuses commands that are not allowed."""
     bare = address.partition("?")[0]
     token = parse_qs(urlsplit(address).query)["token"][0]
     for path in ("", "events", "metrics", "page.js"):
@@ -172,8 +172,8 @@ def test_a_lab_records_a_failed_verification(cluster, lab):
     assert "no job 'missing'" in lab.wrong.pop()
 
 
-def test_a_chaos_run_is_recorded_so_that_it_can_be_checked_again(cluster, monkeypatch):
-    """The workers are held after a commit, so that every fault is injected during the job."""
+def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatch):
+    """The workers are paused after a commit, so that every fault is injected during the job."""
     history, may_inject, inject = History(), threading.Event(), Nemesis.take
 
     def inject_when_allowed(nemesis, step):
@@ -194,7 +194,9 @@ def test_a_chaos_run_is_recorded_so_that_it_can_be_checked_again(cluster, monkey
         with cluster.hold("h1", "after-commit"), cluster.hold("h2", "after-commit") as held:
             playing = background.submit(runner.play, scenario, print)
             held.wait()
-            poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))  # the checkers need reads
+            poll(
+                lambda: all(succeeded(host) >= 2 for host in HOSTS)
+            )  # give the checkers some reads
             may_inject.set()
             poll(lambda: succeeded("nemesis") == len(faults))
         played = playing.result()

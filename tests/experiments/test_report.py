@@ -36,13 +36,13 @@ def test_unverified_counts_are_not_shown_as_correct() -> None:
     assert "correct" not in str(report.table(replace(CRASHES, compared=False, wrong=[])))
 
 
-def test_rewording_a_question_keeps_its_stored_result() -> None:
+def test_a_stored_result_is_reused_if_its_question_was_only_reworded() -> None:
     crashes = all_experiments()["crashes"]
     assert answers(CRASHES, crashes)
     assert not answers(replace(CRASHES, question="How long does a crash take?"), crashes)
 
 
-def test_display_names_do_not_change_json_keys() -> None:
+def test_an_arm_keeps_its_json_key_if_the_report_displays_another_label() -> None:
     result = replace(CRASHES, name="partitions", figures={"0 cuts": [1], "1 cut": [2]}, wrong=[])
     assert [row[0] for row in report.table(result)[1:]] == ["0 partitions", "1 partition"]
     assert list(as_dict(result)["figures"]) == ["0 cuts", "1 cut"]

@@ -52,7 +52,7 @@ def test_the_explanation_says_whether_the_measurements_agree_with_the_theory(
     assert f'"slow" should take {prediction}.' in explanation(found)
 
 
-def test_a_run_with_wrong_counts_cannot_confirm_a_theory() -> None:
+def test_a_theory_is_not_confirmed_if_a_run_had_wrong_counts() -> None:
     found = result(about(2), 20)
     found.wrong.append("slow: invalid: 3 words differ")
     assert agrees(found) is None

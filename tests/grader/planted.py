@@ -19,8 +19,8 @@ class Planted:
 
     - ``fault``: the fault to grade it under.
     - ``result``, ``cause``: the expected verdict, and a regular expression for its explanation.
-    - ``words``: the expected verdict on its counts without faults.
-    - ``edits``, ``deleted``: how it differs from the reference.
+    - ``words``: the expected verdict of the "words" test, which checks a run without faults.
+    - ``edits``, ``deleted``: the edits to the reference solution, and the files to delete from it.
     - ``pandas``: whether it uses pandas. Most variants do not, because it is slow to import.
     - ``sandbox_edits``: edits that shorten the sandbox's timeouts, so that the test runs faster.
     """
@@ -57,7 +57,7 @@ def seconds_per_file(seconds: float) -> Edit:
     return ("worker.py", "if self.slow:", f"time.sleep({seconds})\n            if self.slow:")
 
 
-# Lines of the reference solution that several variants replace.
+# These lines of the reference solution are replaced in several variants.
 ACKNOWLEDGE = "  redis.call('XACK', stream, group, entry)\n"
 ADD_ONCE = "if redis.call('SADD', done, entry) == 1 then"
 COMMIT = 'self._call(self.rds.fcall, "commit", 3, IN, COUNT, DONE, Worker.GROUP, entry, *pairs)'
@@ -102,8 +102,8 @@ NOT_ATOMIC = (
     f"        {SECOND_STEP}",
 )
 NOT_ATOMIC_CAUSE = "sent ZINCRBY outside|more than once|did not count"
-#: The files to delete to imitate a submission for the older version of the course. The grader
-#: recognizes such a submission by its missing config.json.
+#: The files that a submission lacks if it was written for the older version of the course. The
+#: grader recognizes such a submission by its missing config.json.
 OLDER_LAYOUT = ("config.json", "client.py", "checkpoint.py")
 
 #: A sandbox edit that reports a livelock after one second instead of ten.
@@ -251,8 +251,8 @@ UNDER_WORKER_FAULTS = {
             ),
         ),
     ),
-    # These workers never crash on their own, and follow each commit with a read that returns
-    # nothing. The bug only shows if the grader kills a worker that really holds an entry.
+    # These workers never crash on their own, and they make an empty read after each commit. The
+    # bug only appears if the grader kills a worker while it holds a stream entry.
     "no-takeover-with-empty-reads": Planted(
         "crash",
         "wrong",

@@ -62,7 +62,7 @@ def test_ctrl_c_kills_a_run_that_is_being_submitted_to_the_thread_pool(
 
 
 def test_ctrl_c_kills_a_run_even_if_the_signal_does_not_wake_the_main_thread(assert_run_is_killed):
-    """A signal that arrives just before a wait is simulated by sending it to another thread."""
+    """The test sends SIGINT to another thread, to simulate its arrival just before a wait."""
 
     def main_thread_is_waiting():
         stack = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident])

@@ -110,8 +110,8 @@ def test_a_submission_cannot_escape_the_sandbox_or_exceed_its_limits(folder: Pat
     )
     prepare()  # download the packages now, because the grader will have no network
     command = ["unshare", "--net", "sh", "-c", NETWORK, "sh", sys.executable, "-c", GRADER]
-    # The submission's user has permission to kill this process, so only the sandbox protects it.
-    # Its real user ID is different, so that it does not count as one of the submission's processes.
+    # The submission's user is allowed to kill the `sleep` process, so only the sandbox protects it.
+    # That process has another real user ID, so that it is not counted as part of the submission.
     users = (f"--ruid={USER + 2}", f"--euid={USER}")
     with subprocess.Popen(["setpriv", *users, "sleep", "600"]) as outside:
         try:

@@ -139,7 +139,7 @@ def has_exited(process: psutil.Process) -> bool:
 
 
 def test_the_grader_resets_ignored_signals_without_forking(environment, ten_files, tmp_path):
-    """Forking would stop OpenBLAS's threads, and hang any run that is being diagnosed."""
+    """A fork would stop OpenBLAS's threads, which can hang a NumPy call in another thread."""
     client = "import signal; raise ValueError(signal.getsignal(signal.SIGHUP).name)"
     (tmp_path / "client.py").write_text(client)
     forks = []
@@ -154,7 +154,7 @@ def test_the_grader_resets_ignored_signals_without_forking(environment, ten_file
 
 
 def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
-    """The names look like Rich markup and a spreadsheet formula, so both need escaping."""
+    """One name looks like Rich markup and the other like a formula, so both must be escaped."""
     folder = tmp_path / "submissions"
     for name in ("[b]ada", "=zoe"):
         (folder / name).mkdir(parents=True)
@@ -185,7 +185,7 @@ def test_invalid_arguments_are_reported_as_usage_errors(tmp_path, options, messa
     assert message in json.loads(done.stdout)["error"]["message"]
 
 
-def test_a_custom_python_is_used_with_its_own_packages():
+def test_a_custom_python_interpreter_uses_its_installed_packages():
     assert f"redis-py {redis.__version__} and " in prepare(sys.executable).versions
 
 
@@ -218,7 +218,7 @@ def test_a_data_glob_works_if_the_folder_name_contains_brackets(tmp_path, monkey
 
 
 @pytest.mark.parametrize("script", [["serial.py"], ["parallel.py", "2"]], ids=lambda s: s[0])
-def test_the_lab_scripts_search_subfolders_and_sort_by_count(tmp_path, script):
+def test_each_lab_script_counts_the_words_in_nested_folders(tmp_path, script):
     (tmp_path / "b/c").mkdir(parents=True)
     (tmp_path / "a.txt").write_text("one two two\nthree")
     (tmp_path / "b/c/d.txt").write_text("three three four")

@@ -50,7 +50,7 @@ def run(
     return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 
-def test_stored_runs_are_reused_until_a_submission_changes(tmp_path: Path) -> None:
+def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path) -> None:
     ada = Submission("ada", digest="1")
     store = Store(tmp_path, SETTINGS)
     for submission in (ada, Submission("ben", digest="1")):
@@ -64,7 +64,7 @@ def test_stored_runs_are_reused_until_a_submission_changes(tmp_path: Path) -> No
     # A killed command leaves a partial line behind.
     with (tmp_path / RUNS).open("a") as file:
         file.write('{"settings": "')
-    # Ada needs no more runs, because her first crash run failed. Ben needs both crash runs.
+    # Ada needs no more runs, because she failed her first "crash" run. Ben still needs two.
     store = Store(tmp_path, SETTINGS)
     assert store.record(ada).complete
     assert list(store.record(Submission("ben", digest="1")).missing("crash")) == [1, 2]
@@ -76,14 +76,16 @@ def test_stored_runs_are_reused_until_a_submission_changes(tmp_path: Path) -> No
 
 
 def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path) -> None:
-    """The released grader installed other packages than this one, so its runs are stale."""
+    """The runs are stale, because the grader's Python packages have changed since that release."""
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
     assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
     assert not store.record(Submission("ada", digest="1")).runs
 
 
-def test_a_caveat_lists_the_submissions_graded_by_another_version(tmp_path: Path) -> None:
+def test_a_caveat_names_the_submissions_that_another_faultline_version_graded(
+    tmp_path: Path,
+) -> None:
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
     store.record(Submission("ben"))
@@ -92,14 +94,16 @@ def test_a_caveat_lists_the_submissions_graded_by_another_version(tmp_path: Path
     assert "another version of faultline for ada." in caveat
 
 
-def test_the_feedback_says_that_top_was_not_checked_if_keep_client_is_set(tmp_path: Path) -> None:
+def test_the_feedback_notes_that_the_keep_client_option_skips_the_top_method(
+    tmp_path: Path,
+) -> None:
     record = Store(tmp_path, replace(SETTINGS, keep_client=True)).record(Submission("ada"))
     assert "top() was not checked" in feedback(record, {})
     assert "does not check MyRedis.top()" in caveats([record], tmp_path)[0]
 
 
 def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path) -> None:
-    """An inconclusive run is repeated even if the timeout stays the same."""
+    """A run with an unknown verdict is repeated even if the timeout has not changed."""
     given: dict[str, tuple[Result, float]] = {
         "right": ("correct", 9),
         "wrong": ("wrong", 9),
@@ -118,7 +122,9 @@ def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path)
         assert [name for name, numbers in missing.items() if numbers] == repeated
 
 
-def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Path) -> None:
+def test_the_points_for_a_fault_are_awarded_only_if_all_its_runs_are_correct(
+    tmp_path: Path,
+) -> None:
     """If a run is inconclusive, the points for its fault are shown as a question mark."""
     (tmp_path / "points.toml").write_text("none = 5\ncrash = 2.5\n")
     points = read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
@@ -141,7 +147,7 @@ def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Pa
         "submission", "result", "none", "crash", "none points", "crash points", "points", "cause",
         "feedback", "words",
     ]  # fmt: skip
-    # The file names must be valid on Windows, and must differ in more than case.
+    # The feedback file names must be valid on Windows, and unique even if case is ignored.
     files = {name: row["feedback"].removeprefix("feedback/") for name, row in rows.items()}
     assert files == {"Ada?": "Ada_.md", "ada": "ada.md", "ada:": "ada_-2.md", "nul": "_nul.md"}
     text = (tmp_path / rows["Ada?"]["feedback"]).read_text()
@@ -150,7 +156,7 @@ def test_points_are_awarded_only_if_every_run_of_a_fault_is_correct(tmp_path: Pa
     assert "    KeyError: ```" in text
 
 
-def test_a_failed_words_test_is_explained_even_if_every_fault_test_passed(tmp_path: Path) -> None:
+def test_a_tokenizer_error_is_explained_even_if_every_fault_test_passed(tmp_path: Path) -> None:
     store = Store(tmp_path, replace(SETTINGS, faults=("crash",), runs=1))
     record = store.record(Submission("ada"))
     words = RunVerdict("wrong", 0, {}, "It splits on any whitespace.")
@@ -159,7 +165,7 @@ def test_a_failed_words_test_is_explained_even_if_every_fault_test_passed(tmp_pa
     assert "## words: wrong\n\nReason: It splits on any whitespace." in feedback(record, {})
 
 
-def test_feedback_lists_the_injected_faults(tmp_path: Path) -> None:
+def test_the_feedback_includes_the_injected_faults(tmp_path: Path) -> None:
     store = Store(tmp_path, SETTINGS)
     record = store.record(Submission("ada"))
     outcome = Outcome("", 1, broken=["0.5 s: worker 12 killed"])

@@ -90,7 +90,9 @@ def test_an_archive_can_hold_one_submission_or_a_whole_class(tmp_path: Path) -> 
         assert set(found(tmp_path / name, tmp_path / "scratch")) == names
 
 
-def test_a_folder_of_python_files_is_one_submission_even_without_worker_py(tmp_path: Path) -> None:
+def test_a_folder_of_python_files_is_one_submission_even_if_worker_py_is_missing(
+    tmp_path: Path,
+) -> None:
     files = {"client.py": "pass", "mrds.py": "pass"}
     write(tmp_path / "ada", files)
     pack(tmp_path / "ada.zip", files)

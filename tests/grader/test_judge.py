@@ -32,7 +32,7 @@ def test_a_run_with_exact_counts_is_judged_correct() -> None:
     assert verdict(RIGHT) == RunVerdict("correct", 0, {}, "")
 
 
-def test_the_explanation_names_files_that_were_skipped_or_counted_twice() -> None:
+def test_the_explanation_says_which_files_were_skipped_or_counted_twice() -> None:
     assert cause(TWICE_B).endswith("counted b more than once.")
     both = cause({"x": 5 - 3 + 1, "y": 5, "z": 4})
     assert "counted b more than once" in both
@@ -58,7 +58,7 @@ def test_a_commit_is_reported_as_non_atomic_only_if_the_grader_saw_a_separate_wr
         ({"x": 8}, {"x": 8}, {"x": 8}, ("wrong", "wrong")),
     ],
 )
-def test_the_fault_test_and_the_words_test_get_separate_verdicts(
+def test_fault_tolerance_and_word_counts_get_separate_verdicts(
     first: dict[str, int],
     doubled: dict[str, int] | None,
     under_fault: dict[str, int],
@@ -121,7 +121,7 @@ def test_a_timeout_gives_an_unknown_verdict_only_if_more_time_could_help() -> No
     assert "No worker called XAUTOCLAIM" in cause({"x": 4}, **late)
 
 
-def test_printed_counts_alone_can_fail_a_run_but_not_pass_it() -> None:
+def test_a_run_is_never_judged_correct_from_its_printed_counts_alone() -> None:
     printed = verdict({"y": 6, "x": 5}, complete=False)
     assert (printed.result, "only the 2 words" in printed.cause) == ("unknown", True)
     assert cause({"x": 5, "z": 2}, complete=False)
@@ -137,7 +137,7 @@ def test_the_verdict_is_unknown_if_the_fault_was_never_injected() -> None:
     ("fault", "extra", "result"),
     [("crash", 0, "unknown"), ("crash", 1, "wrong"), ("none", 0, "wrong")],
 )
-def test_the_verdict_is_unknown_if_the_server_may_have_caused_the_timeout(
+def test_the_verdict_is_unknown_if_the_redis_server_may_have_caused_a_timeout(
     fault: str, extra: int, result: str
 ) -> None:
     fault_free = Outcome("", 1.0, counts=RIGHT, complete=True)
@@ -147,7 +147,7 @@ def test_the_verdict_is_unknown_if_the_server_may_have_caused_the_timeout(
     assert (run.result, "Valkey 9" in run.cause) == (result, result == "unknown")
 
 
-def test_a_broken_top_method_fails_only_the_words_test() -> None:
+def test_a_bug_in_the_top_method_affects_only_the_verdict_on_word_counts() -> None:
     outcome = Outcome("", 1.0, counts=RIGHT, complete=True, top_error="top() returned a str.")
     run, words = BaselineChecker().judge(FILES, "crash", outcome, lambda doubled: outcome)
     assert (run.result, words.result, words.cause) == ("correct", "wrong", outcome.top_error)
@@ -165,7 +165,9 @@ def test_the_explanation_says_how_text_should_be_split_into_words(
 @pytest.mark.parametrize(
     ("duty", "found"), [("takeovers", {"pending": 1}), ("checkpoints", {"unmet": [NO_CHECKPOINT]})]
 )
-def test_keep_client_is_suggested_only_if_it_may_help(duty: str, found: dict[str, Any]) -> None:
+def test_the_keep_client_option_is_suggested_only_if_it_may_help(
+    duty: str, found: dict[str, Any]
+) -> None:
     assert "--keep-client" in cause({"x": 4}, client_duties=["setup", duty], **found)
     assert "--keep-client" not in cause({"x": 4}, client_duties=["setup"], **found)
 
@@ -184,7 +186,7 @@ def test_keep_client_is_suggested_only_if_it_may_help(duty: str, found: dict[str
         (lambda text: text.split(" ")[1:], ""),
     ],
 )
-def test_the_grader_describes_how_a_submissions_tokenizer_differs(
+def test_the_grader_describes_how_a_tokenizer_differs_from_the_expected_one(
     split: Callable[[str], list[str]], description: str
 ) -> None:
     texts = ("One, two\nthree  four ", "nan", "Don't stop.")

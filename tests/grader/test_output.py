@@ -10,7 +10,7 @@ FRAME = '  File "/home/student/worker.py", line 7, in run\n    count(path)\n'
 LIBRARY = '  File "/usr/lib/python3/redis.py", line 9, in call\n    send()\n'
 
 
-def test_interleaved_tracebacks_from_two_processes_are_merged() -> None:
+def test_one_traceback_is_recovered_from_the_interleaved_output_of_two_processes() -> None:
     text = (
         f"{HEADER}\nProcess Process-2:\n{HEADER}\n{FRAME}{FRAME}{LIBRARY}KeyError: 1\nKeyError: 1\n"
     )

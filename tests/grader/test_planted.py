@@ -30,7 +30,8 @@ from tests.grader.planted import (
 )
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
-#: A marker for tests that mostly wait for Redis. They run in parallel with the rest of the file.
+#: A marker that runs a test in parallel with the rest of this file. It is for the tests that spend
+#: most of their time waiting for Redis.
 redis_group = pytest.mark.xdist_group("grader-redis-faults")
 
 
@@ -90,12 +91,12 @@ def test_each_variant_gets_its_expected_verdict_when_redis_is_killed(assert_verd
 
 
 @redis_group
-def test_the_grader_tests_a_rollback_after_each_step_of_a_commit(assert_verdict):
+def test_the_grader_rolls_redis_back_after_each_step_of_a_commit(assert_verdict):
     run = assert_verdict(TWO_STEP_COMMIT)
     assert [note.split()[-1] for note in run.outcome.broken] == ["FCALL", "EVAL"]
 
 
-def test_a_non_atomic_commit_fails_under_crashes_but_passes_the_words_test(assert_verdict):
+def test_a_non_atomic_commit_is_judged_wrong_when_workers_crash(assert_verdict):
     planted = Planted("crash", "wrong", NOT_ATOMIC_CAUSE, edits=(PACED, NOT_ATOMIC))
     assert_verdict(planted, measure_baseline=True)
 
@@ -112,7 +113,7 @@ def test_the_verdict_is_unknown_if_a_correct_solution_is_too_slow(assert_verdict
         "^The run timed out after 2 s.* --timeout",
         words="unknown",
         edits=(seconds_per_file(1),),
-        # Count any progress as recent, so that a busy machine cannot make the run look stuck.
+        # Treat any progress as recent, so that a busy machine cannot make the run look stuck.
         sandbox_edits=(("activity.py", "max(RECENT * seconds, RECENT_SECONDS)", "600"),),
     )
     assert_verdict(planted, data=all_files, timeout=2)

@@ -78,7 +78,7 @@ def test_an_unconventional_submission_is_judged_by_its_counts(run, submission):
 
 
 def test_malformed_counts_and_a_broken_library_are_reported(run, submission):
-    """The client needs shared memory and cpulimit, so this checks that the sandbox has both."""
+    """The test also checks that the sandbox provides shared memory and cpulimit."""
     client = """
 import multiprocessing, os, time
 from multiprocessing.shared_memory import SharedMemory
@@ -108,19 +108,19 @@ redis.set("files", "not a stream")
     assert outcome.library_error.startswith("mylib.lua: Error compiling function: line 2: ")
 
 
-def test_the_error_for_a_missing_starter_file_names_the_line_that_imports_it(run, submission):
+def test_the_error_points_to_the_import_if_a_starter_file_is_missing(run, submission):
     copy_with_edits(REFERENCE, submission, NO_PANDAS)
     (submission / "base.py").unlink()
     assert "Line 10 of worker.py imports base.py, which is missing" in run().ended
 
 
-def test_the_outcome_names_a_file_that_cannot_be_copied(run, submission):
+def test_a_file_is_reported_by_name_if_it_cannot_be_copied_into_the_sandbox(run, submission):
     submission.mkdir()
     os.mkfifo(submission / "pipe")
     assert "Cannot copy pipe " in run().ended
 
 
-def test_redis_counts_towards_the_memory_limit(run, submission):
+def test_the_memory_limit_includes_the_memory_used_by_redis(run, submission):
     submission.mkdir()
     (submission / "client.py").write_text("""
 import signal

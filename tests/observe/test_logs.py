@@ -7,8 +7,8 @@ import sys
 
 from tests.netns import CHECKOUT, SECONDS
 
-#: A script that follows a log which goes idle after one line. It sends SIGINT to a second thread,
-#: so the blocking read is not interrupted. This simulates a signal just before the read.
+#: A script that follows a one-line log. It sends SIGINT to a second thread, so the blocking read is
+#: not interrupted. This simulates a signal that arrives just before the read.
 SCRIPT = """
 import os, signal, threading
 from contextlib import nullcontext
@@ -34,7 +34,7 @@ with mock.patch.multiple(logs, connect=lambda *_: nullcontext(), _lines=lines):
 """
 
 
-def test_ctrl_c_stops_the_command_even_if_it_arrives_just_before_a_blocking_read() -> None:
+def test_ctrl_c_stops_fab_logs_even_if_the_signal_arrives_just_before_a_blocking_read() -> None:
     done = subprocess.run(
         [sys.executable, "-c", SCRIPT],
         cwd=CHECKOUT,

@@ -14,9 +14,9 @@ from tests.machine import hdrh
 
 Row = dict[str, Any]
 START, SECONDS, HOSTS = 1766085600.0, 120, ("h1", "h2", "h3")
-#: The files per second for each host, and the number in flight at which backpressure starts.
+#: Each host's rate in files per second, and the number of files in flight that starts backpressure.
 RATE, BOUND = 42.0, 150
-#: When the slow worker and the partition start and end, in seconds.
+#: The start and end times of the slow-worker fault and of the partition, in seconds.
 SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
 #: The timing of the kills on h2, in seconds: when a worker is killed, when Redis is killed, how
 #: long Redis stays down, and when Redis has recovered its lost splits.

@@ -42,7 +42,7 @@ def test_redis_outages_and_restarts_are_reported() -> None:
 
 
 def test_takeovers_are_reported_when_their_counter_increases() -> None:
-    """The counter decreases if Redis rolls back to a checkpoint, which is not an event."""
+    """The counter decreases if Redis rolls back to a checkpoint. A decrease is not reported."""
     taken = [{"stats": {"takeovers": count}} for count in (0, 2, 2, 1, 2)]
     assert events_of(*taken) == [
         ("takeover", 1, None, "2 splits taken over"),
@@ -80,7 +80,7 @@ def test_the_final_convergence_is_reported_even_if_the_digests_briefly_matched_e
     assert [one["at"] for one in events.of_digests(rows)] == [8, 8]
 
 
-def test_a_gap_between_rows_is_reported_as_driver_downtime() -> None:
+def test_a_gap_between_recorded_rows_is_reported_as_driver_downtime() -> None:
     """The time before the first row does not count as a gap."""
     rows = rows_since([{"at": 21.0}, {"at": 22.5}, {"at": 28.0}], 0.0)
     found = [(one["kind"], one["at"], one["until"]) for one in events.of_rows("h1", rows)]

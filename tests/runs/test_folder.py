@@ -30,7 +30,7 @@ def write(runs: RunFolders, name: str, start: float) -> Path:
     return path
 
 
-def test_an_incomplete_run_lists_what_is_missing(runs: RunFolders) -> None:
+def test_a_run_reports_why_its_recording_is_incomplete(runs: RunFolders) -> None:
     facts = {"start": 1, "versions": {"faultline": "0.1"}}
     runs.write("part", {RUN: json.dumps(facts | {"ended": False})})
     runs.write("whole", {RUN: json.dumps(facts | {"ended": True})})
@@ -62,7 +62,7 @@ def test_runs_can_be_written_found_and_removed(runs: RunFolders) -> None:
 
 
 def test_pruning_removes_only_the_oldest_runs(runs: RunFolders) -> None:
-    """Pruning keeps the run that was just written, unrelated folders and symlinks."""
+    """Pruning keeps unrelated folders, symlinks and the run that was just written."""
     for start in range(5):
         write(runs, f"run-{start}", start)
     for name, text in (("thesis", None), ("tracker", '{"epochs": 9}'), ("broken", "{")):
@@ -83,7 +83,7 @@ def test_pruning_keeps_invalid_runs_and_the_runs_of_an_active_command(runs: RunF
     for start, name in enumerate(("invalid", "old", "before")):
         write(runs, name, start)
     runs.write("invalid", {VERDICT: '{"verdict": "invalid"}'})
-    # All runs of one command are kept, even if they exceed the limit, until the next command.
+    # A command keeps all its runs, even if they exceed the limit. The next command prunes them.
     with runs.holding(keep=2):
         for start in (3, 4, 5):
             RunFolders(runs.path).prune(write(runs, str(start), start), keep=2)
@@ -104,7 +104,7 @@ def add_histories(path: Path, keep: int, offset: float) -> None:
 def test_several_processes_can_add_runs_to_one_directory_at_once(
     runs: RunFolders, keep: int
 ) -> None:
-    # The four processes' runs have the same name and start in the same seconds.
+    # To provoke collisions, all four processes use one run name and almost equal start times.
     with ProcessPoolExecutor(4) as pool:
         for added in [pool.submit(add_histories, runs.path, keep, n / 4) for n in range(4)]:
             added.result()
@@ -124,7 +124,7 @@ def public() -> Iterator[Path]:
 
 @needs_root
 def test_root_writes_runs_as_the_owner_of_the_directory(public: Path) -> None:
-    """The owner therefore cannot use a symlink to make root write somewhere else."""
+    """The directory's owner must not be able to redirect root's writes with a symlink."""
     home, own = public / "home", public / "root"
     home.mkdir()
     own.mkdir(mode=0o755)

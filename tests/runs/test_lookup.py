@@ -1,4 +1,4 @@
-"""Commands accept the path of a run, whatever the current directory contains."""
+"""Commands accept the path of a run, regardless of what is in the current directory."""
 
 from __future__ import annotations
 
@@ -36,9 +36,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return record(tmp_path / "there", 1)
 
 
-def test_the_check_command_accepts_the_path_of_a_run(
-    run: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_fab_check_accepts_the_path_of_a_run(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = faultline.Cluster()
     # A path takes precedence over the local run with the same name.
     for path in (run, f"../there/runs/{run.name}/", "../there/runs/latest"):

@@ -63,7 +63,7 @@ def test_a_history_can_be_valid_even_if_its_cluster_was_never_provisioned(invent
 def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
     inventory: Path, tmp_path: Path
 ) -> None:
-    """The run lists the hosts whose faults could not be read, and `check` gives the same result."""
+    """The result lists the unreachable hosts, and `fab check` later gives the same verdict."""
     history = faultline.History()
     with history.write("x", 1):
         pass
@@ -82,7 +82,7 @@ def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
 
 
 def test_operations_are_converted_to_timeline_events_and_rates() -> None:
-    """Only a long wait and the operations in the witness get their own events."""
+    """An operation becomes an event only if it waited a long time or is part of the witness."""
     operations = [
         Operation("client", "write", "x", 100 + n / 10, 100 + n / 10 + 0.01, OK, n)
         for n in range(30)
@@ -115,7 +115,7 @@ def test_the_verdict_is_unknown_if_the_faults_cannot_be_read_from_the_hosts(
     assert Path(cluster.timeline()["html"]).stat().st_size < 10e6
 
 
-def test_a_run_shows_which_client_lost_writes_and_when(inventory: Path) -> None:
+def test_the_timeline_shows_when_a_client_lost_acknowledged_writes(inventory: Path) -> None:
     """Two clients each add ten elements per second, and h1's elements are lost during a fault."""
     adds = [
         Operation(host, "add", "s", START + n / 10, START + n / 10 + 0.01, OK, f"{host}$_{n}$_")

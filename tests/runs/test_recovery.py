@@ -19,7 +19,7 @@ def table(*p99: float | None, oldest: dict[int, float] | None = None) -> list[di
     ]
 
 
-def test_recovery_includes_the_wait_for_a_killed_workers_files() -> None:
+def test_the_recovery_time_includes_the_wait_for_a_takeover_after_a_worker_is_killed() -> None:
     """The latency looks normal until the files are taken over, three seconds after the kill."""
     rows = table(10, 12, 10, 10, 10, 3000, 10, 10, 10, oldest={4: 0.8, 5: 1.8})
     killed = event("h2", "kill-worker", "worker-1 killed", 103.2)
@@ -44,15 +44,15 @@ def test_a_fault_is_not_blamed_for_a_much_later_latency_spike() -> None:
     assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 14 ms)"
 
 
-def test_an_immediate_recovery_is_reported_as_within_a_second() -> None:
-    """There is one row per second, so a more precise time would be misleading."""
+def test_an_immediate_recovery_is_reported_without_an_exact_time() -> None:
+    """Latency is recorded once per second, so the report only says "within a second"."""
     rows = table(10, 10, 500, 500, 10, 10, 10)
     (found,) = recoveries(rows, [event("h1", "slow-worker", "worker-0 limited", 2.0, 4.0)], 0.0)
     assert line(found).endswith("from 10 ms to 500 ms, recovered within a second")
 
 
 def test_recovery_is_measured_between_the_end_of_one_fault_and_the_start_of_the_next() -> None:
-    """Two hosts record the same partition. A straggler then lasts until the stream ends."""
+    """Two hosts record one partition. Later, a worker is slowed down until the stream ends."""
     rows = table(10, 10, 500, 10, 10, 10, 800, 20, 10, 10, 10, 90, 90)
     events = [
         event("h1", "partition", "no packets from h3", 2.0, 5.5),
@@ -78,7 +78,7 @@ def test_a_fault_is_listed_even_if_another_follows_within_the_same_second() -> N
     assert (killed["text"], killed["peak_ms"], killed["seconds"]) == ("h2 killed", 20, None)
 
 
-def test_repair_events_are_not_treated_as_faults() -> None:
+def test_repairs_are_not_treated_as_faults() -> None:
     repairs = [event("h1", kind, "copied", 4.5) for kind in ("repair", "read-repair", "adoption")]
     events = [event("h1", "partition", "cut", 2.0, 4.0), *repairs]
     (cut,) = recoveries(table(10, 10, 500, 500, 500, 10, 10, 10), events, 0.0)

@@ -36,12 +36,12 @@ def test_the_rate_is_interpolated_between_rows() -> None:
 
 
 @pytest.mark.parametrize(("length", "ends"), [(0.3, [0.3]), (1.4, [1.4]), (1.6, [1, 1.6])])
-def test_a_short_run_is_divided_into_rows_of_about_a_second(length, ends):
+def test_a_short_run_is_divided_into_intervals_of_about_one_second(length, ends):
     assert column("second", [row(length, 6)]) == pytest.approx(ends)
     assert column("out", [row(length, 6)]) == pytest.approx([6 / length] * len(ends))
 
 
-def test_a_revised_job_only_shows_the_work_since_the_revision() -> None:
+def test_the_rate_excludes_work_done_before_the_job_was_revised() -> None:
     rows = [row(1, 4), row(2, 10), row(5001, 13), row(5002, 14)]
     assert column("out", rows, start=6000.0) == [3, 1]
 
@@ -67,7 +67,7 @@ def test_a_change_in_the_number_of_workers_is_not_shown_before_it_happens() -> N
 
 
 def test_the_remaining_work_is_never_overestimated() -> None:
-    """An input is excluded if the next row shows it as counted, even if h2 loses it later."""
+    """An input is treated as done if the previous or the next row shows that it was counted."""
     one, two = [row(1, 2), row(2, 6), row(3, 10)], [row(1, 10), row(2, 5), row(3, 10)]
     rows = {name: rows_since(own, 1000.0) for name, own in (("h1", one), ("h2", two))}
     assert [left(rows, 1000 + at) for at in (-5, 0.5, 1.5, 2.5, 4)] == [8, 8, 4, 0, 0]

@@ -18,7 +18,10 @@ TIMEOUT_SCALE = "15"
 
 @pytest.fixture(scope="module", autouse=True)
 def _long_timeouts() -> Iterator[None]:
-    """Keep a busy machine from looking like a failed replica. Stepped clusters are unaffected."""
+    """Lengthen the timeouts, so that a busy machine does not look like a failed replica.
+
+    Stepped clusters keep the normal timeouts.
+    """
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("FAULTLINE_TIMEOUT_SCALE", TIMEOUT_SCALE)
         yield
@@ -26,7 +29,7 @@ def _long_timeouts() -> Iterator[None]:
 
 @pytest.fixture(scope="session", autouse=True)
 def _fork_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Share one fork server for `python -m wc` commands among all clusters."""
+    """Make all clusters share one fork server, which runs their `python -m wc` commands."""
     with closing(ForkServer(tmp_path_factory.mktemp("commands"))) as Cluster.fork_server:
         yield
 

@@ -35,7 +35,7 @@ def job(
     }
 
 
-def test_each_origin_shows_the_furthest_progress_on_any_replica() -> None:
+def test_the_progress_of_each_origin_is_taken_from_the_most_advanced_replica() -> None:
     """Each replica has only some of the other host's splits, and does not know their total."""
     one = job(h1=[5, 5, 0], h2=[None, 1, 0])
     two = job(h1=[None, 2, 0], h2=[4, 3, 0], published=False)
@@ -106,7 +106,7 @@ def test_a_cluster_without_jobs_has_no_latest_job() -> None:
         (False, {"words": 1, "distinct": 2}, "no"),
     ],
 )
-def test_the_published_column_shows_numbers_if_only_some_words_are_published(
+def test_the_status_table_shows_how_many_words_were_published_if_some_were_left_out(
     published: bool, extent: dict[str, int] | None, text: str
 ) -> None:
     assert tables.published({"published": published, "extent": extent}) == text

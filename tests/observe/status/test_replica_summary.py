@@ -62,7 +62,7 @@ def test_replicas_differ_if_they_have_the_same_splits_but_different_digests():
     assert "replicas differ" in text
 
 
-def test_a_missing_retraction_counts_as_a_missing_split():
+def test_a_missing_retraction_is_reported_as_a_missing_split():
     snapshots = [snapshot(10, retracted=2), snapshot(10), snapshot(1)]
     status = gathering.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
     assert status["job"]["missing"] == {"h1": 0, "h2": 2, "h3": 10}
@@ -81,7 +81,9 @@ def test_a_replica_is_not_shown_as_behind_just_because_it_was_read_first(monkeyp
     assert gathering.gather(cluster)["job"]["missing"] == {"h1": 0, "h2": 0, "h3": 15}
 
 
-def test_a_late_snapshot_does_not_show_as_missing_splits_on_the_dashboard(monkeypatch):
+def test_the_dashboard_does_not_show_a_replica_as_behind_just_because_its_snapshot_is_late(
+    monkeypatch,
+):
     monkeypatch.setattr(Collector, "_follow", lambda *_: None)
     monkeypatch.setattr(time, "monotonic", lambda: clock)
     clock = 100.0
@@ -94,7 +96,7 @@ def test_a_late_snapshot_does_not_show_as_missing_splits_on_the_dashboard(monkey
     collector.close()
 
 
-def test_counts_are_incomplete_if_their_replica_has_just_lost_splits():
+def test_word_counts_are_marked_incomplete_if_the_replica_has_just_lost_splits():
     words = {"job": "books", "host": "h1", "complete": False, "applied": 5, "total": 9, "words": []}
     counts = with_job_state(words, job_state("books", {"h1": answer()}))
     assert (counts["complete"], counts["state"]) == (False, "converging")

@@ -44,7 +44,7 @@ def test_a_fault_has_the_same_style_whichever_process_it_targets() -> None:
 
 
 def test_event_labels_do_not_overlap() -> None:
-    """A label that is wider than its event goes next to it, in a free lane of the same host."""
+    """If a label is wider than its event's bar, it is placed beside the bar in a free lane."""
     spans = [(0, 5), (2, 30), (15, 16), (95, 99), (97, 100), (40, 41)]
     lanes = chart.lanes(timeline(*(band(*s) for s in spans), band(0, 9, "h2")), 0.01)
     taken = []

@@ -26,7 +26,9 @@ from faultline.observe.timeline.reading import Timeline
         (0.01, 600_000),
     ],
 )
-def test_labels_do_not_overlap(low: float, high: float, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_latency_labels_in_the_image_do_not_overlap(
+    low: float, high: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Any range of latencies gets at least two labels, with space between them."""
     boxes = []
 

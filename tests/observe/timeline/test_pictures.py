@@ -1,4 +1,4 @@
-"""Drawing timelines as PNG images, and as pages that are checked in a real browser."""
+"""Drawing timelines as PNG images and HTML pages. The pages are checked in a real browser."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_the_image_is_a_png_1600_pixels_wide(stream: Timeline) -> None:
     assert int.from_bytes(drawn[16:20], "big") == 1600
 
 
-def test_the_page_draws_every_line_and_label_without_a_network(
+def test_the_page_draws_the_whole_timeline_without_network_access(
     stream: Timeline,
     browser: webdriver.Chrome,  # noqa: F811
     tmp_path: Path,
@@ -73,7 +73,7 @@ def test_latency_labels_on_the_page_do_not_overlap(
     browser: webdriver.Chrome,  # noqa: F811
     tmp_path: Path,
 ) -> None:
-    """By default, plotly labels every digit of an axis that spans about one power of ten."""
+    """If a log axis spans about one power of ten, Plotly's default is to label every minor tick."""
     page = tmp_path / "timeline.html"
     timeline = Timeline("run", "seconds", 2, ["h1"], {"second": [1, 2], "p99_ms": [11, 95]}, [])
     page.write_text(html.draw(timeline))

@@ -1,4 +1,4 @@
-"""A cluster with real Redis servers, whose other processes run one step at a time."""
+"""A cluster in which Redis runs normally, but all other processes run one step at a time."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ TICK = 0.1
 
 
 class Worker(Process):
-    """A worker. Every step except `drain` leaves it paused, until you call `resume`."""
+    """A stepped worker. After `claim`, `count` or `commit`, it stays paused until it is resumed."""
 
     def claim(self) -> None:
         """Claim a batch of splits, and pause before counting it."""
@@ -222,7 +222,7 @@ class SteppedCluster(Cluster):
     def wait_until(
         self, check: Callable[[], Any], what: str, seconds: float = PATIENCE, tick: float = TICK
     ) -> Any:
-        """Run every process that is not paused until ``check`` returns a true value."""
+        """Run all unpaused processes until ``check`` returns a true value."""
         deadline = self.clock.monotonic() + seconds
         while not (result := check()):
             assert self.clock.monotonic() < deadline, f"Timed out waiting until {what}"
@@ -237,7 +237,7 @@ class SteppedCluster(Cluster):
 
     @contextmanager
     def hold(self, host: str, point: str) -> Iterator[Hold]:
-        """Make every thread on ``host`` that reaches a hold point wait until the block ends."""
+        """Pause any thread on ``host`` that reaches ``point``, until the `with` block ends."""
         assert point in POINTS, f"Unknown hold point {point!r}"
         self._holds[host, point] = Hold(self, point)
         try:
@@ -247,7 +247,7 @@ class SteppedCluster(Cluster):
 
     @property
     def exceptions(self) -> list[BaseException]:
-        """The unexpected exceptions that drivers have logged and survived."""
+        """The unexpected exceptions that the drivers have caught and logged."""
         return self._logs.exceptions
 
     # These methods are called from stepped threads.
@@ -263,7 +263,7 @@ class SteppedCluster(Cluster):
         return task.process.target == point or (task.process.host, point) in self._holds
 
     def _rename(self, task: Task, rename: Any, source: Path, target: Path, **options: Any) -> None:
-        """Give each file that is written a distinct modification time on the simulated clock."""
+        """Rename a file, after giving it a unique modification time from the simulated clock."""
         self._files_written += 1
         stamp = int(self.clock.time() * 1e6) * 1000 + self._files_written % 1000
         os.utime(source, ns=(stamp, stamp))

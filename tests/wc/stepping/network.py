@@ -13,7 +13,7 @@ from tests.wc.stepping.scheduler import Process, Task, redirect
 
 
 class Network:
-    """Carries every round trip, unless the test has cut the link or is dropping the reply.
+    """A simulated network in which the test can cut links and drop replies.
 
     ``hosts`` maps each Redis port to the name of its host.
     """

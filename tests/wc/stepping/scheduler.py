@@ -30,7 +30,7 @@ EPOCH = 4_000_000_000
 UPTIME = 1000
 #: The timeout for a process to reach a breakpoint, in simulated seconds.
 PATIENCE = 60.0
-#: The number of round trips after which a process that never sleeps is considered stuck.
+#: The limit on round trips without a sleep. A process that reaches it is considered stuck.
 LIVELOCK = 50_000
 
 
@@ -94,7 +94,7 @@ class Task(greenlet):
 
 
 def current() -> Task | None:
-    """Return the stepped thread that is calling, or None if the caller is the test."""
+    """Return the current stepped thread, or None if the caller is the test."""
     task = getcurrent()
     return task if isinstance(task, Task) else None
 
@@ -108,7 +108,7 @@ class Process:
     def __init__(self, host: str, name: str, clock: Clock, main: Callable[[], int | None]) -> None:
         self.host, self.name, self.clock = host, name, clock
         self.test = getcurrent()
-        #: Whether the cluster skips this process when it runs, as if it had received SIGSTOP.
+        #: Whether the process is paused, as if by SIGSTOP. The cluster skips paused processes.
         self.paused = False
         self.returncode: int | None = None
         #: The hold point at which `run_to` will stop.
@@ -117,7 +117,7 @@ class Process:
         self.resources = ExitStack()
         self._main = Task(self, main)
         self.tasks = [self._main]
-        self._round_trips = 0  # the number left before the process must stop
+        self._round_trips = 0  # how many more the process may make before it stops
         self._at_breakpoint = False
 
     def run(self, round_trips: int = LIVELOCK) -> bool:
@@ -143,7 +143,7 @@ class Process:
         return self._at_breakpoint
 
     def wake(self) -> None:
-        """Advance the clock until one of the threads is due, if none can run now."""
+        """If every thread is waiting, advance the clock to the earliest wake-up time."""
         if self.tasks and not any(map(Task.is_runnable, self.tasks)):
             due = min(task.wake_at for task in self.tasks)
             self.clock.advance(min(due - self.clock.monotonic(), PATIENCE))

@@ -94,7 +94,7 @@ class Simulation:
         for twin in self.twins.values():
             twin.redis.close()
 
-    # Faults in processes and hosts. See `Network` and `Server` for the other faults.
+    # Process and host faults. `Network` has the network faults, and `Server` has the Redis faults.
 
     def restart(self, host: str, program: str) -> None:
         """Kill a program and start it again, as supervisord would."""
@@ -171,7 +171,7 @@ class Simulation:
         assert {death.dot for death in now.dead} <= files.negative
         # The counts and digests must match the splits that the replica claims to have.
         twin.check(reading)
-        # Published counts are never partial.
+        # A replica must never publish partial counts.
         if reading.status.published:
             (published,) = self.cluster.counts_of(JOB, [twin.name])
             assert self._is_complete(published), f"{twin.name} published {published}"

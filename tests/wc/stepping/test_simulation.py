@@ -35,7 +35,7 @@ def test_counts_are_exact_under_random_schedules(stepped, seed):
     simulate(lambda: Schedules(stepped), runs=8, seed=seed)
 
 
-def test_the_same_seed_gives_the_same_round_trips():
+def test_a_seed_always_produces_the_same_sequence_of_redis_calls():
     first, second = (
         subprocess.check_output(
             [sys.executable, "-c", TRACE], cwd=REPOSITORY, env=os.environ | {"PYTHONHASHSEED": seed}
@@ -68,8 +68,8 @@ def test_a_failing_schedule_is_shrunk_to_a_short_regression_test(stepped, monkey
     printed["test_regression"](stepped)
 
 
-def test_a_job_finishes_if_a_summed_split_is_retracted_and_then_lost(stepped):
-    """h1's driver has split h2/3 in its running sum, but no replica has its counts any more."""
+def test_a_job_finishes_if_a_split_in_the_running_sum_is_retracted_and_then_lost(stepped):
+    """h1's driver has split h2/3 in its running sum, but every replica has lost that split."""
     state = Schedules(stepped)
     state.start(head_start=1, speculate=False, batch=2, compact_bytes=1 << 40)
     state.run_all(round_trips=16)

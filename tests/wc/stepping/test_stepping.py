@@ -10,7 +10,7 @@ from wc.worker.crash_points import INCREMENTS
 
 pytestmark = pytest.mark.cluster
 
-#: The hold points that these tests skip, because they need a non-atomic commit or a real process.
+#: The hold points that are skipped here. Reaching them takes a non-atomic commit or a real process.
 NOT_REACHED = (*INCREMENTS, "before-exit")
 
 
@@ -38,7 +38,7 @@ def test_redis_follows_the_simulated_clock(stepped):
     assert client.pttl("key") == 500
 
 
-def test_a_partition_makes_calls_time_out(stepped, tmp_path):
+def test_a_partition_makes_the_hosts_on_the_other_side_unreachable(stepped, tmp_path):
     expected = write_files(tmp_path / "in", files=6, repeat=3)
     stepped.network.partition("h3")
     stepped.start()
@@ -47,7 +47,7 @@ def test_a_partition_makes_calls_time_out(stepped, tmp_path):
     assert stepped.counts("job") == [expected] * 3
 
 
-def test_a_lost_reply_does_not_undo_the_request(stepped, tmp_path):
+def test_a_request_takes_effect_even_if_its_reply_is_lost(stepped, tmp_path):
     write_files(tmp_path / "in", files=1, repeat=3)
     stepped.submit("job", f"{tmp_path}/in/*.txt")
     stepped.driver("h1").turn()

@@ -1,4 +1,4 @@
-"""A cluster of Redis servers on loopback, whose drivers and workers are real processes.
+"""A cluster on loopback, in which the Redis servers, drivers and workers are real processes.
 
 It needs no namespaces, supervisord or root. Like a provisioned host, each node has its own Redis
 server, password files and wc.json. Most tests should use the subclass in tests/wc/stepping/, which
@@ -133,7 +133,7 @@ def _has_exited(pid: int) -> bool:
 
 @cache
 def rules(user: str, replication: str = "crdt", server: str = "redis-server") -> str:
-    """Return the ACL rules that provisioning gives to a Redis user."""
+    """Return a Redis user's ACL rules, as they would be on a provisioned host."""
     if user == "admin":
         return "~* +@all"
     output = subprocess.check_output([server, "--version"], text=True)
@@ -413,7 +413,7 @@ class Cluster:
     ) -> JobSpec:
         """Start a job, assigning the matching files to the hosts in turn.
 
-        The option ``share`` is the number of small files that may share a split. Most other options
+        The ``share`` option is the maximum number of small files in one split. Most other options
         are fields of JobSpec.
         """
         share = options.pop("share", 1)
@@ -482,7 +482,7 @@ class Cluster:
             raise AssertionError(f"{error}\n{logs}") from None
 
     def statuses(self, job: str) -> list[JobStatus]:
-        """Return every replica's status of a job."""
+        """Return a job's status on each replica."""
         origins = [node.name for node in self.origins]
         return [ResultStore(self.client(node.name), job).status(origins) for node in self.nodes]
 

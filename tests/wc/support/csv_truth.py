@@ -59,7 +59,7 @@ other_headers = st.sampled_from(
     ]
 )
 
-#: A file with every value that pandas treats as missing, followed by some lookalikes.
+#: CSV text that contains all of pandas's markers for a missing value, followed by some lookalikes.
 missing_or_not = "id,text\n" + "".join(
     f"0,{text}\n"
     for text in [
@@ -74,8 +74,8 @@ missing_or_not = "id,text\n" + "".join(
 def words(data: bytes) -> list[str] | None:
     """Return the words in the text column according to pandas, or None if the file is malformed.
 
-    Numbers in the column are read as text. A first record with more fields than the header counts
-    as malformed, although pandas would use the extra fields as an index.
+    Numbers in the column are read as text. A file is considered malformed if its first record has
+    more fields than the header, although pandas would use the extra fields as an index.
     """
     try:
         frame = pd.read_csv(io.BytesIO(data), lineterminator="\n", dtype={"text": str})

@@ -23,7 +23,7 @@ def no_room(beyond: int = 0) -> Iterator[None]:
 
 
 def record_syncs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Return a list that records the name of each synced file, and each rename as `old -> new`."""
+    """Record syncs and renames in the returned list, as `name` and `old -> new` respectively."""
     seen: list[str] = []
     fsync, replace = os.fsync, Path.replace
 

@@ -80,7 +80,7 @@ class Lockstep:
     def models(self) -> list[Memory]:
         return [twin.model for twin in self.twins.values()]
 
-    # Single writes, which a worker or driver sends to some of the replicas.
+    # Individual write operations. A worker or driver sends each one to some of the replicas.
 
     def apply(self, names: Iterable[str], found: list[Dot]) -> None:
         for twin in self.of(names):
@@ -107,7 +107,7 @@ class Lockstep:
             assert twin.store.retract(origin, pairs) == answers
 
     def found(self, host: str, wanted: list[Dot]) -> list[Dot]:
-        """Return the splits whose counts a host can find, after checking those counts."""
+        """Make a host search for these splits, check their counts, and return the splits found."""
         replicas = self.driver(host)
         origin, archive = wanted[0].origin, self.archives[host]
         seqs = [dot.seq for dot in wanted]
@@ -335,7 +335,7 @@ class Lockstep:
             twin.check()
 
     def converge(self) -> None:
-        """Check that repair gives every replica the union of their splits, and equal digests."""
+        """Repair the replicas, and check that they end up with all splits and equal digests."""
         self._compare_digests()
         everything = join(m.counts for m in self.models())
         for host in NAMES * 2:  # each host has its own archive
@@ -357,7 +357,7 @@ class Lockstep:
         self.compact_all()
 
     def compact_all(self) -> None:
-        """Compact the converged replicas, and check that no compacted delta is left behind."""
+        """Compact the converged replicas, and check that the compacted deltas were deleted."""
         for host in NAMES:
             self.compact(host)
         for host in NAMES:

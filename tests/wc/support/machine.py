@@ -50,7 +50,7 @@ runs = st.builds(lambda o, first, n: dots(o, range(first, first + n)), origins, 
 few = st.builds(
     lambda o, seqs: dots(o, sorted(seqs)), origins, st.sets(FIRST, min_size=1, max_size=4)
 )
-#: The round trip before which an operation is interrupted.
+#: A strategy for the number of round trips that an operation makes before it is interrupted.
 moments = st.integers(0, 14)
 programs = st.sampled_from(PROGRAMS)
 #: The Redis functions that write data. The simulation can drop a reply from any of them.
@@ -83,15 +83,15 @@ def run(new: Callable[[], Machine], runs: int, seed: int, *, shrink: bool = True
     try:
         run_state_machine_as_test(machine, settings=options)
     except Exception as error:
-        if isinstance(error.__context__, KeyboardInterrupt):  # Hypothesis can call this flaky
+        if isinstance(error.__context__, KeyboardInterrupt):  # Ctrl-C is not a flaky failure
             raise error.__context__ from None
         raise
 
 
 def simulate(new: Callable[[], Schedules], runs: int, seed: int) -> None:
-    """Run random schedules. If one fails, shrink it and add it to the exception as a test.
+    """Run random schedules. If one fails, shrink it and attach a regression test to the error.
 
-    Hypothesis needs minutes to shrink a schedule, so this just tries leaving out each step.
+    Hypothesis needs minutes to shrink a schedule, so this function just tries omitting each step.
     """
 
     def fails(steps: list[str]) -> bool:
@@ -161,7 +161,7 @@ class Schedules(Machine):
         compact_bytes=st.sampled_from((1 << 40, 1)),
     )
     def start(self, head_start: int | None, **options: Any) -> None:
-        """Submit the job and run ``head_start`` rounds. If it is None, let the job finish."""
+        """Submit the job, and run it for ``head_start`` rounds, or to the end if that is None."""
         self.all = Simulation(self.cluster, **options)
         for _ in range(head_start or 0):
             self.run_all(8)
@@ -190,7 +190,7 @@ class Schedules(Machine):
 
     @rule(host=one, program=programs, round_trips=st.integers(1, 40), thread=st.integers(0, 2))
     def step(self, host: str, program: str, round_trips: int, thread: int) -> None:
-        """Let one process make a few round trips, starting with one of its threads."""
+        """Let one process make a few round trips. ``thread`` selects the thread that runs first."""
         process = self.all.processes[host, program]
         process.tasks = process.tasks[thread:] + process.tasks[:thread]
         process.wake()
@@ -199,7 +199,7 @@ class Schedules(Machine):
 
     @rule(host=one, point=st.sampled_from(POINTS), then=st.sampled_from(("pause", "kill")))
     def interrupt(self, host: str, point: str, then: str) -> None:
-        """Pause or kill a host's process at a hold point, if one reaches it soon."""
+        """Run one round, and pause or kill any process on ``host`` that reaches ``point``."""
         with self.cluster.hold(host, point) as held:
             self.run_all(16)
             for program in PROGRAMS:
@@ -247,7 +247,7 @@ class Schedules(Machine):
 
     @rule(host=one)
     def replace_host(self, host: str) -> None:
-        # Each compacted split is archived on two hosts, so the job survives the loss of only one.
+        # Replace at most one host, because each compacted split is archived on only two.
         if not self.all.has_replaced_a_host and self.all.is_finished():
             self.all.replace_host(host)
             self.all.check()
@@ -260,7 +260,7 @@ class Schedules(Machine):
 
     @rule(host=one, round_trips=st.integers(1, 60))
     def read_repair(self, host: str, round_trips: int) -> None:
-        """Start a read repair. It continues when all processes run."""
+        """Start a read repair. Later steps continue it along with the other processes."""
         self.all.read_repair(host).run(round_trips)
         self.all.check()
 
@@ -346,7 +346,7 @@ class Histories(Machine):
 
     @rule(names=some, found=few)
     def retract(self, names: Any, found: list[Dot]) -> None:
-        """Retract splits without sending their counts, which only compacted splits need."""
+        """Retract splits without sending their counts. Only compacted splits need the counts."""
         self.all.retract(names, found, [])
         for twin in self.all.of(names):
             splits = [(dot.seq, SPLIT) for dot in found]
@@ -366,7 +366,7 @@ class Histories(Machine):
     @rule(names=some, origin=origins)
     def retry_dead(self, names: Any, origin: str) -> None:
         self.all.retry_dead(names, origin)
-        self.all.mark_dead(names, dots(origin, [30]), late=True)  # must be ignored
+        self.all.mark_dead(names, dots(origin, [30]), late=True)  # a stale failure, to be ignored
         self.all.check(names)
 
     @rule(names=some, origin=origins, revision=st.integers(1, 5))
@@ -411,7 +411,7 @@ class Histories(Machine):
 
     @rule(hosts=some, origin=origins, more=st.integers(1, 4))
     def deliver_outdated_base(self, hosts: Any, origin: str, more: int) -> None:
-        """Deliver a base to replicas that have installed a longer one in the meantime."""
+        """Fetch a base, let the replicas install a longer one, and then deliver the old base."""
         first = sorted(hosts)[0]
         self.fetch_base(first, origin)
         last = self.all.twins[first].model.through[origin] + more

@@ -180,7 +180,7 @@ LUA = (
     ),
 )
 
-#: Bugs in the Python code that the `Histories` state machine calls directly.
+#: Bugs in repair, compaction and running sums. The `Histories` state machine runs this code.
 PYTHON = (
     PythonBug(
         "repair does not copy retractions",
@@ -215,7 +215,7 @@ PYTHON = (
 )
 
 #: Bugs in the worker and the driver. Only the simulation runs this code.
-#: CI tries those at even positions, which are found within a few schedules.
+#: CI runs only the bugs at even indexes, which the simulation finds within a few schedules.
 PROCESSES = (
     PythonBug(
         "a worker commits a batch's counts in the wrong order",

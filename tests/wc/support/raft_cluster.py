@@ -79,7 +79,7 @@ class PlainRaft(Cluster):
 
 
 class RaftCluster(PlainRaft):
-    """Three RedisRaft nodes. The test is skipped unless the environment says where RedisRaft is."""
+    """Three RedisRaft nodes. A test is skipped unless the FAULTLINE_RAFT_* variables are set."""
 
     def __init__(self, folder: Path, nodes: int = 3, **options: Any) -> None:
         if not {SERVER, MODULE} <= os.environ.keys():

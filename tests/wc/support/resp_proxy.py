@@ -1,4 +1,4 @@
-"""A proxy for a real Redis server that can fake replies or lose them."""
+"""A proxy that sits in front of a real Redis server, and can fake or drop its replies."""
 
 from __future__ import annotations
 

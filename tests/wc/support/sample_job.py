@@ -12,7 +12,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
 
-#: The step of the simulated clock during a wait, in seconds. Larger steps mean less polling.
+#: How far the simulated clock advances between polls, in seconds.
 TICK = 0.3
 
 

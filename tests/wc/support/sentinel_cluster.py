@@ -72,7 +72,7 @@ class SentinelCluster(Cluster):
         self.write_setup(node)
 
     def write_setup(self, node: Node, down_after: float = NEVER) -> Path:
-        """Write a host's servers.json. Our Sentinel scripts scale waits by ``down_after``."""
+        """Write a host's servers.json. ``down_after`` sets how long our Sentinel scripts wait."""
         folder, members = node.folder, self.members()
         setup = {
             "service": SERVICE, "host": node.name, "etc": str(folder / "etc"), "quorum": 2,

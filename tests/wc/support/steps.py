@@ -42,7 +42,7 @@ class Steps:
     def interrupted(
         self, at: int, event: Callable[[], None], command: str | None = None
     ) -> Iterator[Steps]:
-        """Run ``event`` after ``at`` round trips. If ``command`` is given, count only its calls."""
+        """Run ``event`` after ``at`` round trips, or after ``at`` calls of ``command`` if given."""
         self._left, self._event, self._command, self.happened = at, event, command, False
         try:
             yield self
@@ -111,7 +111,7 @@ def client(
     )
     made = SteppedRedis(guard, pool)
     made.steps, made.words = steps, cluster.words
-    # Health probes bypass the guard, but their arguments need rewriting too.
+    # Health probes bypass the guard, so their arguments must be rewritten separately.
     send = made.unguarded.execute_command
     made.unguarded.execute_command = lambda *args, **options: send(*cluster.words(args), **options)
     return made

@@ -108,7 +108,7 @@ class Reading(NamedTuple):
 
 
 def sealed_as(origin: str, revision: int) -> tuple[int, int]:
-    """Make up the numbers of splits and retractions in a revision."""
+    """Return arbitrary but repeatable totals of splits and retractions for a revision."""
     return 10 * revision + len(origin), revision
 
 
