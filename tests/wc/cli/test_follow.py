@@ -24,7 +24,7 @@ def host(make_stepped):
 @pytest.fixture
 def folder(host, monkeypatch):
     """The directory of a job that has been submitted to a host without a driver or worker."""
-    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)  # stays fresh on a busy machine
+    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)  # a slow test must not make files stale
     return submit_job(host).folder("h1")
 
 
@@ -90,7 +90,7 @@ def test_watching_an_unknown_job_fails(host):
         next(watch(host, "unknown"))
 
 
-def test_the_final_progress_accounts_for_every_split_and_byte(stepped):
+def test_the_last_progress_update_includes_every_split_and_byte(stepped):
     job = submit_job(stepped, split_bytes=100)
     job.start()
     for host, path in zip(job.spec.origins, job.paths, strict=True):

@@ -40,7 +40,7 @@ def _shared_server(host):
 
 @pytest.fixture
 def server(_shared_server):
-    """The process of the host's fork server, which is not running any commands."""
+    """The host's fork server process, once the commands from earlier tests have exited."""
     _shared_server.start()
     eventually(lambda: not children(_shared_server.process.pid), "earlier commands have exited")
     return _shared_server.process
@@ -54,7 +54,7 @@ def start_client(host, *arguments):
 
 
 def start_watching(host, job):
-    """Start `watch` for a job that has no driver, and wait for its first line of output."""
+    """Start `watch` and wait for its first line. The job has no driver, so it never finishes."""
     spec = JobSpec(job, "*", "whitespace", "strict", 1, 1, ("h1",), True, 1.0)
     JobFolder(host / "jobs" / job).prepare(spec, Manifest(1, []), activate=True)
     client = start_client(host, "watch", "--job", job)

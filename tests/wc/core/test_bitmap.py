@@ -19,7 +19,7 @@ def of(seqs: set[int]) -> bytearray:
     return bits
 
 
-def test_the_most_significant_bit_comes_first_as_in_redis() -> None:
+def test_a_bitmap_uses_the_same_bit_order_as_redis() -> None:
     assert of({0, 9}) == b"\x80\x40"
 
 

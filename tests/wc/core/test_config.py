@@ -10,7 +10,7 @@ from wc.core import config
 from wc.core.config import ConfigError, ReplicaAddress
 
 
-def test_settings_are_converted_to_their_types(tmp_path):
+def test_settings_are_loaded_as_typed_values(tmp_path):
     loaded = load_config(tmp_path)
     assert loaded.replicas == (ReplicaAddress("h1", "10.0.0.1", 6379),)
     assert (loaded.jobs, loaded.origins) == (Path("/d/jobs"), ("h1",))
@@ -37,7 +37,7 @@ def test_an_invalid_setting_is_reported_with_its_file_and_field(tmp_path, change
         load_config(tmp_path, **changes)
 
 
-def test_a_missing_file_is_reported(tmp_path):
+def test_a_missing_config_file_is_reported(tmp_path):
     with pytest.raises(ConfigError, match=r"nothing\.json: No such file"):
         config.load(tmp_path / "nothing.json")
 
@@ -56,7 +56,7 @@ def test_a_newer_config_format_is_refused_before_any_fields_are_checked(tmp_path
         pytest.param(None, "No such file", id="too old to send its format"),
     ],
 )
-def test_a_command_checks_the_controllers_format_before_it_reads_wc_json(
+def test_a_command_checks_for_a_format_mismatch_before_it_loads_the_config_file(
     tmp_path, monkeypatch, capsys, controller_format, message
 ):
     monkeypatch.delenv("FAULTLINE_FORMAT", raising=False)

@@ -1,4 +1,4 @@
-"""Hold points pause real processes. tests/wc/stepping/test_stepping.py covers every point."""
+"""A real process can be paused at a hold point. See test_stepping.py for a test of every point."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_a_hold_file_is_ignored_if_it_is_no_longer_locked(tmp_path, monkeypatch)
     file = hold_points.path(tmp_path / "jobs", "before-publish")
     file.parent.mkdir()
     file.touch()
-    monkeypatch.setattr(hold_points, "_prefix", "")  # undoes enable() after the test
+    monkeypatch.setattr(hold_points, "_prefix", "")  # so that teardown undoes enable()
     hold_points.enable(tmp_path / "jobs")
     hold_points.at("before-publish")
     assert file.read_text() == ""

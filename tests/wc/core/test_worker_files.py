@@ -17,7 +17,7 @@ from wc.core import worker_files
 
 @pytest.fixture
 def jobs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A jobs directory in /tmp, because a path under tmp_path is too long for a worker's TMPDIR."""
+    """A directory for jobs. It is in /tmp, because tmp_path is too long for a worker's TMPDIR."""
     monkeypatch.setenv("TMPDIR", "/tmp")
     with TemporaryDirectory(dir="/tmp") as name:
         yield Path(name)
@@ -47,7 +47,7 @@ def test_the_temporary_folder_is_used_even_if_it_cannot_be_emptied(
     jobs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     worker_files.take_temporary_folder(jobs, "worker-0")
-    # Removal fails if a task that is being killed creates another file at the same moment.
+    # Simulate a failed removal, which can happen if a dying task is still creating files.
     monkeypatch.setattr(shutil, "rmtree", lambda *_, **__: None)
     worker_files.take_temporary_folder(jobs, "worker-0")
     assert Path(os.environ["TMPDIR"]).is_dir()

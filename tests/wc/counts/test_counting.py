@@ -1,4 +1,4 @@
-"""Counting and tallies, in both the C kernel and the Python kernel."""
+"""Both the C kernel and the Python kernel count words and add up deltas correctly."""
 
 import tracemalloc
 from collections import Counter
@@ -151,8 +151,8 @@ def test_a_tally_behaves_like_a_counter(many):
 
 
 @given(strategies.counts, st.integers(0, 14))
-def test_top_uses_the_same_order_as_redis_zrevrange(counts, k):
-    """Words are sorted by count and then by their bytes, both in descending order."""
+def test_the_most_frequent_words_are_in_the_same_order_as_in_redis(counts, k):
+    """Like ZREVRANGE, a tally sorts words by count and then by bytes, in descending order."""
     tally = counting.new_tally()
     tally.add(delta.pack(counts))
     ordered = sorted(counts.items(), key=lambda pair: (pair[1], pair[0].encode()), reverse=True)
@@ -163,7 +163,7 @@ def test_top_uses_the_same_order_as_redis_zrevrange(counts, k):
     assert first.total == sum(count for _, count in tally.top(k))
 
 
-def test_top_breaks_ties_by_utf8_bytes():
+def test_words_with_equal_counts_are_ranked_by_their_utf8_bytes():
     """Sorting by UTF-16 code units would put these two characters in the opposite order."""
     tally = counting.new_tally()
     tally.add(delta.pack({"\uffff": 1, "\U00010000": 1}))
@@ -173,7 +173,7 @@ def test_top_breaks_ties_by_utf8_bytes():
 
 
 @pytest.mark.parametrize("less", [{"a": 1, "b": 3}, {"a": 1, "c": 1}])
-def test_subtracting_too_much_fails_and_leaves_the_tally_unchanged(less):
+def test_a_tally_refuses_a_subtraction_that_would_make_a_count_negative(less):
     tally = counting.new_tally()
     tally.add(delta.pack({"a": 1, "b": 2}))
     before = tally.pack()
@@ -191,7 +191,7 @@ def test_a_corrupt_delta_leaves_the_tally_unchanged():
     assert dict(tally.items()) == {"a": 1}
 
 
-def test_top_sorts_a_large_tally_with_both_small_and_large_counts():
+def test_a_large_tally_is_sorted_correctly_if_its_counts_vary_widely():
     tally = counting.new_tally()
     counts = {f"{number:x}": number % 97 + number // 8000 * 60_000 + 1 for number in range(10_000)}
     tally.add(delta.pack(counts))

@@ -18,7 +18,7 @@ from wc.text.word_limit import LONGEST_WORD
 
 
 def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> dict[str, int] | str:
-    """Return the counts or the error, which must be the same for any kernel and chunk size."""
+    """Return the counts or the error, and check that both kernels agree for both chunk sizes."""
     results = set()
     for kernel in (python_kernel, compiled):
         for pieces in ([data], cut(data, size)):
@@ -76,7 +76,7 @@ def test_words_are_normalized_to_nfc_even_if_they_contain_whitespace(compiled: M
 
 
 @pytest.mark.parametrize(("last", "missing"), [(False, 3), (True, 1)])
-def test_trailing_empty_rows_are_only_dropped_in_the_last_split(
+def test_trailing_empty_rows_are_dropped_only_in_the_last_split(
     compiled: ModuleType, last: bool, missing: int
 ) -> None:
     data = "\ufeffCafé\nid;body\n;\n1;a\n;\n;\n".encode()

@@ -72,13 +72,13 @@ def test_the_count_field_is_wide_enough_for_any_64_bit_count(count):
         ({"\ud800": 1}, "encode .* UTF-8"),
     ],
 )
-def test_invalid_counts_cannot_be_packed(counts, message):
+def test_invalid_counts_and_words_cannot_be_packed(counts, message):
     with pytest.raises(delta.DeltaError, match=message):
         delta.pack(counts)
 
 
 def test_any_corrupt_byte_is_detected():
-    """Try every value for the first 44 bytes, and every single-bit flip for the rest."""
+    """Try every value for each of the first 44 bytes, and flip each bit of the later bytes."""
     packed = delta.pack(SAMPLE)
     for at in range(len(packed)):
         values = range(256) if at < 44 else [packed[at] ^ 1 << bit for bit in range(8)]

@@ -57,7 +57,7 @@ def characters() -> list[str]:
 
 
 def character_sample() -> list[str]:
-    """Return a subset of characters() that skips most of each long run, such as the CJK blocks."""
+    """Return a sample of characters(), with only a few from each large block, such as CJK."""
     sample = []
     for _, group in groupby(characters(), category):
         run = list(group)
@@ -65,7 +65,7 @@ def character_sample() -> list[str]:
     return sample
 
 
-def test_the_c_kernel_splits_on_the_same_characters_as_str_split(compiled: ModuleType) -> None:
+def test_the_c_kernel_recognizes_the_same_whitespace_as_str_split(compiled: ModuleType) -> None:
     text = "".join(f"a{c}b " for c in characters())
     pieces = list(strategies.cut(text.encode(), 4093))
     assert delta.unpack(compiled.count(pieces, "whitespace")) == Counter(text.split())
@@ -99,7 +99,7 @@ def test_the_kernels_agree_on_which_characters_are_letters(
 def test_non_ascii_words_are_lowercased_correctly_across_several_batches(
     compiled: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The second piece repeats words from the first, whose batch has already been processed."""
+    """The second piece of input repeats words that were lowercased in an earlier batch."""
     monkeypatch.setattr(compiled, "WIDE_BYTES", 100_000)
     letters = [chr(c) for c in range(0x410, 0x450)] * 2 + [chr(c) for c in range(0x4E00, 0x4E20)]
     words = [f"{one}\u00c9{other} " for one in letters for other in letters]
@@ -117,7 +117,7 @@ def test_very_long_words_are_lowercased(compiled: ModuleType) -> None:
 
 
 @given(st.lists(st.text(max_size=20), max_size=50), st.integers(1, 2**40))
-def test_a_table_counts_a_list_of_arbitrary_words(
+def test_the_c_hash_table_can_count_a_list_of_arbitrary_words(
     compiled: ModuleType, words: list[str], times: int
 ) -> None:
     words = [word for word in words if word.isprintable()] + ["", "a b\n", "x" * 16, "\0"]
@@ -129,7 +129,7 @@ def test_a_table_counts_a_list_of_arbitrary_words(
     assert table.total == (times + 1) * len(words)
 
 
-def test_a_table_rejects_invalid_arguments_and_stays_empty(compiled: ModuleType) -> None:
+def test_the_c_hash_table_rejects_invalid_arguments(compiled: ModuleType) -> None:
     table = compiled._table()
     with pytest.raises(TypeError, match="Table"):
         table.feed(b"a b ", "no table")
@@ -239,12 +239,12 @@ def test_a_hash_collision_attack_causes_neither_wrong_counts_nor_excessive_memor
         assert alone.pack() == delta.pack(Counter(added))
         text = " ".join(words + added).encode()
         assert among_others.pack() == compiled.count([text], "whitespace")
-        # Only the table that has nothing but crafted words switches to a random hash function.
+        # A table switches to a random hash function only if the crafted words dominate it.
         assert disorder(alone) > 0.3 > disorder(among_others)
 
     among_others.subtract(deltas[0])
     assert dict(among_others.items()) == Counter(words + added) - Counter(halves[0])
-    # Count the words as text twice, because the second call reuses the first call's table.
+    # Count the crafted words twice, to check that the second call can reuse the first call's table.
     for _ in range(2):
         counted = compiled.count([" ".join(crafted * 2).encode()], "whitespace")
         assert counted == delta.pack(dict.fromkeys(crafted, 2))
@@ -270,7 +270,7 @@ def test_a_tally_raises_an_error_only_if_its_total_exceeds_64_bits(compiled: Mod
         tally.add(delta.pack({"few": 1}))
 
 
-def test_a_table_uses_at_most_64_bytes_per_short_word(compiled: ModuleType) -> None:
+def test_the_c_hash_table_uses_at_most_64_bytes_per_short_word(compiled: ModuleType) -> None:
     table = compiled._table()
     for start in range(0, 1_000_000, 10_000):
         table.feed(" ".join(f"w{n}" for n in range(start, start + 10_000)).encode() + b" ")
@@ -286,7 +286,9 @@ def test_long_words_with_common_prefixes_are_ordered_correctly(compiled: ModuleT
     assert compiled.count([" ".join(reversed(words)).encode()], "whitespace") == expected
 
 
-def test_very_long_words_are_counted_with_any_piece_size(compiled: ModuleType) -> None:
+def test_very_long_words_are_counted_regardless_of_how_the_input_is_divided(
+    compiled: ModuleType,
+) -> None:
     words = [b"x" * 3_000_000, "\u00e9".encode() * 700_000, b"y"]
     data = b" ".join(words)
     expected = delta.pack({word.decode(): 1 for word in words})

@@ -1,4 +1,4 @@
-"""Looking up the counts of a few words in packed deltas."""
+"""A lookup finds the counts of selected words in packed deltas."""
 
 from __future__ import annotations
 

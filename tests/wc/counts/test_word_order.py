@@ -9,7 +9,8 @@ import pytest
 from wc.counts import delta, python_kernel
 from wc.counts.delta import word_hash
 
-#: Pairs of words with the same hash. Words of more than 15 bytes are hashed in a different way.
+#: Pairs of words with the same hash. There are two lists, because words of more than 15 bytes are
+#: hashed differently from shorter ones.
 SHORT_COLLISIONS = ["9b7", "1895c", "18bb", "1e53b"]
 LONG_COLLISIONS = [
     f"{prefix}-of-more-than-fifteen-bytes" for prefix in ("8639", "17463", "ab36", "1c238")

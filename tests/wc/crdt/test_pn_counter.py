@@ -27,7 +27,7 @@ states = st.builds(
     st.frozensets(any_dot, max_size=12),
     st.frozensets(any_dot, max_size=4),
 )
-#: Lists of operations that apply ("P") or retract ("N") a dot, in any order and with repeats.
+#: A strategy for lists of operations. Each operation applies ("P") or retracts ("N") a dot.
 histories = st.lists(st.tuples(st.sampled_from("PPPN"), any_dot), max_size=30)
 # Hypothesis examples can share the Redis servers, because each example creates its own job.
 on_servers = settings(
@@ -55,7 +55,7 @@ def test_merge_is_commutative_associative_and_idempotent(
 
 
 @given(histories)
-def test_each_applied_dot_counts_once_unless_it_is_retracted(history: list[Any]) -> None:
+def test_a_dot_is_counted_exactly_once_unless_it_is_retracted(history: list[Any]) -> None:
     state = PNCounter()
     for side, dot in history:
         before = state
@@ -87,7 +87,7 @@ def test_merging_different_counts_for_the_same_dot_is_a_conflict() -> None:
 
 @pytest.fixture
 def new_job(servers: Cluster, tmp_path: Path) -> Iterator[Any]:
-    """Return a function that creates an empty job, and deletes the previous one."""
+    """Return a function that replaces the previous job, if any, with a new, empty one."""
     made: list[Lockstep] = []
 
     def make() -> Lockstep:
@@ -102,7 +102,7 @@ def new_job(servers: Cluster, tmp_path: Path) -> Iterator[Any]:
 
 
 def put(job: Lockstep, name: str, state: PNCounter) -> None:
-    """Load a state into a replica. Retract dots before applying them, which is the harder case."""
+    """Load a state into a replica. Retractions go first, because that order is the harder case."""
     for dot in sorted(state.negative):
         job.retract([name], [dot], [])
     for dot in sorted(state.positive):
@@ -165,7 +165,7 @@ def test_repair_merges_states_like_the_model(
     one.repair("h1", ["h3"], ["h1"])
     left = one.twins["h1"].store.status(ORIGINS).digest
     assert exported(one.twins["h1"].store) == a.merge(b).merge(c)
-    # In a second job, repair h2 from h3 first. The result must be the same.
+    # In a second job, repair h2 from h3, and then h1 from h2. The order must not affect h1's state.
     two = new_job()
     for name, state in zip(NAMES, (a, b, c), strict=True):
         put(two, name, state)

@@ -49,7 +49,7 @@ def rejection(path: Path, errors: str) -> str:
     [
         (tar(), "is a tar archive. Extract"),
         (gzip.compress(tar()), "is a tar archive. Extract"),
-        # The first bzip2 block is larger than the sample that planning reads.
+        # The first bzip2 block of this file is larger than the planner's sample.
         (bz2.compress(tar() + TEXT.encode() * 9999), "is a tar archive. Extract"),
         (zip_file("[Content_Types].xml", "word/document.xml"), "is a Word document"),
         (zip_file("[Content_Types].xml", "xl/workbook.xml"), "is an Excel workbook"),
@@ -158,7 +158,7 @@ def test_unusual_text_files_are_accepted(tmp_path: Path, content: bytes) -> None
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_the_error_gives_the_line_number_of_an_invalid_byte_far_into_a_file(
+def test_the_error_gives_the_line_number_even_if_the_invalid_byte_is_late_in_the_file(
     tmp_path: Path, pack: Callable[[bytes], bytes]
 ) -> None:
     path, before = tmp_path / "a", TEXT.encode() * 4000

@@ -1,4 +1,4 @@
-"""Planning reports the rows that are skipped, and CSV files that are counted as plain text."""
+"""The planner reports skipped rows, and detects CSV files that are being read as plain text."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from wc.jobs.reading import Reading
 def test_planning_reports_how_many_title_rows_and_empty_rows_are_skipped(
     tmp_path: Path, pack: Callable[[bytes], bytes], codec: str, rows: int
 ) -> None:
-    """With 3,000 rows, the title and the empty rows are longer than planning's first read."""
+    """With 3,000 rows, neither the title nor the empty rows fit in the planner's first read."""
     path, findings = tmp_path / "a", Findings()
     text = "Umfrage " * rows + "\r\n2026\t\r\nid\tGröße\r\n" + "1\tsehr groß\r\n" * rows
     path.write_bytes(pack((text + "\t\r\n" * rows).encode(codec)))
@@ -39,7 +39,7 @@ def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
 
 
 def test_planning_lists_the_files_that_it_could_not_check_for_empty_rows(tmp_path: Path) -> None:
-    """The limit on how much planning decompresses is enough for only one of the two files."""
+    """The planner reaches its decompression limit after checking one of the two files."""
     text = b"id,text\n" + b"1,hello\n" * (UNPACKED_BYTES // 12) + b",\n,\n"
     for name in "ab":
         (tmp_path / name).write_bytes(gzip.compress(text, 1))

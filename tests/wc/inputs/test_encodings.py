@@ -1,4 +1,4 @@
-"""Files in other encodings give the same words and records as UTF-8, wherever they are split."""
+"""A file gives the same words and records in any encoding, no matter where it is split."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from wc.mapreduce.readers import records
 from wc.text.charset import codec_name
 from wc.worker.count_split import reader
 
-# In UTF-16 and UTF-32, U+0A05 next to U+4E00 contains the bytes of a newline.
+# Sample text. In UTF-16, the bytes where U+0A05 meets U+4E00 could be mistaken for a newline.
 UNICODE = "un café\r\n\n\u4e00\u0a05\u4e00 😀\nlast"
 FILLER = "plain words\n" * 400
 
@@ -59,7 +59,7 @@ def read(parts: list[Split], kind: str, encoding: str) -> list[tuple[tuple[str, 
         ("un café\nnoir\n", "cp500", "cp500", False),
     ],
 )
-def test_any_split_size_gives_the_same_words_and_lines(
+def test_words_and_lines_do_not_depend_on_the_split_size(
     tmp_path: Path,
     text: str,
     codec: str,
@@ -67,7 +67,7 @@ def test_any_split_size_gives_the_same_words_and_lines(
     is_splittable: bool,
     pack: Callable[[bytes], bytes],
 ) -> None:
-    """Line offsets must refer to the file's own bytes, rather than to the text as UTF-8."""
+    """Line offsets must refer to the original file, not to the text after conversion to UTF-8."""
     path, plain = tmp_path / "a", text.removeprefix("\ufeff")
     path.write_bytes(pack(text.encode(codec)))
     lines = plain.splitlines(keepends=True)
@@ -100,7 +100,7 @@ def test_small_files_with_different_encodings_are_each_decoded_correctly(tmp_pat
 def test_a_decoding_error_gives_the_offset_in_the_original_file(
     tmp_path: Path, codec: str, bad: bytes, pack: Callable[[bytes], bytes]
 ) -> None:
-    """The invalid bytes come after the sample that planning reads."""
+    """The invalid bytes lie beyond the planner's sample, so only a worker can find them."""
     path, before = tmp_path / "a", f"é {FILLER}".encode(codec)
     path.write_bytes(pack(before + bad))
     parts, message = splits(path, "cp1252"), f"not valid {codec}.* at byte {len(before)}\\."

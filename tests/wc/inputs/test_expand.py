@@ -1,4 +1,4 @@
-"""Expanding globs finds each file once, and rejects files that cannot be counted correctly."""
+"""Glob expansion lists each file once, and rejects files that cannot be counted correctly."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from wc.inputs import expand
 from wc.inputs.expand import InputError, expand_all
 from wc.jobs.reading import Reading
 
-#: The size that files in /sys report, whatever they contain.
+#: The reported size of a file in /sys, regardless of its contents.
 SYS_BYTES = os.sysconf("SC_PAGESIZE")
 
 

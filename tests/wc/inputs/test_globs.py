@@ -1,4 +1,4 @@
-"""Our glob matcher and directory walk agree with the standard library's glob module."""
+"""Our glob matcher and directory walker agree with the standard library's glob module."""
 
 import glob
 from pathlib import Path

@@ -53,7 +53,7 @@ def test_a_spreadsheet_export_gives_the_same_batches_in_any_encoding(
     path = tmp_path / "tweets.csv"
     path.write_bytes(line_end.join(rows).encode(codec))
     encoding = "" if codec in ("utf-8-sig", "utf-16", "utf-32") else codec
-    # An empty row counts as "nan" at the end of a batch, but not at the end of the file.
+    # An empty row is counted as "nan" at the end of a batch, but is skipped at the end of the file.
     batches = streamed(path, Reading("tweets-csv-4", "strict", encoding, "Твит"))
     assert batches == [{"чай": 1, "л\nл": 1, "nan": 1}, {'л"': 1}]
 

@@ -1,4 +1,4 @@
-"""The splits of a CSV file contain every record exactly once, wherever they are cut."""
+"""Every record of a CSV file is in exactly one split, no matter where the file is divided."""
 
 import io
 import os
@@ -28,7 +28,7 @@ EXAMPLES = 100
 
 @pytest.fixture
 def rng(monkeypatch):
-    """Return a seeded random generator, and make boundary searches read very small blocks."""
+    """Return a seeded random generator, and shrink the blocks used to search for boundaries."""
     monkeypatch.setattr(record_boundaries, "FIRST_READ", 2)
     monkeypatch.setattr(record_boundaries, "LARGEST_READ", 16)
     return random.Random(1)
@@ -75,7 +75,7 @@ def noise(rng, separator=",", line_end="\n", most=40):
     return "".join(rng.choices(pieces, weights, k=rng.randrange(most)))
 
 
-def test_splits_agree_with_pandas_on_files_with_misplaced_quotes(rng, save):
+def test_counting_in_splits_agrees_with_pandas_even_if_quotes_are_misplaced(rng, save):
     for _ in range(EXAMPLES):
         data = f"id,text,a,b,c\n1,first\n{noise(rng)}last".encode()
         expected, counts = csv_truth.words(data), count_splits(save(data), rng.randint(1, 20))
@@ -107,7 +107,7 @@ def test_splitting_a_csv_file_does_not_change_its_counts_in_any_dialect(
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
         sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])
-        # Detecting a padded header reads several rows, which would exceed the 30-byte limit.
+        # Omit the padding if the limit is 30 bytes, because it takes several rows to detect.
         padding = rng.choice(["", " "]) if longest > 30 else ""
         header = (sep + padding).join(rng.sample(["text", *"abc"], 4))
         text = header + end + noise(rng, sep, end, 60)
@@ -137,14 +137,14 @@ def test_workers_agree_on_boundaries_even_after_a_record_that_is_too_long(rng, m
             assert reused.find(offset, len(data)) == expected, data
 
 
-def test_finding_a_record_boundary_in_ordinary_tweets_reads_only_a_few_kilobytes():
+def test_only_a_few_kilobytes_are_read_to_find_a_record_boundary_in_ordinary_tweets():
     data, reads = b"id,text\n" + b'1,"green,\ntea"\n2,tea\n' * 100_000, []
     boundaries(data, reads).find(len(data) // 2, len(data))
     assert sum(reads) < 20_000
 
 
 @pytest.mark.parametrize("row", [b"1,tea\n", b'1,""\n', b'"\n', b'"', b"tea ", b",\n"])
-def test_finding_record_boundaries_takes_linear_time_even_if_quotes_are_ambiguous(row):
+def test_record_boundaries_are_found_in_linear_time_even_if_quotes_are_ambiguous(row):
     data, reads = b"id,text\n" + row * (500_000 // len(row)), []
     search = boundaries(data, reads)
     for offset in range(0, len(data), 5000):
@@ -157,7 +157,7 @@ def test_finding_record_boundaries_takes_linear_time_even_if_quotes_are_ambiguou
     ("bad", "message"),
     [(b"1,2,3", "has 3 fields"), (b'1,"tea', "closing quote"), (b"1,\xff", "byte 419")],
 )
-def test_a_csv_error_gives_its_position_in_the_file_rather_than_in_the_split(
+def test_the_position_in_a_csv_error_is_relative_to_the_file_rather_than_the_split(
     save, size, bad, message
 ):
     data = b"\xef\xbb\xbfTitle\nid,text\n" + b'1,"a\nb"\n' * 50 + bad + b"\n2,tea" * 50

@@ -1,4 +1,4 @@
-"""Unusual keys, missing credentials and refused uploads, on moto's S3 server."""
+"""Handling unusual keys, missing credentials and refused uploads, using a mock S3 server."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ DENIED = 403, "AccessDenied"
 @dataclass
 class Bucket:
     name: str
-    #: A function that returns the status and error code to fail a request with, or None.
+    #: A function that returns a status and an error code to reject a request, or None to allow it.
     refuse: Callable[[Request], tuple[int, str] | None] = lambda _: None
 
     def url(self, key: str) -> str:
@@ -94,7 +94,7 @@ def parts(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("key", ["in//x.log", "in/./x.log", "in/../x.log", "in/c\t.log", "/x.log"])
-def test_a_glob_fails_on_an_unsupported_key_only_if_it_matches_that_key(
+def test_an_unsupported_key_is_an_error_only_if_the_glob_matches_it(
     bucket: Bucket, key: str
 ) -> None:
     """obstore rejects these keys, but the other keys in the bucket must still be listed."""
@@ -171,7 +171,7 @@ def test_an_interrupted_upload_can_be_retried(bucket: Bucket, parts: Path) -> No
     assert bucket.contents() == ["out/part-00000", "out/part-00001"]
     assert not BACKEND.get_bucket(bucket.name).multiparts
     bucket.refuse = lambda _: None
-    bucket.put("out/_temporary-12ab34cd/0")  # left by a job that was killed
+    bucket.put("out/_temporary-12ab34cd/0")  # a leftover from a killed job
     require_available(url)
     publish(parts, url)
     assert digests(url) == digests(str(parts))
@@ -195,7 +195,7 @@ def test_publishing_aborts_the_unfinished_uploads_of_an_earlier_attempt(
 def test_the_stall_timeout_applies_to_downloads_but_not_uploads(
     bucket: Bucket, parts: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """During an upload over a slow link, the server is silent until a whole chunk has arrived."""
+    """A slow upload looks like a stall, because the server is silent until a chunk is complete."""
     monkeypatch.setenv("AWS_USER_AGENT", "mine")
     monkeypatch.setattr(clients, "STALL_TIMEOUT", "1ms")
     agents = set()

@@ -1,4 +1,4 @@
-"""Small files that share a split are counted separately, and errors name the right file."""
+"""Small files can share a split without affecting the counts or the file names in errors."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def shared(folder: Path, contents: list[bytes]) -> SharedSplit:
 @pytest.mark.parametrize("tokenizer", ["whitespace", "letters"])
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(contents=st.lists(strategies.nasty_bytes, min_size=2, max_size=5))
-def test_a_shared_split_gives_the_same_counts_as_its_files_counted_separately(
+def test_sharing_a_split_does_not_change_the_counts_of_small_files(
     tmp_path: Path, tokenizer: str, contents: list[bytes]
 ) -> None:
     """A partial word or character at the end of a file must not be joined to the next file."""

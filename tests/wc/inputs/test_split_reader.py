@@ -96,7 +96,7 @@ def test_an_invalid_byte_is_traced_to_its_file_offset_even_in_the_second_split(t
     assert pieces.start + caught.value.offset == 300
 
 
-def test_a_split_inside_a_long_word_does_not_read_to_the_end_of_the_word(tmp_path, monkeypatch):
+def test_the_reader_stops_early_if_its_whole_split_is_inside_one_long_word(tmp_path, monkeypatch):
     """The file is a single 1 GiB word, so searching for the end of the word would read it all."""
     path = tmp_path / "input"
     path.touch()
@@ -178,7 +178,7 @@ def damage(data, at):
         lambda data: data + b"trailing",
     ],
 )
-def test_the_error_names_a_corrupt_gzip_file(tmp_path, corrupt):
+def test_the_error_includes_the_path_if_a_gzip_file_is_corrupt(tmp_path, corrupt):
     path = tmp_path / "input"
     path.write_bytes(corrupt(gzip.compress(b"some words to squeeze " * 10)))
     with pytest.raises(BadInput, match=str(path)):
@@ -196,7 +196,7 @@ COMPRESS = {
 
 @pytest.mark.parametrize("kind", COMPRESS)
 def test_the_compression_format_is_detected_from_the_first_bytes(tmp_path, kind):
-    """Each file has two concatenated streams, as `cat` would produce. The first may be empty."""
+    """Each file consists of two compressed streams, as if two files had been joined with `cat`."""
     content = "words of a file é ".encode() * 9000
     path = tmp_path / "input.txt"
     for text in (content, b""):
@@ -262,7 +262,7 @@ def test_a_byte_order_mark_is_not_part_of_the_first_word(tmp_path, size):
     )
     assert read == "The éarth \ufeff and the".encode()
     assert count_file(str(path), marked=True) == Counter(read.decode().split())
-    # In jobs that older versions planned, the byte order mark is part of the first word.
+    # If an older version planned the job, the byte order mark stays part of the first word.
     assert "\ufeffThe" in count_file(str(path))
 
 

@@ -71,7 +71,7 @@ def url() -> Iterator[str]:
 def test_a_file_on_a_web_server_can_be_read_in_splits(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A file that is missing, or whose ETag has changed since planning, must be reported."""
+    """It is an error if the file is missing, or if its ETag has changed since planning."""
     manifest = Manifest(17, expand(url, Reading()))
     splits = [split for _, split in manifest.splits(1, manifest.total)]
     texts = [b"".join(SplitReader(split, Reading())) for split in splits]  # type: ignore[arg-type]
@@ -97,8 +97,8 @@ def test_a_remote_csv_file_is_split_at_record_boundaries(
     assert texts == [record] * 5 + [b""]
 
 
-def test_a_signed_link_is_read_without_revealing_its_signature(url: str) -> None:
-    """The link only allows GET requests, and its query string contains glob characters."""
+def test_a_signed_url_is_read_without_revealing_its_signature(url: str) -> None:
+    """The URL is valid only for GET requests, and its query string contains glob characters."""
     link = url.replace("/a.txt", SIGNED)
     [(_, split)] = Manifest(1000, expand(link, Reading())).splits(1, 1)
     assert b"".join(SplitReader(split, Reading())) == TEXT  # type: ignore[arg-type]

@@ -126,7 +126,7 @@ BLOBS = b"""<?xml version="1.0" encoding="utf-8"?><EnumerationResults><Blobs><Bl
 def test_azure_etags_match_with_or_without_quotes(
     serve: Callable[[Answer], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Azure quotes an ETag in a file's headers, but not in a listing."""
+    """Azure puts quotes around an ETag in response headers, but not in a listing."""
 
     def answer(path: str, query: dict[str, list[str]]) -> tuple[int, dict[str, str], bytes]:
         if "comp" in query:

@@ -40,7 +40,7 @@ def test_planning_explains_why_a_csv_file_is_invalid(
         expand(str(path), Reading("tweets-csv-3"))
 
 
-def test_a_quoted_tweet_may_contain_crlf_and_a_line_of_commas(tmp_path: Path) -> None:
+def test_a_quoted_csv_field_may_contain_crlf_or_a_line_of_commas(tmp_path: Path) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text('id,text\n1,"green\r\ntea"\n2,"\n,,\n"\n', newline="")
     assert [file.path for file in expand(str(path), Reading("tweets-csv-3"))] == [str(path)]

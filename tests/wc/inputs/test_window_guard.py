@@ -26,7 +26,7 @@ decompressed(sys.stdin.buffer, sys.argv[1]).read()
 
 
 def with_large_window(kind: str, text: bytes) -> bytes:
-    """Compress text and patch its header to declare a large window, without allocating one."""
+    """Compress text with a small window, and then patch the header to declare a large one."""
     if kind == "zstd":
         compressor = zstd.ZstdCompressor()
         data = bytearray(compressor.compress(text) + compressor.flush())
@@ -62,7 +62,7 @@ def test_a_failed_allocation_is_not_reported_as_corruption(kind, needed) -> None
 
 
 @pytest.mark.parametrize("size", [5, 300, 100_000])
-def test_the_window_of_a_single_segment_zstd_frame_is_its_content_size(size: int) -> None:
+def test_the_window_size_equals_the_content_size_if_a_zstd_frame_has_one_segment(size: int) -> None:
     assert window_size(zstd.compress(bytes(size))) == size
 
 

@@ -1,4 +1,4 @@
-"""A job starts on a host's disk in two steps: it is prepared, and then activated."""
+"""A job is written to a host's disk in two steps: it is prepared, and then activated."""
 
 from contextlib import closing
 
@@ -46,7 +46,7 @@ def test_a_job_can_be_prepared_and_activated_in_one_call(folder, wakeup):
     assert folder.manifest().total == MANIFEST.total
 
 
-def test_only_the_last_controller_to_prepare_a_job_can_activate_it(folder):
+def test_a_job_can_be_activated_only_by_the_controller_that_prepared_it_last(folder):
     folder.prepare(spec(1.0), MANIFEST)
     folder.prepare(spec(2.0), MANIFEST)
     with pytest.raises(SpecError, match="another controller"):
@@ -75,7 +75,7 @@ def test_an_active_job_cannot_be_prepared_again(folder, activate):
         ('{"spec": {}, "files": []}', "Invalid job specification: name .* str"),
     ],
 )
-def test_prepare_refuses_an_invalid_request_and_writes_nothing(make_stepped, stdin, message):
+def test_the_prepare_command_writes_nothing_if_the_request_is_invalid(make_stepped, stdin, message):
     cluster = make_stepped(nodes=1)
     with pytest.raises(AssertionError, match=f"^{message}"):
         cluster.ask(cluster.node("h1"), "prepare", "--activate", stdin=stdin)

@@ -1,4 +1,4 @@
-"""The progress file that shows how many files have been scanned while a job is being planned."""
+"""While a job is being planned, a progress file shows how many files have been scanned."""
 
 import os
 
@@ -16,7 +16,7 @@ def test_progress_is_available_only_during_planning(tmp_path, monkeypatch):
 
 
 def test_a_stale_progress_file_is_ignored(tmp_path):
-    """A command that is killed during planning leaves its progress file behind."""
+    """A command leaves its progress file behind if it is killed during planning."""
     (tmp_path / plan_progress.NAME).write_text('{"files": 7}')
     assert plan_progress.read(tmp_path) == 7
     os.utime(tmp_path / plan_progress.NAME, (1, 1))

@@ -1,4 +1,4 @@
-"""Crashes, bad files and revisions in jobs whose small files share splits."""
+"""Jobs handle crashes, bad files and revisions correctly when several files are in one split."""
 
 import pytest
 
@@ -50,7 +50,7 @@ def test_a_revision_fixes_a_shared_split_that_failed_because_of_one_bad_file(ste
         h3=change(retract=[deleted], add=new, share=4),
     )
 
-    # Each host retracts its split and recounts the remaining files. Added files get another split.
+    # Each host retracts its split and recounts the remaining files. New files go in a second split.
     assert [len(answer["retracts"]) for answer in answers.values()] == [1, 1, 1]
     assert [answer["counted"] for answer in answers.values()] == [2, 1, 2]
     job.wait_and_verify()
@@ -72,7 +72,7 @@ def test_retracting_a_compacted_file_recounts_only_the_rest_of_its_split(make_st
     job.wait_and_verify()
     assert job.splits_counted() == before + 1
 
-    # A deleted file cannot be recounted, so it has to be retracted too.
+    # Retracting only `second` fails, because the deleted file `third` would have to be recounted.
     second.unlink()
     third.unlink()
     with pytest.raises(AssertionError, match=f"{third} .*shares a split .*retracted"):

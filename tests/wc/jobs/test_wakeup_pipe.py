@@ -15,7 +15,7 @@ def pipe(tmp_path):
         yield pipe
 
 
-def test_a_notification_interrupts_the_wait(tmp_path, pipe):
+def test_a_notification_wakes_a_waiting_reader(tmp_path, pipe):
     threading.Timer(0.01, notify, (tmp_path,)).start()
     assert pipe.wait(120)
 

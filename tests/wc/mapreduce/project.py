@@ -1,4 +1,4 @@
-"""Write an app and its input to a directory, and run it in the test's own process."""
+"""Helpers that write an app and its input to a directory, and run the app in this process."""
 
 import json
 import math
@@ -31,7 +31,7 @@ def run(
 ):
     """Run an app in ``directory``. Return its output, or its error if ``code`` is not zero.
 
-    If ``warns`` is given, the job must give exactly one warning for each string in it, in order.
+    ``warns`` is an optional list of substrings, one for each expected warning, in order.
     """
     write(directory, {app: source})
     (directory / "in").write_bytes(text if isinstance(text, bytes) else text.encode())

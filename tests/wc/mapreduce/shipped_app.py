@@ -34,7 +34,10 @@ OPTIONS = ("--arg", "unit=kg", "--maps", "3")
 
 
 def create(directory: Path, input_directory: Path) -> Path:
-    """Write the app and its input. Return the app's path, wc.py, which clashes with our package."""
+    """Write the app and its input, and return the app's path.
+
+    The app is deliberately named wc.py, so that it clashes with faultline's `wc` package.
+    """
     project.write(directory, {"wc.py": SOURCE, "helper.py": HELPER, "data/skip.txt": "4,99\n"})
     project.write(input_directory, INPUTS)
     return directory / "wc.py"

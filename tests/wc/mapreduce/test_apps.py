@@ -48,7 +48,7 @@ def lines(output: Path) -> list[bytes]:
     return [line for part in parts for line in part.read_bytes().splitlines(keepends=True)]
 
 
-def test_wordcount_writes_the_same_files_with_the_sequential_and_processes_engines(
+def test_the_wordcount_app_writes_the_same_files_in_one_process_as_in_several(
     bible: Path, tmp_path: Path
 ) -> None:
     expected = Counter("".join(c if c.isalpha() else " " for c in bible.read_text()).split())
@@ -64,7 +64,7 @@ def test_wordcount_writes_the_same_files_with_the_sequential_and_processes_engin
     assert {word: int(count) for word, count in rows} == expected
 
 
-def test_grep_agrees_with_the_grep_command(bible: Path, output: Path) -> None:
+def test_the_grep_app_agrees_with_the_grep_command(bible: Path, output: Path) -> None:
     run("grep", bible, output, "--arg", "pattern=[Ww]hale")
     expected = subprocess.run(
         ["grep", "-Hn", "[Ww]hale", bible], capture_output=True, text=True, check=True
@@ -73,7 +73,7 @@ def test_grep_agrees_with_the_grep_command(bible: Path, output: Path) -> None:
     assert "".join(":".join(fields) for fields in found) == expected.stdout != ""
 
 
-def test_sort_agrees_with_the_sort_command(bible: Path, output: Path) -> None:
+def test_the_sort_app_agrees_with_the_sort_command(bible: Path, output: Path) -> None:
     run("sort", bible, output, "--reduces", "3")
     environment = {"LC_ALL": "C"}
     expected = subprocess.run(["sort", bible], capture_output=True, check=True, env=environment)
@@ -90,7 +90,7 @@ def test_the_sort_app_does_not_escape_tabs_or_backslashes(tmp_path: Path, output
     assert lines(output) == [b"a\n", b"b\tC:\\new\n"]
 
 
-def test_index_lists_the_files_that_contain_each_word(tmp_path: Path, output: Path) -> None:
+def test_the_index_app_lists_the_files_that_contain_each_word(tmp_path: Path, output: Path) -> None:
     texts = {"a.txt": "one two\ntwo", "b.txt": "two three", "c.txt": "one"}
     index: dict[str, list[str]] = defaultdict(list)
     for name, text in texts.items():
@@ -102,7 +102,7 @@ def test_index_lists_the_files_that_contain_each_word(tmp_path: Path, output: Pa
     assert found == {word: "\t".join(paths) for word, paths in index.items()}
 
 
-def test_join_pairs_the_rows_that_share_a_key(tmp_path: Path, output: Path) -> None:
+def test_the_join_app_combines_rows_that_have_the_same_key(tmp_path: Path, output: Path) -> None:
     (tmp_path / "left.tsv").write_text("1\tann\n2\tbob\n2\tbea\n")
     (tmp_path / "right.tsv").write_text("2\toslo\n2\tbern\n3\trome\n")
     run("join", f"{tmp_path}/*.tsv", output)
@@ -111,7 +111,7 @@ def test_join_pairs_the_rows_that_share_a_key(tmp_path: Path, output: Path) -> N
     ]  # fmt: skip
 
 
-def test_weblog_adds_up_requests_by_path_and_status(tmp_path: Path, output: Path) -> None:
+def test_the_weblog_app_adds_up_requests_by_path_and_status(tmp_path: Path, output: Path) -> None:
     request = '10.0.0.1 - - [18/Dec/2026:10:00:00 +0000] "GET /{} HTTP/1.1" {} {}\n'
     rows = [("a", 200, 10), ("a", 200, 5), ("a", 404, "-"), ("b", 200, 1)]
     (tmp_path / "access.log").write_text("".join(request.format(*row) for row in rows) + "bad\n")
@@ -121,9 +121,7 @@ def test_weblog_adds_up_requests_by_path_and_status(tmp_path: Path, output: Path
     ]  # fmt: skip
 
 
-def test_the_top_app_outputs_the_words_with_the_highest_counts(
-    tmp_path: Path, output: Path
-) -> None:
+def test_the_top_words_app_writes_the_most_frequent_words(tmp_path: Path, output: Path) -> None:
     (tmp_path / "words.txt").write_text("a\t3\nb\t20\nc\t5\n")
     run("top", tmp_path / "words.txt", output, "--arg", "count=2", "--maps", "2")
     assert lines(output) == [b"\tb\t20\n", b"\tc\t5\n"]

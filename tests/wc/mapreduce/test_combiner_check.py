@@ -1,4 +1,4 @@
-"""A combine function that changes the result is reported, and a correct one is not."""
+"""A combiner is reported if it changes a job's result, and accepted silently if it does not."""
 
 import random
 
@@ -64,12 +64,12 @@ def test_the_builtin_sum_is_refused_as_a_combiner_if_it_changes_the_result(tmp_p
     assert "combine() changes the result" in run(tmp_path, source, text=TEXT, code=1)
 
 
-def test_a_combiner_that_yields_its_key_is_refused(tmp_path):
+def test_a_combiner_is_refused_if_it_yields_its_key(tmp_path):
     source = app("1", "yield key, sum(v)", "yield sum(v)")
     assert "combine() yields its key" in run(tmp_path, source, text=TEXT, code=1)
 
 
-def test_a_combiner_only_causes_a_warning_if_it_might_be_a_deliberate_approximation(tmp_path):
+def test_a_combiner_is_accepted_with_a_warning_if_it_might_be_a_deliberate_approximation(tmp_path):
     source = app("x", "yield from list(v)[::2]", "yield sum(v)")
     run(tmp_path, source, text=TEXT, warns=["combine() changes the result"])
 

@@ -29,7 +29,7 @@ LOOPBACK = ("--host", "127.0.0.1", "--no-dashboard", "--dashboard-address", "127
 
 
 class DaskCluster:
-    """A Dask scheduler and at most one worker, which tests can kill and start again."""
+    """A Dask scheduler and at most one worker. Either process can be killed and restarted."""
 
     def __init__(self, directory: Path, variables: dict[str, str]) -> None:
         self.venv = directory / "venv"
@@ -58,7 +58,7 @@ class DaskCluster:
             poll(lambda: "Registered to" in (self.worker_home / "log").read_text())
 
     def kill(self, name: str) -> None:
-        """Kill only the scheduler or worker process. Task processes should exit on their own."""
+        """Kill the scheduler or the worker. Task processes are left to exit on their own."""
         if process := self._processes.pop(name, None):
             process.kill()
             process.wait()
@@ -140,7 +140,7 @@ def test_a_job_finishes_even_if_its_worker_starts_late_and_is_then_killed(
         output = run_app(tmp_path / "lower", convert, "Ab\n", *options)
         assert output == workers.expected_output({"ab": 1}, cluster.venv)
 
-        # The first job's task dies with its worker, and runs again on a new one.
+        # The first job's task dies when the worker is killed, and runs again on the new worker.
         cluster.kill("worker")
         poll(lambda: has_exited(task))
         cluster.start_worker()
@@ -199,7 +199,7 @@ def reduce(word, counts):
     assert sorted((tmp_path / "seen").read_text()) == list("aaabcd"), "a map task ran twice"
     names = ("_CONTENTS-2-parts-16-bytes", "_SUCCESS", "part-00000", "part-00001")
     assert set(bucket.keys) == {"text", *(f"words/{name}" for name in names)}
-    # The next job can read the output from the store.
+    # A second job can read the first job's output from S3.
     second = f"reader = 'fields'\ndef map(place, fields): yield fields[1], 1\n{project.REDUCE}"
     assert project.run(tmp_path, second, input="s3://shuffle/words") == "1\t3\n3\t1\n"
 

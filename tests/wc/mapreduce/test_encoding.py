@@ -25,7 +25,7 @@ def test_decoding_returns_the_original_value(value: Any) -> None:
 
 
 @given(st.one_of(*(st.tuples(kind, kind) for kind in (st.text(), st.binary(), NUMBERS))))
-def test_encoded_values_sort_like_the_originals(pair: tuple[Any, Any]) -> None:
+def test_encoding_preserves_the_order_of_values(pair: tuple[Any, Any]) -> None:
     one, other = pair
     if one != other:  # equal values can have different encodings, such as 0.0 and -0.0
         assert (encode(one) < encode(other)) == (one < other)
@@ -34,7 +34,7 @@ def test_encoded_values_sort_like_the_originals(pair: tuple[Any, Any]) -> None:
         assert encode((one, "a")) < encode((other, "x"))
 
 
-def test_encoded_values_of_different_types_sort_in_a_fixed_order() -> None:
+def test_encoded_values_have_a_fixed_order_even_if_their_types_differ() -> None:
     values = [b"z", "a", "a\0", "a\0b", "aa", (), ("a",), ("a", 1), ("b",), -math.inf, -1e99]
     values += [-(2**99), -1, -0.5, 0, 0.5, 7, 7.0, 2.0**64, 2**64 + 1, 2**99, math.inf, math.nan]
     assert sorted(map(encode, reversed(values))) == list(map(encode, values))

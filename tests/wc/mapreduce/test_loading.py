@@ -25,7 +25,7 @@ from wc.mapreduce.loading.source import AppSource
         "arguments = {'n': '1'}\nfrom settings import N",
     ],
 )
-def test_module_level_code_in_an_app_sees_arguments_from_the_command_line(tmp_path, setup):
+def test_command_line_arguments_are_available_while_an_app_is_being_imported(tmp_path, setup):
     write(tmp_path, {"settings.py": "import counting\nN = int(counting.arguments['n'])"})
     source = f"{setup}\ndef map(place, line, n=arguments['n']): yield n, N\n{REDUCE}"
     try:
@@ -95,7 +95,7 @@ def test_a_job_warns_if_an_argument_is_the_relative_path_of_an_undeclared_file(t
 
 
 @pytest.mark.parametrize("module", ["random", "msgspec", "wc"])
-def test_a_job_warns_if_a_module_that_faultline_imports_shadows_a_local_module(tmp_path, module):
+def test_a_job_warns_if_a_local_module_is_shadowed_by_one_that_faultline_uses(tmp_path, module):
     write(tmp_path, {f"{module}.py": "", "json.py": "", "mine.py": f"import {module}"})
     run(tmp_path, f"import mine\n{MAP}{REDUCE}", warns=[f"instead of {tmp_path}/{module}.py"])
 
@@ -112,7 +112,7 @@ def test_an_argument_is_refused_if_it_could_refer_to_two_different_files(tmp_pat
     assert "absolute" in run(tmp_path, source, "--arg", "stop=stop", app="src/app.py", code=2)
 
 
-def test_a_two_letter_string_from_map_is_not_mistaken_for_a_key_value_pair(tmp_path):
+def test_a_two_letter_string_is_not_mistaken_for_a_key_value_pair(tmp_path):
     source = "def map(place, line): yield line\ndef reduce(key, values): yield from values"
     assert "yield key, value" in run(tmp_path, source, text="NY\n", code=1)
 
@@ -130,8 +130,8 @@ def test_the_hash_seed_and_unrelated_files_do_not_affect_a_job(tmp_path, engine)
     assert (tmp_path / "out/part-00000").read_text() == f"{hash_with_seed_zero('a')}\t1\n"
 
 
-def test_an_app_that_declares_files_runs_in_a_copy_of_its_directory(tmp_path):
-    """The copy has the files that the app declares, imports or mentions, but not the file `y`."""
+def test_an_app_runs_in_a_copy_of_its_directory_if_it_declares_files(tmp_path):
+    """The copy contains only the files that the app declares, imports or mentions."""
     files = {"data/x": "", "lib/__init__.py": "def f(n):\n return 1 // int(n)", "stop": "", "y": ""}
     write(tmp_path / "src", files)
     source = f"""
@@ -160,18 +160,18 @@ def map(place, line):
         ("pip = ['pytest', 'no-such-package']", "not installed: no-such-package."),
     ],
 )
-def test_invalid_files_and_pip_declarations_are_refused(tmp_path, declaration, reason):
+def test_an_app_is_refused_if_it_declares_invalid_files_or_packages(tmp_path, declaration, reason):
     write(tmp_path, {"statistics.py": ""})
     assert reason in run(tmp_path, f"{declaration}\n{MAP}{REDUCE}", code=1)
 
 
-def test_an_error_names_the_failing_module_if_it_was_imported_from_the_working_directory(tmp_path):
+def test_an_error_points_to_the_failing_module_even_if_it_is_outside_the_app_directory(tmp_path):
     write(tmp_path, {"parsing.py": "def map(place, line):\n    yield int(line), 1"})
     message = run(tmp_path, f"from parsing import map\n{REDUCE}", app="src/app.py", code=1)
     assert message.startswith(f"{tmp_path}/parsing.py, line 2: map() failed")
 
 
-def test_an_app_may_use_files_and_pip_as_ordinary_variable_names(tmp_path):
+def test_an_app_may_have_ordinary_variables_named_files_and_pip(tmp_path):
     source = f"files = ['left']\npip = 0.5\ndef map(place, line): yield files[0], pip\n{REDUCE}"
     assert run(tmp_path, source) == "left\t0.5\n"
 
@@ -184,7 +184,7 @@ def test_the_versions_and_extras_of_required_packages_are_checked(tmp_path, monk
 
 
 def test_the_error_explains_how_to_declare_a_file_that_is_missing_on_a_worker(tmp_path):
-    """Without the error, this app would run without its file and give a different result."""
+    """This app tolerates a missing file, so without the error its result would be wrong."""
     text = "from pathlib import Path\nSTOP = (Path(__file__).parent / 'data' / 'stop').exists()\n"
     write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
     app = AppSource.read(f"{tmp_path}/app.py")

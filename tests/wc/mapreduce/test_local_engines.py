@@ -18,7 +18,7 @@ def test_an_exception_in_a_task_process_is_reported(tmp_path):
 
 
 def test_a_crashed_task_is_detected_even_if_its_forked_child_is_still_running(tmp_path):
-    """The child keeps the task's connection open, so the engine never sees it close."""
+    """The child keeps the task's connection open, so the engine cannot rely on a disconnection."""
     convert = "os._exit(3) if os.fork() else time.sleep(3600)"
     assert "exit code 3" in run_app(tmp_path, convert, "a\n", "--engine=processes", code=1)
 

@@ -43,7 +43,7 @@ def first(items):
         ("v = iter(v)\n for a in v: break\n yield sum(v)", "8"),
     ],
 )
-def test_reduce_can_use_its_values_as_either_a_collection_or_an_iterator(
+def test_a_reduce_function_can_treat_its_values_as_a_collection_or_an_iterator(
     tmp_path, monkeypatch, batch, body, expected
 ):
     monkeypatch.setattr(values, "BATCH", batch)
@@ -63,7 +63,7 @@ def test_reduce_can_use_its_values_as_either_a_collection_or_an_iterator(
 def test_a_job_warns_if_it_is_unclear_whether_a_second_loop_should_restart_the_values(
     tmp_path, body, where
 ):
-    """In that case, the second loop continues from where the first one stopped."""
+    """The second loop does not restart, but continues from where the first loop stopped."""
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[where]) == "8\n"
 

@@ -24,10 +24,10 @@ from tests.wc.mapreduce.workers import run_app
 from tests.wc.support.cluster import Port
 from wc.mapreduce.engines import spark_driver
 
-#: The directory where scripts/test installs Spark, which is too large for the test environment.
+#: Spark's directory. scripts/test installs Spark separately, because it is so large.
 SPARK = os.environ.get("FAULTLINE_SPARK", "")
 VARIABLES = {
-    # The -XX options reduce the CPU time that short-lived Java processes use.
+    # The -XX options make short-lived Java processes use less CPU time.
     "JDK_JAVA_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+IgnoreUnrecognizedVMOptions"
     " -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
     " -Dspark.ui.enabled=false -Dspark.master.rest.enabled=false",
@@ -114,14 +114,18 @@ def test_local_spark_writes_the_same_output_as_other_engines(tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("java")
-def test_an_unusable_python_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_python_interpreter_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("PYSPARK_PYTHON", "/missing/python")
     message = run_app(tmp_path, "word", "a\n", "--engine=spark", "--address=local[1]", code=2)
     assert "cannot use `/missing/python`" in message
     assert "\n" not in message
 
 
-def test_a_job_on_a_cluster_survives_a_killed_python_worker(java: Java, tmp_path: Path) -> None:
+def test_a_job_on_a_spark_cluster_finishes_even_if_a_python_worker_is_killed(
+    java: Java, tmp_path: Path
+) -> None:
     port = Port()
     address = f"spark://127.0.0.1:{port.number}"
     java.start_daemon("master.Master", "--port", str(port.number))
@@ -142,6 +146,8 @@ def test_a_spark_address_is_rejected_if_it_has_no_port(tmp_path: Path) -> None:
     assert "spark://HOST:PORT" in run_app(tmp_path, "word", "a\n", *options, code=2)
 
 
-def test_missing_java_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_java_installation_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("JAVA_HOME", "/missing")
     assert "requires Java" in run_app(tmp_path, "word", "a\n", "--engine=spark", code=2)

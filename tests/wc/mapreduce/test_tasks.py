@@ -34,7 +34,7 @@ from wc.mapreduce.readers import READERS, SPLITTABLE, place, records
 
 @pytest.mark.parametrize("reader", sorted(READERS.keys() - {"fields"}))
 def test_each_line_is_read_once_with_the_right_position(tmp_path: Path, reader: str) -> None:
-    """The files cover a missing final newline, no content, CRLF and repeated byte order marks."""
+    """The cases are a missing final newline, an empty file, CRLF and repeated byte order marks."""
     mark = "\ufeff"
     texts = {"a": "one\n\ntwo\nthree", "b": "x" * 40 + "\n", "c": "", "d": "é\nf\n", "e": "g\nh\n"}
     for name, text in texts.items():
@@ -89,7 +89,9 @@ def test_sorted_runs_are_merged_correctly_if_there_are_too_many_for_one_pass(
     assert merged == expected
 
 
-def test_a_corrupt_or_truncated_sorted_run_never_yields_wrong_pairs(tmp_path: Path) -> None:
+def test_a_sorted_run_never_yields_wrong_pairs_even_if_it_is_corrupt_or_truncated(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "run"
     file = BytesIO()
     runs.write(file, [[(b"key", b"value")], [(b"more", b"")]])
@@ -166,7 +168,7 @@ def test_the_chunk_reader_reads_a_compressed_file(tmp_path: Path) -> None:
     assert lines(tmp_path / "out") == [b"a\t2\n", b"b\t1\n"]
 
 
-def test_rerunning_a_map_task_detects_a_nondeterministic_app(tmp_path: Path) -> None:
+def test_a_nondeterministic_app_is_detected_when_a_map_task_is_rerun(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("a\n")
     source = "import time\ndef map(p, line): yield line, time.monotonic_ns()\nreduce = map"
     (split,) = (
@@ -224,7 +226,7 @@ def test_results_are_correct_if_map_output_is_spilled_to_disk(
     assert main([*given, "--output", f"{tmp_path}/none"]) == 0
 
 
-def test_small_files_share_map_tasks_even_if_the_input_includes_a_compressed_file(
+def test_small_files_are_grouped_into_tasks_even_if_one_file_is_compressed(
     tmp_path: Path,
 ) -> None:
     for number in range(100):
@@ -320,7 +322,7 @@ def plot():
 
 
 @pytest.mark.parametrize("source", UNUSUAL_APPS.values(), ids=UNUSUAL_APPS)
-def test_unusual_but_valid_apps_run(tmp_path: Path, source: str) -> None:
+def test_unusual_but_valid_apps_are_accepted(tmp_path: Path, source: str) -> None:
     (tmp_path / "app.py").write_text(source + "def reduce(word, ones): yield sum(ones)")
     (tmp_path / "words").write_text("b\na\nb\n")
     given = ["--app", f"{tmp_path}/app.py", "--input", f"{tmp_path}/words"]
@@ -342,7 +344,7 @@ def test_all_pairs_from_a_skipped_record_are_discarded(tmp_path: Path, combine: 
 
 
 def test_printing_in_an_app_does_not_corrupt_the_json_result(tmp_path: Path) -> None:
-    """The job uses a --folder on a different file system from its output, which must also work."""
+    """This test also checks that --folder and --output can be on different file systems."""
     (tmp_path / "app.py").write_text(
         "import os\nprint('one')\ndef map(place, line): yield line, os.system('echo two')\n"
         "def reduce(line, codes): yield from codes"
@@ -396,7 +398,7 @@ def test_a_job_does_not_delete_the_folder_of_another_job_with_the_same_pid(tmp_p
     assert theirs.exists()
 
 
-def test_the_keep_option_names_intermediate_files_as_the_mit_mapreduce_lab_does(
+def test_intermediate_files_can_be_kept_under_the_names_used_by_the_mit_mapreduce_lab(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "text").write_text("b a\nb\n")
@@ -423,7 +425,9 @@ print(sum(1 for _ in runs.merge(made, folder)))
 """
 
 
-def test_merging_many_sorted_runs_of_tiny_pairs_needs_little_memory(tmp_path: Path) -> None:
+def test_merging_needs_little_memory_even_if_there_are_millions_of_tiny_pairs(
+    tmp_path: Path,
+) -> None:
     """Sorting a large text can produce millions of tiny pairs, one for each empty line."""
     pairs = [(encode(""), encode(()))] * 12_000
     for number in range(190):
@@ -477,14 +481,18 @@ def test_skipping_a_line_does_not_change_the_numbers_of_later_lines(tmp_path: Pa
     assert project.run(tmp_path, source, *options, text=b"a\n\xff\nb\n") == "a\t1\nb\t3\n"
 
 
-def test_an_option_that_has_no_effect_causes_an_error_or_a_warning(tmp_path: Path) -> None:
+def test_an_option_is_reported_if_it_would_have_no_effect(tmp_path: Path) -> None:
     source = project.MAP + project.REDUCE
     assert "--engine sequential" in project.run(tmp_path, source, "--address=local[2]", code=2)
     project.run(tmp_path, source, "--maps=4", text=gzip.compress(b"a\n"), warns=["--maps 4"])
 
 
-def test_a_job_from_version_2_keeps_its_old_behaviour(tmp_path: Path) -> None:
-    """Offsets skip the byte order mark, named tuples become tuples, and values are read once."""
+def test_a_job_keeps_its_old_behaviour_if_it_uses_format_version_2(tmp_path: Path) -> None:
+    """This test checks three ways in which version 2 differs from the current version.
+
+    The first line's offset is after the byte order mark, named tuples become plain tuples, and a
+    key's values can be read only once.
+    """
     (tmp_path / "text").write_text("\ufeffa\n")
     source = """
 from collections import namedtuple

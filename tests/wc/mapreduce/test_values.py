@@ -56,13 +56,13 @@ def test_a_row_stays_on_one_line_even_if_escaping_is_disabled():
 
 
 def test_the_output_of_one_job_can_be_used_as_the_input_of_another(tmp_path):
-    """The first output has special characters in its fields and name, and some empty parts."""
+    """The first job's output has empty parts, and special characters in its fields and path."""
     pairs = [["C:\new", "a\tb"], ["C:\\new", "end\r"], ["\ufeff", ""]]
     first = f"{FROM_JSON}def reduce(key, values): yield tuple(values)"
     run(tmp_path, first, "--reduces", "5", text="\n".join(map(json.dumps, pairs)), output="[1]")
     second = f"reader = 'fields'\ndef map(place, row): yield {pairs}.index(list(row)), 1\n{REDUCE}"
     assert run(tmp_path, second, input="[1]/") == "0\t1\n1\t1\n2\t1\n"
-    # An incomplete output is rejected.
+    # The second job rejects its input if any of the first job's files are missing.
     for name in ("_SUCCESS", "part-00001"):
         (tmp_path / "[1]" / name).unlink()
         assert f"{name} is missing" in run(tmp_path, second, input="[1]", output="no", code=2)
@@ -74,7 +74,7 @@ def test_the_fields_reader_refuses_unknown_escapes(tmp_path):
 
 
 @pytest.mark.parametrize("source", ["first", "first/part-*"])
-def test_a_truncated_output_is_rejected_as_input(tmp_path, source):
+def test_a_job_rejects_truncated_output_from_a_previous_job(tmp_path, source):
     run(tmp_path, MAP + REDUCE, "--reduces=2", text="\n".join("abcdefg"), output="first")
     last = tmp_path / "first/part-00001"
     last.write_bytes(last.read_bytes()[:-4])
@@ -130,6 +130,6 @@ def reduce(place, rows):
         ("yield key[0].upper(), key[1]", []),
     ],
 )
-def test_a_job_warns_if_reduce_yields_its_own_key(tmp_path, body, warns):
+def test_a_job_warns_if_the_reduce_function_yields_its_key(tmp_path, body, warns):
     source = f"def map(place, line): yield (line, 1), (line, 1, 2)\ndef reduce(key, values): {body}"
     run(tmp_path, source, "--reduces=3", text="a\nb\n", warns=warns)

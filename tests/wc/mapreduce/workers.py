@@ -77,7 +77,7 @@ def run_app(directory: Path, convert: str, text: str, *options: str, code: int =
 
 
 def expected_output(counts: dict[str, int], worker_venv: Path) -> str:
-    """Return APP's output if it runs with hash seed 0, in the worker's venv and home directory."""
+    """Return APP's expected output, given hash seed 0 and the worker's venv and home directory."""
     process = f"{hash_with_seed_zero('a')}\t{worker_venv}\t1"
     return "".join(f"{word}!\t{count}\t{process}\n" for word, count in counts.items())
 
@@ -118,7 +118,7 @@ class BackgroundJob:
 
 
 def first_task(directory: Path) -> int:
-    """Return the PID of the task that called hang_once() or kill_worker_once() first."""
+    """Return the PID of the first task that called hang_once() or kill_worker_once()."""
     return int(os.readlink(directory / "task-pid"))
 
 

@@ -1,4 +1,4 @@
-"""Title rows and empty rows at the end of a CSV file are skipped, and nothing else is."""
+"""In a CSV file, only the title rows at the start and the empty rows at the end are skipped."""
 
 import pytest
 

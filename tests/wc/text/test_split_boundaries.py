@@ -26,13 +26,13 @@ def regions(data, size):
     ]
 
 
-def test_the_space_pattern_matches_the_same_characters_as_str_split():
+def test_the_whitespace_regex_agrees_with_str_split():
     text = "".join(map(chr, chain(range(0xD800), range(0xE000, 0x110000))))
     found = [match.group().decode() for match in split_boundaries._SPACE.finditer(text.encode())]
     assert found == strategies.SPACES
 
 
-def test_the_character_pattern_agrees_with_pythons_utf8_decoder():
+def test_the_regex_for_one_character_agrees_with_pythons_utf8_decoder():
     """Try every lead byte, followed by bytes from the edges of the valid continuation ranges."""
     edges = [b"", *(bytes([b]) for b in (0x41, 0x7F, 0x80, 0x8F, 0x90, 0x9F, 0xA0, 0xBF, 0xC2))]
     for lead in range(256):
@@ -48,7 +48,7 @@ def test_the_character_pattern_agrees_with_pythons_utf8_decoder():
 
 
 @given(strategies.nasty_bytes, strategies.sizes)
-def test_splits_cover_the_whole_file_without_cutting_words(data, size):
+def test_a_file_is_divided_into_splits_without_gaps_or_broken_words(data, size):
     found = regions(data, size)
     assert all(a[1] == b[0] for a, b in pairwise(found))
     if data:
@@ -81,7 +81,7 @@ def test_a_multibyte_space_is_found_even_if_it_spans_two_blocks():
         assert boundary(data, 1) == end
 
 
-def test_a_word_that_spans_several_splits_belongs_to_the_first():
+def test_a_word_belongs_to_the_first_split_if_it_spans_several():
     data = b"x" * 1_000_000
     assert regions(data, 500_000) == [(0, len(data)), (len(data), len(data))]
 

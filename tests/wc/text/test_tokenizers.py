@@ -1,4 +1,4 @@
-"""Each tokenizer follows its definition, however the text is divided into pieces."""
+"""Each tokenizer follows its definition, no matter how the text is divided into pieces."""
 
 import csv
 import io
@@ -65,7 +65,7 @@ def test_the_whitespace_tokenizer_agrees_with_str_split(text, size):
 
 
 @given(strategies.nasty_text, strategies.piece_sizes)
-@example("ΑΣ", 1)  # a sigma is only known to be final once the next piece arrives
+@example("ΑΣ", 1)  # the lowercase form of a sigma depends on the next piece of text
 @example("İx", 1)  # lowercasing adds a combining dot, which is not a letter
 def test_the_letters_tokenizer_finds_runs_of_unicode_letters(text, size):
     assert words("letters", text, size) == letters_by_category(text)
@@ -99,7 +99,7 @@ def test_newer_tokenizer_versions_handle_combining_marks_and_byte_order_marks(
 
 
 def test_words_do_not_depend_on_the_python_version():
-    """Unicode added or changed these characters after version 14, which Python 3.11 uses."""
+    """Python 3.11 uses Unicode 14, and these characters were added or changed in later versions."""
     text = "\u738b\U00031350\u660e \u0c95\u0cf3\u0c95 \ua7cbA \u0295\u03a3 A\u03a3\U0001171eB"
     assert words(f"letters-{WORD_RULES}", text, 2) == [
         "\u738b", "\u660e", "\u0c95", "\u0c95", "a", "\u0295\u03c2", "a\u03c3\U0001171eb"
@@ -137,7 +137,7 @@ def test_a_field_with_many_escaped_quotes_is_parsed_in_linear_time():
     assert tweets(f'text\n"{field}"\n', 1000) == ['a"' * 300_000]
 
 
-def test_the_csv_tokenizer_returns_the_words_of_a_record_as_soon_as_it_is_complete():
+def test_the_csv_tokenizer_returns_words_as_soon_as_their_record_is_complete():
     state = tokenizer("tweets-csv").start()
     state.feed("text\n")
     assert [len(state.feed("b c\n" * 10 + '"b"')) for _ in range(5)] == [20] * 5
@@ -159,7 +159,7 @@ def test_the_csv_tokenizer_agrees_with_pandas_on_well_formed_csv(rows, size):
 @example("text,id\n", "\t", 1)
 @example("text,id\n", " \t\n\n \r\n", 2)
 @example("id,text,n\n", "1\n2,\n,x y", 3)
-@example("id,text\n", '\r,,"', 1000)  # misreading the quote would give too many fields
+@example("id,text\n", '\r,,"', 1000)  # if the quote is misread, the row has too many fields
 @example("text\n", '"a""\n""\n"\n"', 3)
 def test_the_csv_tokenizer_agrees_with_pandas_on_malformed_csv(header, text, size):
     data = header + text

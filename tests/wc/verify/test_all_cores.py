@@ -1,4 +1,4 @@
-"""Recounting in several processes gives the same counts as in one, and reports any failure."""
+"""A parallel recount gives exact counts, and reports a failure in any of its processes."""
 
 import gzip
 import os
@@ -26,7 +26,7 @@ def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
     return all_cores.count(files, tokenizer, "strict", folder, progress)
 
 
-def test_a_parallel_recount_counts_plain_and_compressed_files_exactly(tmp_path):
+def test_a_parallel_recount_is_exact_for_both_plain_and_compressed_files(tmp_path):
     """With 7,000 distinct words, a helper process must send its counts in several lines."""
     text = " ".join(f"\xe9{number % 7000}" for number in range(20_000))
     contents = [text.encode(), gzip.compress(text.encode()), b"", b'"\\ \0']

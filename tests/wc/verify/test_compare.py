@@ -17,7 +17,7 @@ WORDS = Counter(" ".join(TEXTS).split())
 
 @pytest.fixture(scope="module")
 def counted(tmp_path_factory):
-    """A cluster with three finished jobs. The job `top` only publishes the words a, b and d."""
+    """A cluster with three finished jobs. The job named "top" publishes only "a", "b" and "d"."""
     folder = tmp_path_factory.mktemp("texts")
     for number, text in enumerate(TEXTS):
         (folder / f"{number}.txt").write_bytes(text.encode())
@@ -27,7 +27,7 @@ def counted(tmp_path_factory):
             cluster.submit(name, f"{folder}/*.txt", publish=publish)
             cluster.wait(name)
         for process in cluster.processes:
-            process.kill()  # a running driver would repair the data that the tests corrupt
+            process.kill()  # otherwise, the drivers would repair the deliberate corruption
         yield cluster
 
 
@@ -39,7 +39,7 @@ def test_one_host_can_recount_the_files_of_all_hosts(counted, tmp_path):
     assert (answer["files"], answer["words"], answer["tokens"]) == (3, 5, 12)
 
 
-def test_recounting_from_an_outdated_manifest_is_refused(counted, tmp_path):
+def test_a_host_refuses_to_recount_if_its_copy_of_a_manifest_is_out_of_date(counted, tmp_path):
     # Make h1's copy of h2's manifest outdated, by telling h1 that a newer revision exists.
     ResultStore(counted.client("h1"), "old").seal("h2", 1, 1, 0)
     options = ("--job", "old", "--out", str(tmp_path / "table"), "--sum", "h1", "h2")
@@ -51,7 +51,7 @@ def test_recounting_from_an_outdated_manifest_is_refused(counted, tmp_path):
 @pytest.mark.parametrize(
     "change", [{}, {"a": 5}, {"c": 3}, {"\xe9": 0}, {"new": 1}, {"\xe9": 0, "new": 1}]
 )
-def test_compare_accepts_the_expected_counts_as_either_a_table_or_a_json_object(
+def test_the_compare_command_accepts_expected_counts_as_a_table_or_a_json_object(
     counted, tmp_path, monkeypatch, job, change
 ):
     monkeypatch.setattr(word_table, "LINE_WORDS", 2)
@@ -65,8 +65,8 @@ def test_compare_accepts_the_expected_counts_as_either_a_table_or_a_json_object(
     assert merged == [[word, change[word], WORDS[word]] for word in sorted(change)]
 
 
-def test_compare_detects_a_publication_that_breaks_a_tie_incorrectly(counted, tmp_path):
-    """The words c and d have the same count, but only d belongs in the top three."""
+def test_the_compare_command_detects_a_wrongly_broken_tie_in_the_published_words(counted, tmp_path):
+    """The words "c" and "d" have the same count, but only "d" belongs in the top three."""
     store = ResultStore(counted.client("h3"), "top")
     swap = counted.client("h3").pipeline()
     swap.zrem(store.keys.counts, "d").zadd(store.keys.counts, {"c": 2}).execute()

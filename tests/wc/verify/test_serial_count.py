@@ -1,4 +1,4 @@
-"""The independent word count that `verify` uses agrees with Python, pandas and the kernel."""
+"""The independent recount in `verify` agrees with Python, pandas and the kernel."""
 
 import ast
 import bz2
@@ -76,7 +76,7 @@ def test_a_very_long_line_is_counted(tmp_path):
 
 
 @pytest.mark.parametrize("space", [" ", "\u3000"])
-def test_words_that_cross_chunk_boundaries_are_counted_whole(tmp_path, space):
+def test_a_word_is_counted_whole_even_if_it_crosses_a_chunk_boundary(tmp_path, space):
     size = serial_count.CHUNK
     words = ["\xe9" * length for length in (size - 1, size, 1, size + 1, 5 * size, 2)]
     path = tmp_path / "input"
@@ -159,7 +159,7 @@ def test_an_unknown_tokenizer_is_rejected(tmp_path):
         serial_count.count_file(str(tmp_path), "x")
 
 
-def test_the_recount_measures_the_progress_of_a_compressed_file_by_its_compressed_size(tmp_path):
+def test_the_recount_measures_its_progress_in_compressed_bytes(tmp_path):
     plain, zipped = tmp_path / "plain", tmp_path / "zipped"
     plain.write_bytes(b"a b\n" * 1_000_000)
     zipped.write_bytes(gzip.compress(b"b c\n" * 10) + gzip.compress(b"d"))

@@ -35,7 +35,7 @@ def test_background_calls_run_one_at_a_time(
     assert done == ["first", "second"]
 
 
-def test_wait_raises_the_exception_from_a_background_call_only_once(
+def test_an_exception_from_a_background_call_is_raised_only_once(
     background: BackgroundCall,
 ) -> None:
     def fail() -> None:

@@ -39,7 +39,9 @@ def test_poll_intervals_and_timeouts_are_longer_on_a_slow_host(milliseconds, fac
 
 
 @pytest.mark.parametrize(("value", "factor"), [("", 1), ("3", 3), ("0.5", 0.5)])
-def test_the_timeout_scale_multiplies_timeouts_but_not_poll_intervals(value, factor, monkeypatch):
+def test_the_timeout_scale_applies_to_timeouts_but_not_to_poll_intervals(
+    value, factor, monkeypatch
+):
     monkeypatch.setattr(host_speed, "slowdown", lambda: 2.0)
     monkeypatch.setenv("FAULTLINE_TIMEOUT_SCALE", value)
     connection = options("worker", "password", 4.0)

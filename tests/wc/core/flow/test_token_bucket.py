@@ -12,7 +12,7 @@ RATE, BURST = 5, 10
 
 
 class Clock:
-    """A fake clock. Tests advance it by changing ``now``."""
+    """A fake clock. To advance it, increase ``now``."""
 
     now = 100.0
 

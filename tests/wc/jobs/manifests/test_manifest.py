@@ -15,7 +15,7 @@ from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError
 from wc.jobs.manifests.small_files import SHARED_BYTES, group_small_files
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, split_from_json
 
-#: A strategy for lists of files, each given as its size and whether it must be read whole.
+#: A strategy for lists of files. Each file is a pair: its size, and whether it must be read whole.
 SHAPES = st.lists(st.tuples(st.integers(0, 60), st.booleans()), max_size=25)
 SPLIT_BYTES, MOST = st.integers(1, 50), st.integers(1, 6)
 
@@ -25,7 +25,7 @@ def input_files(shapes: list[tuple[int, bool]], numbers: count[int]) -> list[Inp
 
 
 def covered(files: Manifest, seqs: range | list[int]) -> Counter[tuple[str, int]]:
-    """Count how often the splits cover each (path, offset). Offset -1 means the file itself."""
+    """Count the splits that cover each (path, offset). Offset -1 makes empty files appear too."""
     found: Counter[tuple[str, int]] = Counter()
     for seq in seqs:
         split = files.split(seq)
@@ -56,7 +56,7 @@ def test_every_byte_is_in_exactly_one_split(
     assert made.total_bytes == sum(f.size for f in files)
     assert sum(made.split(seq).length for seq in range(1, made.total + 1)) == made.total_bytes
 
-    # Only small files share a split, within the limits on its size and its number of files.
+    # Shared splits must respect the size and file limits, and contain no unsplittable files.
     for seq in range(1, made.total + 1):
         split = made.split(seq)
         assert split_from_json(split.to_json()) == split
@@ -144,11 +144,11 @@ def test_version_1_manifests_can_be_read_and_written(tmp_path: Path) -> None:
     assert (found.total, found.retracted(), found.revision) == (5, [1, 2, 3], 2)
     assert [f.path for f in found.live] == ["/b.gz", "/\udc80"]
 
-    # The old format is kept where possible, so that hosts with an older version can read it.
+    # Version 1 is written whenever possible, so that hosts that have not been upgraded can read it.
     manifest_file.write(path, found)
     assert path.read_bytes() == OLD
 
-    # Splits that an older version enqueued can be read too.
+    # A split can be read even if an older version of faultline enqueued it.
     assert split_from_json('["/a", 100, 100, 250, 7, "none"]') == FileSplit(
         "/a", 100, 100, 250, 7, "none"
     )

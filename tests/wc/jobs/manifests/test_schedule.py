@@ -15,14 +15,14 @@ def due(schedule: Schedule, of: int = 1) -> list[tuple[float, int]]:
     return sorted(found)
 
 
-def test_a_constant_rate_spaces_inputs_evenly_from_time_zero() -> None:
+def test_inputs_are_evenly_spaced_if_the_rate_is_constant() -> None:
     times = due(Schedule(begins=0, seconds=2, rate=25))
     assert times == [(pytest.approx(0.04 * number), 1) for number in range(50)]
 
 
 @pytest.mark.parametrize("poisson", [False, True])
 @pytest.mark.parametrize("of", [1, 3, 7])
-def test_hosts_divide_a_schedule_evenly(of: int, poisson: bool) -> None:
+def test_a_schedule_is_divided_evenly_among_the_hosts(of: int, poisson: bool) -> None:
     schedule = Schedule(0, 5, 333, poisson=poisson, seed=4)
     alone = sum(number for _, number in due(schedule))
     assert sum(number for _, number in due(schedule, of)) == alone

@@ -68,7 +68,7 @@ def test_a_stream_manifest_survives_serialization(total: int | None) -> None:
     assert paths(again) == paths(manifest)
 
 
-def test_rewriting_or_renaming_a_watched_file_retracts_its_earlier_version() -> None:
+def test_the_old_version_of_a_watched_file_is_retracted_if_it_is_rewritten_or_renamed() -> None:
     manifest = StreamManifest(Schedule(0, 0, 1), (), 0, 3)
     assert manifest.total == 0
     for number, file in enumerate([*files(3), *files(1, size=7)]):
