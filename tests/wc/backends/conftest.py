@@ -15,7 +15,7 @@ from wc.backends.redis.replica import Replica
 def backend(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
-    """A server, parametrized over the two function libraries. Tests must use distinct job names.
+    """A server that runs each function library in turn. Tests must use distinct job names.
 
     The default library uses streams and the server's clock. Raft mode's library uses sorted sets
     and the caller's clock.

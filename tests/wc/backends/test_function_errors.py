@@ -1,7 +1,7 @@
 """Retrying a failed Redis function must have the same effect as one successful call.
 
-Redis does not roll back the writes that a function made before an error. These tests make calls
-fail with a key of the wrong type, or with a lack of memory.
+Redis does not roll back the writes that a function made before an error. To cause errors, these
+tests give a key the wrong type, or make Redis run out of memory.
 """
 
 from __future__ import annotations
@@ -101,7 +101,9 @@ def expected(client: redis.Redis) -> dict[str, Any]:
     return run_scenario(client, "undisturbed", lambda act: act())
 
 
-def test_the_scenario_covers_applied_and_retracted_splits(expected: dict[str, Any]) -> None:
+def test_the_undisturbed_scenario_applies_and_retracts_the_expected_splits(
+    expected: dict[str, Any],
+) -> None:
     assert expected["applied"] == [1, 2, 3, 4, 7, 8]
     assert expected["retracted"] == [1, 2, 10]
     assert expected["counts"] == {"w": 7 + 4 + 8, "w4": 1, "w7": 1, "w8": 1}
@@ -112,7 +114,7 @@ def test_the_scenario_covers_applied_and_retracted_splits(expected: dict[str, An
 def test_calls_can_be_retried_after_a_wrong_type_error(
     client: redis.Redis, expected: dict[str, Any], name: str
 ) -> None:
-    """Before each call, the key is temporarily replaced with a set, which no job uses."""
+    """Before each call, the key is temporarily replaced with a set. No job key has that type."""
     job = f"wrong-{name.replace(':', '-')}"
     key, backup = f"{{{job}}}:{name}", f"{{{job}}}:backup"
 
@@ -148,7 +150,7 @@ def test_calls_can_be_retried_after_an_out_of_memory_error(
     assert run_scenario(client, "full", attempt) == expected
 
 
-def test_status_omits_newer_fields_for_a_client_from_the_first_release(
+def test_the_status_reply_omits_newer_fields_if_the_client_is_from_the_first_release(
     client: redis.Redis, expected: dict[str, Any]
 ) -> None:
     """A client from the first release passes fewer keys to wc_status."""

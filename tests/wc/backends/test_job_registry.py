@@ -14,7 +14,7 @@ from wc.backends.redis.replica import Replica
 
 pytestmark = pytest.mark.cluster
 
-#: A timeout that should never expire, in seconds.
+#: A timeout, in seconds, that is too long to expire during a test.
 LONG = 50.0
 
 
@@ -39,7 +39,8 @@ def test_a_worker_sees_each_wake_up_once_even_if_it_was_not_waiting(replica: Rep
 def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> None:
     client = one_host.client("h1")
     registry, keys = JobRegistry(client), JobKeys("full")
-    # Use SETRANGE, because SET would need a 10 MB input buffer that Redis could free at any moment.
+    # Fill 10 MB with SETRANGE. SET would need a large input buffer, and Redis could drop back
+    # below the memory limit at any moment by freeing that buffer.
     client.setrange(keys.base("h1"), 10_000_000, "x")
     client.config_set("maxmemory", client.info("memory")["used_memory"] - 1_000_000)
     try:
@@ -57,7 +58,7 @@ def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> 
     assert not [*client.scan_iter(match="{full}*")]
 
 
-def test_the_list_of_keys_to_delete_includes_every_job_key() -> None:
+def test_every_job_key_is_listed_for_deletion() -> None:
     keys = JobKeys("job")
     names = {key for key in vars(keys).values() if key.startswith("{job}:")}
     for name, method in vars(JobKeys).items():

@@ -1,7 +1,7 @@
 """Random histories must catch the deliberate bugs in tests/wc/support/mutants.py.
 
-CI tries one bug in five. If you change how histories are generated, try every bug with
-FAULTLINE_LARGE=1.
+CI tests only a fifth of the bugs. If you change how histories are generated, set
+FAULTLINE_LARGE=1 to test them all.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ def assert_caught(servers, folder):
 
 
 @pytest.mark.parametrize("bug", each(5, mutants.LUA), ids=lambda bug: bug.name)
-def test_histories_catch_a_lua_bug(cluster, tmp_path, bug):
+def test_random_histories_catch_a_deliberate_lua_bug(cluster, tmp_path, bug):
     for node in cluster.nodes:
         cluster.client(node.name).function_load(bug.source(), replace=True)
     assert_caught(cluster, tmp_path)
 
 
 @pytest.mark.parametrize("bug", each(5, mutants.PYTHON), ids=lambda bug: bug.name)
-def test_histories_catch_a_python_bug(cluster, tmp_path, bug, monkeypatch):
+def test_random_histories_catch_a_deliberate_python_bug(cluster, tmp_path, bug, monkeypatch):
     bug.plant(monkeypatch)
     assert_caught(cluster, tmp_path)

@@ -13,7 +13,7 @@ from wc.counts import delta, kernel
 
 pytestmark = pytest.mark.cluster
 
-#: The number of words per command and per round trip.
+#: The number of words in one command (SLICE) and in one round trip (TRIP).
 SLICE, TRIP = 3, 6
 #: Word counts with many ties. The words contain the Redis protocol's delimiters.
 WORDS = {f"{number:x}\r\n$1 é\0": number % 7 + 1 for number in range(40)}
@@ -34,7 +34,7 @@ def _small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
         (TRIP, TRIP),
     ],
 )
-def test_publishing_replaces_the_set_with_the_most_frequent_words(
+def test_publishing_overwrites_the_sorted_set_with_the_most_frequent_words(
     backend: Cluster, replica: Replica, words: int, limit: int
 ) -> None:
     """A limit of 0 publishes every word."""
@@ -58,7 +58,7 @@ def test_publishing_replaces_the_set_with_the_most_frequent_words(
     assert commands == -(-len(expected) // SLICE)
 
 
-def test_read_returns_the_requested_words_and_the_publication_extent(
+def test_the_store_returns_the_requested_words_and_the_publication_extent(
     backend: Cluster, replica: Replica
 ) -> None:
     store = replica.job("some")

@@ -24,7 +24,7 @@ Words = tuple[str, dict[str, int]]
 @pytest.fixture(scope="module")
 def raft(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RaftCluster]:
     with RaftCluster(tmp_path_factory.mktemp("raft")) as cluster:
-        cluster.environment["FAULTLINE_KERNEL"] = "python"  # so that jobs outlast the faults
+        cluster.environment["FAULTLINE_KERNEL"] = "python"  # slow enough to crash nodes mid-job
         cluster.start()
         yield cluster
 
@@ -136,7 +136,7 @@ def test_a_job_waits_while_a_majority_of_nodes_is_down(raft: RaftCluster, words:
     wait_until_healthy(raft)
 
 
-def test_a_node_that_lost_its_disk_rejoins_the_cluster(raft: RaftCluster, words: Words) -> None:
+def test_a_node_rejoins_the_cluster_after_losing_its_disk(raft: RaftCluster, words: Words) -> None:
     node = leader(raft)
     node.kill_redis()
     for path in node.folder.glob("raft*"):
@@ -148,7 +148,7 @@ def test_a_node_that_lost_its_disk_rejoins_the_cluster(raft: RaftCluster, words:
     raft_admin.load(config.load(node.config_path), SECONDS)
     wait_until_healthy(raft)
 
-    # The node receives the function library from its peers, so a second load changes nothing.
+    # The node receives the function library from its peers, so loading it again changes nothing.
     libraries = raft.client(node.name).execute_command("RAFT.DEBUG", "EXEC", "FUNCTION", "LIST")
     assert b"wc" in libraries[0]
     raft.submit("again", words[0], SPLIT_BYTES)

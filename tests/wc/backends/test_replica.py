@@ -12,7 +12,7 @@ from wc.backends.redis import running_settings
 pytestmark = pytest.mark.cluster
 
 
-def test_a_replicas_data_version_changes_after_a_write_save_or_restart(one_host, monkeypatch):
+def test_the_data_version_changes_when_redis_writes_saves_or_restarts(one_host, monkeypatch):
     # The version also changes once a minute, so stop the clock.
     monkeypatch.setattr("wc.backends.redis.replica.time", SimpleNamespace(monotonic=lambda: 0.0))
     client, node = one_host.client("h1"), one_host.node("h1")
@@ -31,7 +31,7 @@ def test_a_replicas_data_version_changes_after_a_write_save_or_restart(one_host,
     assert len(set(versions)) == 4
 
 
-def test_run_time_changes_to_settings_and_users_are_detected_and_reverted(one_host):
+def test_settings_and_users_are_restored_if_they_were_changed_at_run_time(one_host):
     client, path = one_host.client("h1"), one_host.nodes[0].folder / "redis.conf"
     path.write_text(path.read_text() + "maxmemory 0mb\n")
     assert running_settings.changed(client, path) == []

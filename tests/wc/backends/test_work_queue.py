@@ -20,9 +20,9 @@ from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split
 pytestmark = pytest.mark.cluster
 
 AWKWARD_NAMES = [os.fsdecode(b"/in/\xff\xe9.txt"), '/in/", 0, 7]\n\x1b[31m.txt', "/in/é\u2028"]
-#: Lease durations in milliseconds. One never expires during a test, and one expires immediately.
+#: Lease durations in milliseconds. LONG outlasts any test, and EXPIRED runs out immediately.
 LONG, EXPIRED = 3_600_000, 0
-#: Two workers on h1, and one on h2.
+#: The consumer names of two workers on h1 and one worker on h2.
 ME, OTHER, ELSEWHERE = "h1/worker-0:1", "h1/worker-1:2", "h2/worker-0:3"
 DELTA = delta.pack({"a": 1})
 _jobs = itertools.count(1)
@@ -53,9 +53,7 @@ def take_over(queue: WorkQueue, consumer: str, lease_ms: int, most: int = 9) -> 
     return queue.takeover(consumer, lease_ms, most, 3, ["h2", "h1"])
 
 
-def test_the_queue_preserves_file_names_that_are_not_utf8_or_look_like_json(
-    backend: Cluster, replica: Replica
-) -> None:
+def test_the_queue_preserves_unusual_file_names(backend: Cluster, replica: Replica) -> None:
     wanted = [
         *(FileSplit(name, 5, 7, 12, -1, "none") for name in AWKWARD_NAMES),
         SharedSplit(tuple(SharedFile(name, 3, 1) for name in AWKWARD_NAMES)),
@@ -89,12 +87,12 @@ def test_each_split_is_claimed_by_one_worker(queue: WorkQueue) -> None:
     assert queue.backlog("h2") == 0
 
 
-def test_enqueue_skips_splits_that_were_already_enqueued(queue: WorkQueue) -> None:
+def test_a_split_is_not_enqueued_twice(queue: WorkQueue) -> None:
     assert queue.enqueue("h1", splits(range(4, 8))) == 2
     assert seqs(queue.claim(ME, 9, ["h1"])) == [1, 2, 3, 4, 5, 6, 7]
 
 
-def test_a_lease_belongs_to_its_holder_until_it_expires_and_is_taken_over(
+def test_a_worker_can_renew_its_lease_until_another_worker_takes_it_over(
     queue: WorkQueue,
 ) -> None:
     claims = queue.claim(ME, 9, ["h1"])
@@ -124,7 +122,7 @@ def test_a_commit_ends_the_lease_even_after_a_takeover(
     assert store.commit("h1", commits, settle=True) == [True] * 3
     assert queue.backlog("h1") == 2
 
-    # The new holder has lost its leases, and its commit is a duplicate.
+    # The worker that took over has lost its leases, and its commit is a duplicate.
     assert queue.renew(OTHER, "h1", [claim.entry for claim in taken]) == [False] * 3
     assert store.commit("h1", commits[:1], settle=True) == [False]
     assert store.status(["h1"]).stats["duplicates"] == 1
@@ -169,7 +167,7 @@ def test_a_split_is_offered_to_other_hosts_at_once_if_one_host_cannot_read_it(
     assert take_over(queue, OTHER, LONG) == []
     assert [(c.seq, c.deliveries) for c in take_over(queue, ELSEWHERE, LONG)] == [(1, 1)]
 
-    # The failure becomes final once every host has tried.
+    # The failure becomes final after every host has tried to read the split.
     options["consumer"] = ELSEWHERE
     assert queue.fail(claim, {"error": "e"}, others=["h1"], **options)
 
@@ -193,7 +191,7 @@ def test_an_idle_worker_gets_a_copy_of_a_straggler(
     assert queue.speculate(ME, 9, ["h1"]) == []
 
 
-def test_requeue_restores_only_the_splits_that_were_lost(
+def test_requeuing_restores_only_the_splits_that_were_lost(
     replica: Replica, job: str, queue: WorkQueue
 ) -> None:
     leased, *gone = queue.claim(ME, 4, ["h1"])
@@ -211,7 +209,7 @@ def test_requeue_restores_only_the_splits_that_were_lost(
 def test_stream_latencies_are_recorded_once_per_input(replica: Replica, job: str) -> None:
     queue, store = replica.queue(job), replica.job(job)
 
-    # The first split has five inputs and is 1.25 s late. The second has one input and is 60 s late.
+    # Split 1 has five inputs and is 1.25 s late. Split 2 has one input and is 60 s late.
     late = [
         DueSplit(1, splits(range(1, 2))[0][1], 1.25, 5),
         DueSplit(2, splits(range(2, 3))[0][1], 60.0, 1),
@@ -235,6 +233,6 @@ def test_stream_latencies_are_recorded_once_per_input(replica: Replica, job: str
     assert queue.take_latencies() == {}
     assert queue.oldest("h1") == 0
 
-    # Duplicate commits record nothing.
+    # No latencies are recorded for duplicate commits.
     assert store.commit("h1", done, settle=True) == [False, False]
     assert queue.take_latencies() == {}

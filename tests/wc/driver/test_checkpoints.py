@@ -69,10 +69,12 @@ def test_a_checkpoint_is_postponed_while_the_driver_is_publishing(make_stepped):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize(("by_cost", "taken"), [(True, 0), (False, 1)])
-def test_a_large_checkpoint_is_postponed_only_with_checkpoint_by_cost(make_stepped, by_cost, taken):
+def test_a_large_checkpoint_is_postponed_only_if_cost_based_scheduling_is_enabled(
+    make_stepped, by_cost, taken
+):
     cluster = make_stepped(nodes=1, checkpoint_seconds=1.0, checkpoint_by_cost=by_cost)
     client, loop = cluster.client("h1"), start_loop(cluster)
-    client.setrange("{job}:large", MEASURED_BYTES, "x")  # its cost delays the save by about 6 s
+    client.setrange("{job}:large", MEASURED_BYTES, "x")  # delays the save by about 6 s if by_cost
     run_for(cluster, loop, seconds=3)
     assert len(history(cluster)) == taken
 
@@ -86,7 +88,7 @@ def test_a_large_checkpoint_is_postponed_only_with_checkpoint_by_cost(make_stepp
 
 @pytest.fixture
 def host(make_cluster, tmp_path):
-    """A one-host cluster whose dump file and Redis log are where provisioning puts them."""
+    """A one-host cluster with the dump file and the Redis log at their provisioned paths."""
     cluster = make_cluster(nodes=1, data=str(tmp_path))
     folder = cluster.node("h1").folder
     (tmp_path / "redis").symlink_to(folder)
@@ -161,7 +163,7 @@ def test_the_history_keeps_the_latest_checkpoints_and_the_last_successful_one(ho
     assert [entry["at"] for entry in history(host)] == [succeeded[-1], failed[-1]]
 
 
-def test_the_search_for_a_checkpoint_error_ignores_failed_tls_handshakes():
+def test_a_failed_tls_handshake_is_not_mistaken_for_a_checkpoint_error():
     log = (
         "364:M 28 Dec 2026 09:20:20.442 # Error accepting a client connection: unexpected eof\n"
         "364:M 28 Dec 2026 09:20:21.001 # Background saving error\n"

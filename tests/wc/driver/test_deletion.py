@@ -30,7 +30,7 @@ def leftovers(job, host):
     return found
 
 
-def test_a_host_that_missed_a_deletion_does_not_bring_the_job_back(make_stepped):
+def test_a_deleted_job_does_not_come_back_if_one_host_missed_the_deletion(make_stepped):
     cluster = make_stepped(nodes=2, repair_interval_seconds=0.5)
     gone, kept = submit_job(cluster, "gone"), submit_job(cluster, "kept")
     cluster.start()

@@ -22,14 +22,14 @@ AWKWARD_FILES = {
     "spaces.txt": b" \n\t ",
     "bom.txt": b"\xef\xbb\xbfstart",
 }
-#: Input files, one of which has invalid UTF-8 too far from its start for planning to notice.
+#: Input files. bad.txt contains invalid UTF-8 beyond the part that the planner samples.
 NOT_UTF8 = {
     "bad.txt": b"good word\n" * 500 + b"caf\xe9 " + b"more " * 10,
     "good.txt": b"fine words",
 }
 
 
-def test_unusual_text_gives_the_same_words_as_str_split(stepped):
+def test_a_job_tokenizes_unusual_text_the_way_python_does(stepped):
     expected = Counter(["naïve", "café"])
     for content in AWKWARD_FILES.values():
         expected.update(content.decode("utf-8-sig").split())
@@ -69,7 +69,7 @@ def test_a_finished_job_is_restored_after_a_replica_loses_all_its_data(stepped):
     job.start()
     before = job.wait()
 
-    stepped.restart_redis("h2")  # it never saved, so even the function library is gone
+    stepped.restart_redis("h2")  # there is no checkpoint, so even the function library is lost
     job.wait_until_reopened("h2")
 
     after = job.wait_and_verify()

@@ -1,4 +1,4 @@
-"""The driver reports and skips jobs that this version cannot run, and leaves their files alone."""
+"""If this version cannot run a job, the driver reports it, skips it and keeps its files."""
 
 import json
 import re
@@ -64,7 +64,7 @@ def test_a_job_with_an_unknown_setting_is_refused(host, changes, message):
     job.wait_and_verify()
 
 
-def test_a_job_with_splits_on_an_unknown_host_is_refused(host):
+def test_a_job_is_refused_if_it_has_splits_on_an_unknown_host(host):
     job = submit_job(host, "newer")
     rewrite_spec(job, origins=["h1", "h9"])
     assert_driver_refuses(job, ": Job newer .*h9.*replicas on h1.*inventory.*`fab delete-job`")

@@ -12,7 +12,7 @@ from wc.jobs.stream import Stream
 pytestmark = pytest.mark.cluster
 
 LEASE = "XREADGROUP GROUP {group} other COUNT 2 STREAMS {queue} >"
-#: Sequences of Redis commands that leave splits which no worker can claim.
+#: Sequences of Redis commands that make splits impossible to claim.
 DAMAGES = {
     "consumer deleted": [LEASE, "XGROUP DELCONSUMER {queue} {group} other"],
     "acknowledged": [LEASE, "XACK {queue} {group} {first}"],
@@ -29,7 +29,7 @@ DAMAGES = {
 }
 
 
-def test_a_deleted_consumer_group_queue_and_job_registry_are_recreated(stepped):
+def test_drivers_recreate_a_deleted_queue_or_consumer_group_or_job_registry(stepped):
     job = submit_job(stepped)
     job.enqueue()
     assert stepped.client("h1").xgroup_destroy(job.keys.tasks("h1"), GROUP) == 1

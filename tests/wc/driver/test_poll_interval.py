@@ -37,7 +37,7 @@ def test_the_interval_shrinks_as_the_job_nears_completion() -> None:
     assert interval.seconds == SHORTEST
 
 
-def test_the_backoff_restarts_once_the_local_replica_has_every_split() -> None:
+def test_the_interval_is_reset_when_the_local_replica_has_every_split() -> None:
     interval = PollInterval(0.0)
     interval.lengthen()
     pauses = []
@@ -63,7 +63,7 @@ def test_the_interval_does_not_shrink_while_the_number_of_splits_is_unknown() ->
     assert interval.seconds == LONGEST
 
 
-def test_the_stall_timer_restarts_after_a_change_and_after_it_expires() -> None:
+def test_the_stall_timer_restarts_when_it_expires_or_the_watched_value_changes() -> None:
     timer = StallTimer(1.0)
     seen = [timer.expired(value, now) for value, now in (("a", 0), ("a", 0.9), ("b", 1.1))]
     assert seen == [False, False, False]

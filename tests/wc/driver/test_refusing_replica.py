@@ -1,4 +1,4 @@
-"""A job continues without a replica that rejects writes, reports why, and repairs it later."""
+"""If a replica rejects writes, the job reports the error and repairs the replica later."""
 
 import random
 import re
@@ -45,7 +45,7 @@ def read_only(cluster, host):
 def unable_to_save(cluster, host):
     client, dump = cluster.client(host), cluster.node(host).folder / "dump.rdb"
     dump.unlink(missing_ok=True)
-    dump.mkdir()  # Redis cannot rename its checkpoint to this path
+    dump.mkdir()  # a directory at this path makes every checkpoint fail
     client.config_set("save", "3600 1")
     client.bgsave()
     eventually(
@@ -64,7 +64,7 @@ def unable_to_save(cluster, host):
         pytest.param(unable_to_save, "MISCONF Redis is configured to save RDB", id="MISCONF"),
     ],
 )
-def test_a_replica_that_rejects_writes_is_treated_as_unreachable(make_stepped, fault, error):
+def test_a_replica_is_treated_as_unreachable_if_it_rejects_writes(make_stepped, fault, error):
     cluster = make_stepped(nodes=2, adopt_after_seconds=0.5)
     node = cluster.node("h2")
     cluster.start()
@@ -89,7 +89,7 @@ def test_a_health_check_treats_an_error_reply_as_a_sign_of_life(make_cluster):
         assert replica.available()
 
 
-def test_a_successful_probe_does_not_reset_the_downtime_of_a_full_replica(
+def test_a_successful_probe_does_not_reset_the_downtime_if_the_replica_is_low_on_memory(
     make_cluster, monkeypatch
 ):
     monkeypatch.setattr("wc.backends.redis.replica.RELAPSE_SECONDS", 3600)
@@ -105,7 +105,7 @@ def test_a_successful_probe_does_not_reset_the_downtime_of_a_full_replica(
         assert replica.unavailable_seconds() == 0
 
 
-def test_a_job_finishes_without_a_replica_that_has_no_room_for_a_split(make_stepped):
+def test_a_job_finishes_even_if_one_replica_has_too_little_memory_for_a_split(make_stepped):
     """The nearly full replica is h1, which would otherwise be the host that adopts splits."""
     cluster = make_stepped(nodes=2, adopt_after_seconds=0.5)
     words = random.Random(1).randbytes(1 << 20).hex(" ", 500)  # at least 1 MB, even if compressed
@@ -168,7 +168,7 @@ def test_a_worker_reports_that_it_is_waiting_for_a_write_quorum(make_stepped):
 def test_a_rejection_by_one_replica_does_not_hide_the_other_answers(cluster, monkeypatch):
     monkeypatch.setattr("wc.backends.redis.replica.REFUSAL_SECONDS", 3600)
     with closing(cluster.replicas()) as replicas:
-        replicas.by_name["h2"].job("job").seal("h1", 0, 5, 0)  # makes h2 reject the total of 4
+        replicas.by_name["h2"].job("job").seal("h1", 0, 5, 0)  # h2 will now reject any total but 5
         answers = replicas.ask_all(lambda replica: replica.job("job").seal("h1", 0, 4, 0))
         assert sorted(answers) == ["h1", "h3"]
         assert re.search(r"SEALED .*h1 .* 5, not 4", replicas.failure_reasons()["h2"])

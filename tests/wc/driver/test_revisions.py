@@ -111,7 +111,7 @@ def test_an_unknown_file_or_revision_is_refused(make_stepped):
         job.ask("h1", "activate", "--revision", "7")
 
 
-def test_a_revision_can_grow_or_shrink_the_vocabulary_past_the_publish_limit(make_stepped):
+def test_a_revision_can_move_the_vocabulary_size_across_the_publication_limit(make_stepped):
     text = b"one two two three three three"
     job = finished_job(make_stepped(nodes=2), files={"a.txt": text}, publish=3)
 
@@ -156,7 +156,7 @@ def test_a_replaced_host_uses_a_peers_archive_to_retract_compacted_splits(make_s
     job.wait()
     assert job.cluster.is_compacted(job.name)
 
-    # Only the archive on h1 still has the original counts of h3's split.
+    # The original counts of h3's split now exist only in the archive on h1.
     splits = {"h3": [1], "h1": [1]}
     lacking = [job.ask(host, "lacking", stdin=splits) for host in job.spec.origins]
     assert lacking == [{"h3": [], "h1": []}, {"h3": [1], "h1": []}, splits]

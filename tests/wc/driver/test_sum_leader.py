@@ -22,7 +22,7 @@ HOSTS = ("h1", "h2", "h3")
 #: A made-up digest, which identifies the set of splits that a sum covers.
 DIGEST = "h1:a,h2:b,h3:c"
 WORDS = {f"word-{n}": n for n in range(1, 500)}
-#: A job name for which h1 is the leader and h2 is next in line. Leadership depends on the name.
+#: The job's name, which determines the leader. With this name, h1 leads and h2 is next in line.
 JOB = "count"
 
 
@@ -93,7 +93,9 @@ def test_a_new_shared_sum_completely_replaces_a_larger_one(leader, follower):
     assert follower.take(DIGEST) is None
 
 
-def test_a_sum_limited_to_the_top_words_reports_the_full_vocabulary_size(leader, follower):
+def test_a_shared_sum_reports_the_full_vocabulary_size_even_if_it_has_only_the_top_words(
+    leader, follower
+):
     leader.offer(DIGEST, tally(WORDS), limit=10)
     taken = follower.take(DIGEST)
     assert (taken.tally.top(0), taken.distinct) == (tally(WORDS).top(10), len(WORDS))
@@ -151,7 +153,7 @@ def test_a_follower_waits_only_while_the_leader_is_working(servers, leader, foll
     clock.now += timeout
     assert follower.is_late(DIGEST)
 
-    # A heartbeat restarts the timer, and so does a new digest.
+    # The follower's timeout restarts after a heartbeat from the leader, or after a new digest.
     with leader.summing():
         eventually(ResultStore(client, JOB).summing_beats, "the leader sends a heartbeat")
     clock.now += timeout

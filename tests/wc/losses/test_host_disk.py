@@ -67,7 +67,7 @@ def test_a_driver_syncs_the_job_directory_before_it_writes_to_redis(host, job, m
 
 
 @pytest.mark.cluster
-def test_drivers_finish_starting_a_job_that_was_activated_on_only_one_host(stepped):
+def test_a_job_starts_on_every_host_even_if_only_one_host_activated_it(stepped):
     job = submit_job(stepped)
     for host in ("h2", "h3"):
         folder = job.folder(host).path
@@ -84,7 +84,7 @@ def test_a_job_is_not_shown_as_finished_after_redis_loses_a_retraction(host, job
     job.revise(h1=change(retract=[job.paths[0]]))
     (outcome,) = job.wait()
 
-    # Redis rolls back to the checkpoint, and there is no driver to notice.
+    # Redis rolls back to the checkpoint while the driver is down.
     host.node("h1").power_off()
     host.restart_redis("h1")
 
@@ -115,7 +115,7 @@ def test_a_job_is_listed_even_if_redis_has_lost_it(host, job):
     assert job_state(job.name, {"h1": host_state(host)}).state == "enqueueing"
 
 
-def test_verify_keeps_waiting_for_a_lost_job_until_the_replica_is_unreachable(monkeypatch):
+def test_verification_waits_for_a_lost_job_until_the_replica_becomes_unreachable(monkeypatch):
     job_missing = {"reachable": True, "job": None}
     unreachable = {"reachable": False, "job": None, "error": "off"}
     replies = iter([job_missing, job_missing, unreachable])
@@ -129,7 +129,7 @@ def test_verify_keeps_waiting_for_a_lost_job_until_the_replica_is_unreachable(mo
 # Full disks.
 
 
-def test_planning_and_starting_a_worker_succeed_on_a_full_disk(tmp_path, monkeypatch):
+def test_a_full_disk_does_not_prevent_planning_or_worker_startup(tmp_path, monkeypatch):
     monkeypatch.setattr(plan_progress, "WRITE_SECONDS", 0.0)
     with no_room(), plan_progress.writing(tmp_path) as progress:
         progress(1)
@@ -145,7 +145,7 @@ def test_a_command_reports_a_full_disk_without_a_traceback(job):
 
 
 @pytest.mark.cluster
-def test_watch_and_state_report_a_full_disk(host, job, monkeypatch):
+def test_the_watch_and_state_commands_report_a_full_disk(host, job, monkeypatch):
     job.enqueue()
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     settings = config.load(host.node("h1").config_path)

@@ -9,7 +9,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture
 def job(stepped):
-    """A job without workers, in which h1 and h2 have each committed one of two splits."""
+    """An unfinished job with two committed splits, one from h1 and one from h2. No workers run."""
     job = submit_job(stepped, files=6)
     job.enqueue()
     for host in ("h1", "h2"):
@@ -48,7 +48,7 @@ def test_splits_are_recounted_if_every_replica_loses_their_counts(stepped, job):
     assert is_intact(job)
 
 
-def test_a_finished_job_recounts_splits_whose_counts_are_lost(stepped, job):
+def test_a_finished_job_recounts_splits_if_their_counts_are_lost(stepped, job):
     stepped.worker("h3")
     job.wait()
     stepped.client("h2").delete(job.keys.counts)

@@ -13,7 +13,7 @@ from wc.backends import error_counts
 from wc.backends.api import Unavailable
 
 APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "always")
-#: A faulty server's reply, for each kind of error that clients count.
+#: Replies from a faulty server, keyed by the kind of error that the client should record.
 REPLIES = {
     "MISCONF": b"-MISCONF Errors writing to the AOF file\r\n",
     "OOM": b"-OOM command not allowed\r\n",
@@ -58,7 +58,7 @@ def wait_for_status(client, field, status):
 
 @pytest.mark.cluster
 def test_a_replica_stays_available_when_its_checkpoint_does_not_fit_on_disk(stepped, disk):
-    # Provisioning sets the same option, so that a failed checkpoint does not block writes.
+    # As on a provisioned host, configure Redis to accept writes after a failed checkpoint.
     restart_with_options(stepped, "h3", "--dir", str(disk), "--stop-writes-on-bgsave-error", "no")
     filler, client = fill(disk), stepped.client("h3")
     job = submit_job(stepped)
@@ -74,7 +74,7 @@ def test_a_replica_stays_available_when_its_checkpoint_does_not_fit_on_disk(step
 
 
 @pytest.mark.cluster
-def test_a_job_finishes_without_a_replica_whose_append_only_file_cannot_grow(make_stepped, disk):
+def test_a_job_finishes_even_if_one_replica_cannot_extend_its_append_only_file(make_stepped, disk):
     cluster = make_stepped(adopt_after_seconds=0.5)
     restart_with_options(cluster, "h3", "--dir", str(disk), "--appendonly", "yes")
     filler, client = fill(disk), cluster.client("h3")
@@ -91,7 +91,7 @@ def test_a_job_finishes_without_a_replica_whose_append_only_file_cannot_grow(mak
 
 
 @pytest.mark.cluster
-def test_a_replica_with_an_append_only_file_loses_nothing_in_repeated_crashes(stepped):
+def test_a_replica_loses_nothing_in_crashes_if_it_has_an_append_only_file(stepped):
     restart_with_options(stepped, "h3", *APPEND_ONLY)
     job = submit_job(stepped)
     job.enqueue()
@@ -204,7 +204,7 @@ def test_splits_are_recounted_if_all_replicas_lose_them(stepped):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("kind", REPLIES)
-def test_a_replica_that_sends_errors_is_unavailable_until_it_recovers(servers, kind):
+def test_a_replica_is_unavailable_while_it_replies_with_errors(servers, kind):
     node = servers.node("h3")
     node.kill_redis()
     with closing(servers.replicas("h1", "worker")) as replicas:
@@ -223,7 +223,7 @@ def test_a_replica_that_sends_errors_is_unavailable_until_it_recovers(servers, k
 
 
 @pytest.mark.cluster
-def test_drivers_workers_and_repair_survive_a_replica_that_sends_garbage(make_stepped):
+def test_a_job_finishes_even_if_one_replica_replies_with_garbage(make_stepped):
     cluster = make_stepped(adopt_after_seconds=0.5, repair_interval_seconds=0.5)
     job = submit_job(cluster)
     cluster.node("h3").kill_redis()

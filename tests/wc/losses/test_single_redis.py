@@ -33,7 +33,7 @@ def test_a_job_recovers_if_redis_crashes_while_the_driver_is_enqueuing(host, mon
     job.wait_and_verify()
 
 
-def test_a_job_recovers_if_redis_crashes_before_saving_any_of_it(host):
+def test_a_running_job_recovers_if_redis_crashes_before_saving_it(host):
     job = submit_job(host)
     (driver,), worker = job.enqueue(), host.worker("h1")
     worker.commit()

@@ -101,7 +101,7 @@ def test_deltas_are_copied_one_at_a_time_if_each_exceeds_the_rate_limit(make_job
     assert job.counts("h3") == total([1, 2, 3])
 
 
-def test_a_base_is_postponed_to_a_later_round_once_the_rate_limit_is_reached(make_job):
+def test_a_base_is_copied_in_a_later_round_if_the_rate_limit_has_been_reached(make_job):
     job = make_job(interval=60, bytes_per_second=200)
     for origin in ORIGINS:
         job.apply(SPLITS, origin=origin)
@@ -175,7 +175,7 @@ def test_the_daemon_survives_restarts_of_its_own_redis(job):
         assert job.counts("h3") == total(SPLITS)
 
 
-def test_repair_rounds_write_nothing_while_the_replicas_agree(job):
+def test_the_daemon_writes_nothing_while_the_replicas_agree(job):
     """Any write would make Redis save its whole data set at the next checkpoint."""
     cluster = job.cluster
 

@@ -1,4 +1,4 @@
-"""Replicas that list the same splits, but have different counts for them or have lost them."""
+"""Replicas list the same splits, but the counts for those splits differ or are missing."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_dispute_about_compacted_splits_is_reported_with_advice(job):
     assert repair(job, check=True)[0]["disputed_bases"] == []
 
 
-def test_unapply_restores_the_previous_status(job):
+def test_unapplying_a_split_restores_the_previous_status(job):
     store = job.store("h1")
     job.apply([1, 2])
     job.retract([2])
@@ -84,7 +84,7 @@ def test_unapply_restores_the_previous_status(job):
     assert store.status(["h1"]).stats == before.stats | {"recounted": 1}
 
 
-def test_unapply_keeps_retractions_and_compacted_splits(job):
+def test_unapplying_does_not_undo_retractions_or_compaction(job):
     store = job.store("h1")
     job.apply([1, 2])
     job.retract([2])
@@ -119,7 +119,7 @@ def test_repair_restores_counts_that_one_replica_has_lost(job, deltas_key):
     assert "10 missing, copied 10" in text
 
 
-def test_repair_reports_counts_that_every_replica_has_lost(job, deltas_key):
+def test_repair_reports_the_loss_if_counts_are_missing_from_every_replica(job, deltas_key):
     for host in HOSTS:
         job.cluster.client(host).hdel(deltas_key, "3", "4")
     for check in (True, False):

@@ -37,7 +37,7 @@ def test_a_view_counts_each_split_once_if_compaction_runs_during_a_refresh(job: 
     job.apply(NAMES, splits(11, 20))
     twin = job.twins["h1"]
 
-    # The driver writes a longer base, and crashes before it deletes the deltas.
+    # The driver extends the base, and crashes before it deletes the compacted deltas.
     def compact_and_crash() -> None:
         steps = job.driver("h1").steps
         with steps.interrupted(0, steps.die, "wc_trim"), pytest.raises(Died):
@@ -51,7 +51,7 @@ def test_a_view_counts_each_split_once_if_compaction_runs_during_a_refresh(job: 
     assert dict(twin.view.tally.items()) == twin.model.counts.value()
 
 
-def test_a_view_restarts_if_a_retraction_is_compacted_before_it_is_subtracted(
+def test_a_view_stays_correct_if_a_retraction_is_compacted_during_a_refresh(
     job: Lockstep,
 ) -> None:
     job.apply(NAMES, splits(1, 10))
@@ -69,7 +69,7 @@ def test_a_view_restarts_if_a_retraction_is_compacted_before_it_is_subtracted(
 
 @pytest.mark.parametrize("at", range(2, 8))
 def test_a_rollback_during_compaction_leaves_a_complete_base(job: Lockstep, at: int) -> None:
-    """After ``at`` round trips, the replica rolls back to a checkpoint with a shorter base."""
+    """After ``at`` round trips, the replica rolls back to a base that covers fewer splits."""
     job.apply(NAMES, splits(1, 5))
     job.compact("h1")
     job.apply(["h1"], splits(6, 15))
@@ -93,7 +93,7 @@ def test_concurrent_repairs_do_not_mix_up_different_bases(job: Lockstep) -> None
     job.twins["h3"].wipe()
     one, two = job.driver("h1"), job.driver("h2")
 
-    # Just before h1 installs its base, h2 uploads a longer one and crashes.
+    # Just before h1 installs its base on h3, h2 uploads a base with more splits and crashes.
     def second() -> None:
         with two.steps.interrupted(0, two.steps.die, "wc_rebase") as steps:
             job.try_repair("h2", ["h2"], ["h3"])
@@ -106,7 +106,7 @@ def test_concurrent_repairs_do_not_mix_up_different_bases(job: Lockstep) -> None
     job.converge()
 
 
-def test_a_driver_publishes_a_split_that_arrives_after_it_has_read_the_status(
+def test_a_split_is_published_even_if_it_arrives_after_the_driver_has_read_the_status(
     stepped, tmp_path, monkeypatch
 ):
     write = ProgressReport.write

@@ -80,7 +80,7 @@ def test_the_repair_command_refills_a_wiped_replica(job):
     assert job.counts("h2") == job.counts("h1")
 
 
-def test_repair_discards_failures_from_before_a_retry(servers, tmp_path):
+def test_repair_discards_failures_that_predate_a_retry(servers, tmp_path):
     def fail(queue, claim):
         assert queue.fail(claim, {"error": "no"}, final=True, max_deliveries=10)
 

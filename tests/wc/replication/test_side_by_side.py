@@ -1,4 +1,4 @@
-"""Figures that are shown together must describe the same splits, even while workers commit."""
+"""All numbers in one report must describe the same splits, even while workers are committing."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from wc.replication.repair_jobs import repair_jobs
 pytestmark = pytest.mark.cluster
 
 HOSTS = ("h1", "h2", "h3")
-#: The count of "the" in every split. A total therefore reveals how many splits it covers.
+#: How often "the" occurs in each split. Dividing its total by this gives the number of splits.
 PER_SPLIT = 7
 SPLIT = delta.pack({"the": PER_SPLIT, "end": 1})
 _numbers = itertools.count()
 
 
 class Job:
-    """A job that the test commits splits to. ``replicas`` holds a command's connections from h1."""
+    """A job whose splits are committed by the test. ``replicas`` holds connections from h1."""
 
     def __init__(self, servers, commit="delta"):
         name = f"side-{next(_numbers)}"
@@ -81,7 +81,7 @@ def rows(answer, moment):
 
 
 @pytest.mark.parametrize("check", [False, True])
-def test_each_report_row_has_a_word_count_that_matches_its_split_count(make_job, check):
+def test_the_word_count_matches_the_number_of_splits_in_each_row_of_the_report(make_job, check):
     job = make_job()
     job.commit("h3", ["h3"])
     job.keep_committing()
@@ -138,7 +138,7 @@ def test_an_inconsistent_repair_report_is_attributed_to_an_older_version(make_jo
 
 
 @pytest.mark.parametrize("commit", ["delta", "fcall"])
-def test_top_and_count_report_how_many_splits_they_added_up(make_job, commit):
+def test_the_top_and_count_commands_report_how_many_splits_they_added_up(make_job, commit):
     job = make_job(commit=commit)
     job.keep_committing()
     state, _, groups = top_groups(job.store, job.spec, 1)
@@ -147,7 +147,7 @@ def test_top_and_count_report_how_many_splits_they_added_up(make_job, commit):
         assert answer["words"] == [("the", PER_SPLIT * answer["applied"])]
 
 
-def test_top_and_count_fail_if_the_replica_has_lost_counts(make_job, servers):
+def test_the_top_and_count_commands_fail_if_the_replica_has_lost_counts(make_job, servers):
     job = make_job()
     job.commit("h1")
     servers.client("h1").hdel(job.store.keys.deltas("h1"), "1")

@@ -52,7 +52,7 @@ def live(manifest: StreamManifest) -> list[str]:
     return sorted(Path(f.path).name for seq, f in inputs if seq not in manifest.retracted())
 
 
-def test_a_folder_that_cannot_be_watched_is_rejected_with_advice(
+def test_a_folder_is_rejected_with_advice_if_it_cannot_be_watched(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file, closed = tmp_path / "file", tmp_path / "closed"
@@ -64,7 +64,7 @@ def test_a_folder_that_cannot_be_watched_is_rejected_with_advice(
     with pytest.raises(InputError, match="file is not a directory"):
         require_watchable(str(file))
 
-    # Simulate a folder that the worker user cannot enter. Permissions would not stop root.
+    # Simulate a folder that workers cannot enter. Real permissions would have no effect on root.
     monkeypatch.setattr(os, "access", lambda path, _: path != closed)
     with pytest.raises(InputError, match=f"cannot access {closed}. .*setfacl -m u:.*:rx {closed}"):
         require_watchable(str(closed / "new"))
@@ -145,7 +145,7 @@ def await_live(watched: Arrivals, manifest: StreamManifest, names: str) -> None:
     eventually(are_live, f"the stream consists of {names}")
 
 
-def test_files_that_are_linked_into_place_are_counted_once(
+def test_a_file_is_counted_once_if_it_arrives_as_a_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, manifest, source = tmp_path / "in", watched_manifest(), tmp_path / "source"
@@ -189,7 +189,7 @@ def test_temporary_files_are_ignored_and_open_files_are_reported(tmp_path: Path)
     assert left_out.as_dead(tmp_path, "h1").keys() == {"h1/in/silent", "h1/in/slow"}
 
 
-def test_a_file_is_counted_only_once_it_is_closed_or_renamed_into_place(tmp_path: Path) -> None:
+def test_a_file_is_not_counted_until_it_is_closed_or_renamed_into_place(tmp_path: Path) -> None:
     folder, manifest = tmp_path / "in", watched_manifest()
     folder.mkdir()
     (folder / "older.txt").write_text("word")
@@ -230,7 +230,7 @@ def test_a_rotated_and_compressed_log_is_counted_once(tmp_path: Path) -> None:
 
 
 def test_a_host_accepts_no_more_files_after_losing_its_arrivals_log(tmp_path: Path) -> None:
-    """The replicas have a split that the log lacks, so a new file might reuse that number."""
+    """A split on the replicas is missing from the log, so a new file might reuse its number."""
     (tmp_path / "in").mkdir()
     watched, manifest = Arrivals(str(tmp_path / "in"), 0.0, tmp_path), watched_manifest()
     watched.begin(manifest, 1)
@@ -248,7 +248,7 @@ def test_files_are_added_later_if_they_arrive_while_the_disk_is_full(tmp_path: P
     manifest, watched = watched_manifest(), Arrivals(str(tmp_path / "in"), 0.0, tmp_path)
     watched.begin(manifest)
     try:
-        # There is only room to log about one and a half of the three files.
+        # The disk fills up while the second of the three files is being logged.
         with no_room(beyond=len(str(tmp_path)) + 120), pytest.raises(OSError, match="too large"):
             watched.take(manifest)
         watched.take(manifest)

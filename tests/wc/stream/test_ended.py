@@ -60,7 +60,7 @@ def test_only_the_last_version_of_a_rewritten_file_is_kept(tmp_path: Path) -> No
         (Stream(SCHEDULE, policy="shed"), "--policy shed may have dropped"),
     ],
 )
-def test_looping_and_shedding_streams_cannot_be_revised(
+def test_a_stream_cannot_be_revised_if_it_loops_or_may_drop_files(
     tmp_path: Path, stream: Stream, reason: str
 ) -> None:
     manifest = StreamManifest(stream.schedule, (), 0, 1)

@@ -20,7 +20,7 @@ FILE = FileSplit("/in/a.txt", 0, 5, 5, 7, "none")
 
 
 def start_injector(cluster, stream):
-    """Send FILE repeatedly from h1, where no worker runs. Return the process and its injector."""
+    """Send FILE repeatedly from h1, which has no workers. Return the process and its injector."""
     injectors = []
 
     def inject(config):
@@ -53,7 +53,7 @@ def test_a_dropped_file_is_reported_once_if_the_reply_is_lost(stepped):
     assert (origin.high, origin.retracted) == (1, 9)
 
 
-def test_an_idle_injector_resends_a_split_that_redis_lost(stepped):
+def test_an_idle_injector_resends_a_split_if_redis_loses_it(stepped):
     schedule = Schedule(stepped.now(), seconds=20, rate=0.1, loop=True)
     _, injector = start_injector(stepped, Stream(schedule))
     assert injector.high == 1

@@ -1,4 +1,4 @@
-"""Streams on three stepped hosts."""
+"""Whole streams, on three hosts whose processes and clock are controlled by the test."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def count_words(repetitions):
 
 
 def final_counts(cluster, job=JOB):
-    """Wait for a stream to finish without failures. Return the counts, which must be identical."""
+    """Wait for a stream to succeed, check that the replicas agree, and return the counts."""
     assert not any(outcome["dead"] for outcome in cluster.wait(job))
     first, *others = cluster.counts(job)
     assert others == [first, first]
@@ -127,7 +127,7 @@ def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
     assert sum(outcome["shed"] for outcome in outcomes) == shed
     assert not all(outcome["complete"] for outcome in outcomes)
 
-    # The gaps that dropped splits leave must not block compaction.
+    # Dropped splits leave gaps in the numbering. These gaps must not block compaction.
     with closing(stepped.replicas()) as replicas:
         origins, own = stepped.spec(JOB).origins, replicas.by_name["h2"]
         archive = Archive(stepped.node("h2").folder / "jobs" / JOB)
@@ -140,7 +140,7 @@ def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
 
 
 def test_the_block_policy_delays_inputs_without_dropping_any(stepped, files):
-    """The files are not shared, so each host needs its peers' manifests to total the windows."""
+    """The files are not shared, so each host needs its peers' manifests to sum each window."""
     stepped.drivers()
     start_stream(stepped, files, 1, 48, batch=2, shared=False, most_inputs=12, window=0.5)
     stepped.wait_until(lambda: any(latest(stepped, "waited")), "the stream is blocked")
@@ -153,8 +153,8 @@ def test_the_block_policy_delays_inputs_without_dropping_any(stepped, files):
 def maxmemory(stepped):
     """Limit each Redis to 10 MiB, fill 4 MiB of that, and return the limit.
 
-    Streams keep a fifth of the limit free. With a smaller limit, that would not be enough for
-    Redis's own buffers.
+    Streams keep a fifth of the limit free. With a smaller limit, that fifth would be too small
+    for Redis's own buffers.
     """
     limit, clients = 10 << 20, [stepped.client(node.name) for node in stepped.nodes]
     for client in clients:
@@ -166,8 +166,8 @@ def maxmemory(stepped):
         client.config_set("maxmemory", 0)
 
 
-def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
-    """The counts of these 90 inputs of 100 kB each do not fit in the free memory."""
+def test_a_stream_pauses_before_redis_runs_out_of_memory(stepped, maxmemory, tmp_path):
+    """The stream sends 90 inputs of 100 kB each, whose counts would not fit in the free memory."""
     files = [tmp_path / f"{number}.txt" for number in range(HOSTS)]
     rng = random.Random(7)
     for path in files:
@@ -185,7 +185,9 @@ def test_a_stream_waits_instead_of_filling_redis(stepped, maxmemory, tmp_path):
     assert max(used) < maxmemory
 
 
-def test_ending_a_stream_early_counts_exactly_the_inputs_that_were_sent(stepped, files, tmp_path):
+def test_a_stream_counts_exactly_the_inputs_that_it_sent_if_it_is_ended_early(
+    stepped, files, tmp_path
+):
     stepped.start()
     start_stream(stepped, files, seconds=20, rate=12, window=0.5)
     stepped.run(2.2)
@@ -209,7 +211,7 @@ def test_ending_a_stream_early_counts_exactly_the_inputs_that_were_sent(stepped,
 
 
 def test_ending_a_stream_keeps_inputs_sent_on_behalf_of_an_unreachable_host(stepped, files):
-    """h1 sends inputs that h3 never sent itself, and h3's final manifest must include them."""
+    """h1 sends h3's inputs during a partition. h3's final manifest must include them."""
     client, manifests = stepped.client("h1"), JobKeys(JOB).manifest
     *_, driver = stepped.drivers()
     stepped.worker("h1")
@@ -230,7 +232,9 @@ def test_ending_a_stream_keeps_inputs_sent_on_behalf_of_an_unreachable_host(step
     assert stepped.counts(JOB) == [expected_counts(files, sent)] * HOSTS
 
 
-def test_tweets_give_the_same_counts_in_batches_as_in_one_file(stepped, tmp_path):
+def test_streaming_tweets_in_batches_gives_the_same_counts_as_reading_the_whole_file(
+    stepped, tmp_path
+):
     tweets = [f'{n},"w{n % 5} ""a""\nb, c",x\n' for n in range(30)]  # each has a quoted newline
     (tmp_path / "tweets.csv").write_text("id,text,more\n" + "".join(tweets))
     pattern, stream = f"{tmp_path}/*.csv", Stream(Schedule(stepped.now(), seconds=0, rate=50))
@@ -242,7 +246,7 @@ def test_tweets_give_the_same_counts_in_batches_as_in_one_file(stepped, tmp_path
 
 
 class WatchedFolder:
-    """A watched folder whose events come from the test, because inotify cannot be stepped.
+    """A watched folder with simulated events, because the test cannot control inotify's timing.
 
     test_arrivals.py covers the real inotify events.
     """
@@ -257,7 +261,7 @@ class WatchedFolder:
 
     def submit_stream(self, job, **options):
         stream = Stream(Schedule(self.cluster.now(), 0, 1), watch=str(self.path), **options)
-        # Files have real timestamps, not simulated ones, so backdate the job to make them newer.
+        # File timestamps use the real clock. Backdate the job, so that every file counts as new.
         self.cluster.submit(job, f"{self.path}/*", none_ok=True, stream=stream, created=1.0)
         self.cluster.wait_until(lambda: self.handler, "the folder is being watched")
 

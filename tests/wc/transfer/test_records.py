@@ -81,7 +81,7 @@ KINDS = (JobRecord, Seal, ManifestCopy, Dots, Base, Dots, RetractedDots, DeadSpl
 
 
 def rank(record: Record) -> int:
-    """Return a record's position in the order that a merge depends on."""
+    """Return a sort key that puts records in the order required for merging."""
     if isinstance(record, Dots):
         return 3 if record.retracted else 5
     return KINDS.index(type(record))
@@ -209,7 +209,7 @@ EDITS = {
 
 
 @pytest.mark.parametrize("case", EDITS)
-def test_a_file_that_was_edited_with_sqlite_is_rejected(tmp_path: Path, case: str) -> None:
+def test_a_file_is_rejected_if_it_was_edited_with_sqlite(tmp_path: Path, case: str) -> None:
     statement, message = EDITS[case]
     write_edited_sample(tmp_path / "state", statement)
     assert_rejected(tmp_path / "state", message)

@@ -64,7 +64,7 @@ def job(stepped, tmp_path, monkeypatch):
 
 
 def fill(job, case: str) -> None:
-    """Store 30 splits from h1 and 8 from h2 on all replicas, in the form that ``case`` names."""
+    """Store 30 splits from h1 and 8 from h2 on all replicas. ``case`` selects their state."""
     job.apply(range(1, 9), origin="h2")
     if case == "dead splits":
         job.apply(range(1, 29))
@@ -81,7 +81,7 @@ def fill(job, case: str) -> None:
         job.apply(range(1, 11))
         job.retract([3])
         job.compact()  # the base excludes split 3
-        job.retract([4])  # the base still includes this split
+        job.retract([4])  # the base still includes split 4
         job.apply(range(11, 31))
         job.retract([15])
     else:
@@ -145,14 +145,16 @@ def test_merging_two_partial_replicas_gives_their_union(job) -> None:
     assert job.counts("h1") == total(range(1, 21), [5])
 
 
-def test_a_source_and_target_can_agree_while_a_third_replica_differs(job) -> None:
+def test_repair_reports_that_its_source_and_target_agree_even_if_a_third_replica_differs(
+    job,
+) -> None:
     job.apply(range(1, 5), "h1")
     job.apply([9], "h2")
     report = job.cluster.ask(job.cluster.node("h1"), "repair", "--source", "h1", "--target", "h3")
     assert (report["agreed"], report["converged"], report["unreachable"]) == (True, False, [])
 
 
-def test_a_file_merges_into_replicas_with_longer_shorter_or_equal_bases(job) -> None:
+def test_a_file_can_be_merged_into_replicas_that_have_different_bases(job) -> None:
     job.apply(range(1, 11))
     job.retract([4])
     job.compact("h1")
@@ -187,7 +189,7 @@ def test_an_imported_retraction_applies_even_if_the_target_has_compacted_the_spl
     assert job.counts("h3") == total(range(1, 11), [4])
 
 
-def test_retractions_need_the_archive_if_the_file_does_not_have_their_counts(job):
+def test_importing_retractions_needs_the_archive_if_the_file_lacks_their_counts(job):
     job.apply(range(1, 11))
     job.compact()
     dots, base = job.store("h3").base("h1")
@@ -195,7 +197,7 @@ def test_retractions_need_the_archive_if_the_file_does_not_have_their_counts(job
     job.compact()
     path = job.export("h1")
 
-    # h3 rolls back to the base that still includes both splits.
+    # h3 rolls back to the earlier base, which includes the two retracted splits.
     job.wipe("h3")
     job.store("h3").rebase("h1", base, *dots.base)
     report = job.merge(path, "h3", archive=False)
@@ -299,7 +301,7 @@ def test_a_file_is_not_merged_into_a_different_job_with_the_same_name(job):
     assert job.counts("h2") == {}
 
 
-def test_errors_for_unknown_names_list_the_valid_ones(job):
+def test_the_error_lists_the_valid_names_if_a_job_or_replica_is_unknown(job):
     path = job.export("h1")
     with pytest.raises(StateError, match=r"state file has no job named 'nope'.* books"):
         job.merge(path, "h3", job="nope")
@@ -309,7 +311,7 @@ def test_errors_for_unknown_names_list_the_valid_ones(job):
         job.export("h1", "nope")
 
 
-def test_export_reports_a_missing_output_directory(job):
+def test_an_export_fails_if_the_output_directory_is_missing(job):
     with pytest.raises(StateError, match=r"Cannot write .*missing/x.sqlite: No such file"):
         export(job.replicas.by_name["h1"], "", job.folder / "missing" / "x.sqlite")
 

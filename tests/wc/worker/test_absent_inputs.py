@@ -7,7 +7,7 @@ from tests.wc.support.sample_job import submit_job
 pytestmark = pytest.mark.cluster
 
 
-def test_a_missing_mount_on_one_host_does_not_count_against_the_delivery_limit(make_stepped):
+def test_a_split_does_not_use_up_its_deliveries_if_only_one_host_lacks_the_file(make_stepped):
     cluster = make_stepped(max_deliveries=1)
     job = submit_job(cluster)
     job.enqueue()
@@ -23,7 +23,7 @@ def test_a_missing_mount_on_one_host_does_not_count_against_the_delivery_limit(m
     job.wait_and_verify()
 
 
-def test_a_split_fails_once_its_file_is_missing_on_every_host(stepped):
+def test_a_split_fails_if_its_file_is_missing_on_every_host(stepped):
     job = submit_job(stepped)
     job.enqueue()
     job.paths[2].unlink()

@@ -1,4 +1,4 @@
-"""Restricting which workers count a job, and which job a worker counts."""
+"""Restricting a job to certain workers, and restricting a worker to one job."""
 
 import pytest
 
@@ -23,7 +23,7 @@ def test_a_restricted_job_is_counted_only_by_its_named_workers(make_stepped):
 
 
 @pytest.mark.cluster
-def test_other_workers_take_over_if_the_named_workers_host_is_down(make_stepped):
+def test_other_workers_take_over_a_restricted_job_if_the_chosen_host_is_down(make_stepped):
     cluster = make_stepped(nodes=2, adopt_after_seconds=0.5)
     job = submit_job(cluster, workers=("h1/worker-0",))
     job.enqueue()
@@ -33,7 +33,7 @@ def test_other_workers_take_over_if_the_named_workers_host_is_down(make_stepped)
 
 
 @pytest.mark.cluster
-def test_a_single_job_worker_exits_after_counting_its_job(make_stepped):
+def test_a_worker_exits_after_counting_the_only_job_that_it_was_given(make_stepped):
     cluster = make_stepped(nodes=1)
     chosen, other = submit_job(cluster, "chosen"), submit_job(cluster, "other")
     cluster.driver("h1").run()

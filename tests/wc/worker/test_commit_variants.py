@@ -1,4 +1,4 @@
-"""Atomic commit variants stay exact after any crash. The non-atomic variants can double-count."""
+"""After a crash, atomic commit variants give exact counts, but the others can count twice."""
 
 import json
 from collections import Counter
@@ -67,7 +67,7 @@ def test_an_unknown_commit_variant_is_refused():
 
 
 @pytest.mark.cluster
-def test_fcall_counts_a_large_split_once_even_if_it_is_committed_twice(single):
+def test_the_fcall_variant_applies_a_large_split_once_even_if_it_is_committed_twice(single):
     words = {f"word{n}": 1 + n % 3 for n in range(12_000)}  # too many for Lua's stack
     commits = [Commit(1, "", delta.pack(words))]
     store = ResultStore(single.client("h1", "driver"), "job")
@@ -87,7 +87,7 @@ def test_fcall_counts_a_large_split_once_even_if_it_is_committed_twice(single):
 @pytest.mark.parametrize(
     ("commit", "point"),
     [
-        ("delta", "after-claim"),  # test_crashes.py covers this variant's other points
+        ("delta", "after-claim"),  # test_crashes.py covers the other crash points
         *(
             (commit, point)
             for commit in ("fcall", "pipeline")
@@ -96,7 +96,9 @@ def test_fcall_counts_a_large_split_once_even_if_it_is_committed_twice(single):
         *(("per-word", point) for point in ("after-claim", *AFTER_COMMIT)),
     ],
 )
-def test_a_worker_crash_before_or_after_the_whole_commit_is_harmless(single, commit, point):
+def test_counts_stay_exact_if_a_worker_crashes_before_or_after_the_whole_commit(
+    single, commit, point
+):
     job = enqueue_job(single, commit)
     kill_worker_at(job, point)
     finish_with_another_worker(job)
@@ -114,7 +116,7 @@ def test_a_worker_crash_before_or_after_the_whole_commit_is_harmless(single, com
         ("per-word", "before-commit", WORDS),
     ],
 )
-def test_a_worker_crash_during_a_non_atomic_commit_double_counts(
+def test_words_are_counted_twice_if_a_worker_crashes_during_a_non_atomic_commit(
     single, commit, point, already_added
 ):
     job = enqueue_job(single, commit)
@@ -125,7 +127,7 @@ def test_a_worker_crash_during_a_non_atomic_commit_double_counts(
 
 
 @pytest.mark.cluster
-def test_a_worker_crash_halfway_through_a_pipeline_double_counts_half_of_the_words(single):
+def test_half_of_the_words_are_counted_twice_if_a_worker_crashes_mid_pipeline(single):
     job = enqueue_job(single, "pipeline")
     kill_worker_at(job, "between-increments")
     already_added = published(job)
@@ -143,7 +145,7 @@ def test_a_worker_crash_halfway_through_a_pipeline_double_counts_half_of_the_wor
         ("per-word", None, [["published", "one", 1, 2], ["published", "three", 3, 6]]),
     ],
 )
-def test_compare_detects_double_counting(single, tmp_path, commit, merged, differences):
+def test_the_compare_command_detects_double_counting(single, tmp_path, commit, merged, differences):
     job = enqueue_job(single, commit)
     kill_worker_at(job, "before-commit")
     finish_with_another_worker(job)
@@ -170,7 +172,7 @@ def test_compare_detects_double_counting(single, tmp_path, commit, merged, diffe
         ("per-word", "between-increments", Counter(one=1)),  # the split starts over
     ],
 )
-def test_a_redis_crash_double_counts_the_increments_that_are_resent(
+def test_increments_are_applied_twice_if_they_are_resent_after_a_redis_crash(
     single, commit, point, counted_twice
 ):
     job = enqueue_job(single, commit)
@@ -190,7 +192,7 @@ def test_a_redis_crash_double_counts_the_increments_that_are_resent(
 @pytest.mark.cluster
 @pytest.mark.parametrize("commit", COMMITS)
 def test_every_variant_stays_exact_when_redis_rolls_back(single, commit):
-    """A checkpoint holds the counts together with the list of applied splits."""
+    """The counts and the list of applied splits are in one checkpoint, so both roll back."""
     job = enqueue_job(single, commit, splits=3)
     worker = single.worker("h1")
     worker.commit()
@@ -206,7 +208,7 @@ def test_every_variant_stays_exact_when_redis_rolls_back(single, commit):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("commit", COMMITS)
-def test_top_and_count_give_the_same_answers_for_every_variant(single, commit, monkeypatch):
+def test_the_top_and_count_commands_work_with_every_variant(single, commit, monkeypatch):
     monkeypatch.setattr(top_groups, "PAGE_WORDS", 2)
     job = enqueue_job(single, commit, splits=2)
     worker = single.worker("h1")
@@ -226,7 +228,7 @@ def test_top_and_count_give_the_same_answers_for_every_variant(single, commit, m
 
 
 @pytest.mark.cluster
-def test_export_skips_jobs_without_deltas_and_lists_them(single, tmp_path):
+def test_an_export_skips_jobs_that_have_no_deltas(single, tmp_path):
     with closing(single.replicas()) as replicas:
         (replica,) = replicas.all
         replica.registry.register([replace(SPEC, name=c, commit=c) for c in ("delta", "fcall")])

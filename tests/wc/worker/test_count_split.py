@@ -1,4 +1,4 @@
-"""Input that cannot be counted causes a permanent failure that names the file and position."""
+"""If input cannot be counted, the split fails permanently and the error says where and why."""
 
 from __future__ import annotations
 

@@ -24,8 +24,8 @@ pytestmark = pytest.mark.cluster
         ("before-ack-handled", 0),  # the split has already left the queue
     ],
 )
-def test_a_crashed_workers_split_is_counted_exactly_once(make_stepped, point, takeovers):
-    """The split is in h1's queue, but the worker runs on h2 and commits to that replica first."""
+def test_a_split_is_counted_exactly_once_if_its_worker_crashes(make_stepped, point, takeovers):
+    """The split is in h1's queue, but the worker runs on h2 and commits to h2's replica first."""
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster, files=1)
     job.enqueue()
@@ -127,7 +127,7 @@ def test_a_slow_worker_keeps_its_split_by_renewing_the_lease(make_stepped):
     assert job.stat("takeovers") == 0
 
 
-def test_retry_dead_completes_a_job_once_the_missing_file_is_back(stepped):
+def test_retrying_dead_splits_completes_a_job_after_the_missing_file_is_restored(stepped):
     job = submit_job(stepped)
     hidden = job.paths[1].rename(stepped.folder / "hidden")
     stepped.start()

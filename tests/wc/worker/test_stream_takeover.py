@@ -1,4 +1,4 @@
-"""A worker that keeps up with a stream must still look for expired leases."""
+"""A worker must look for expired leases even if a stream keeps giving it new splits."""
 
 import pytest
 

@@ -117,7 +117,7 @@ def test_a_restarted_primary_waits_for_a_failover_even_if_it_has_no_jobs(cluster
     cluster.restart(primary)
     cluster.wait_for_log(primary, "this server was the primary and may have lost writes")
 
-    # The primary resumes its role after the wait if no other server has been promoted.
+    # If no other server is promoted in time, the restarted server becomes the primary again.
     primary.kill_redis()
     cluster.restart(primary, down_after=IMPATIENT)
     assert cluster.wait_until_healthy()[0] is primary
@@ -139,8 +139,8 @@ def test_acknowledged_commits_survive_when_all_servers_die_and_one_is_wiped(clus
     assert applied(cluster, "outage", *cluster.wait_until_healthy()) == [3, 3, 3]
 
 
-def test_readmitting_a_replica_keeps_its_replication_offset(cluster, capsys):
-    """Sentinel compares the offsets to promote the replica that has the most data."""
+def test_a_replica_keeps_its_offset_when_it_is_made_eligible_for_failover_again(cluster, capsys):
+    """Sentinel uses replication offsets to find and promote the replica with the most data."""
     primary, *replicas = cluster.wait_until_healthy()
     clients = [cluster.client(node.name) for node in replicas]
 
@@ -161,8 +161,8 @@ def test_readmitting_a_replica_keeps_its_replication_offset(cluster, capsys):
     cluster.restart(primary, down_after=IMPATIENT)
 
 
-def test_long_disconnected_replicas_can_replace_a_wiped_primary(cluster):
-    """Sentinel will not promote these replicas until our notification script resets their links."""
+def test_a_replica_can_replace_a_wiped_primary_even_after_a_long_disconnection(cluster):
+    """Sentinel will not promote such a replica until the notification script resets its link."""
     primary, *replicas = cluster.wait_until_healthy()
     with connect(cluster) as replica:
         commit(replica, "stale", 1)
@@ -203,7 +203,7 @@ def test_acknowledged_splits_are_recounted_if_a_failover_loses_them(cluster, tmp
         publishing.wait()
         eventually(lambda: applied(cluster, "lost", current) == [3], "every split is replicated")
 
-        # Both servers that have all the splits die, so the outdated one is promoted.
+        # Kill the two up-to-date servers, so that the outdated server is promoted.
         primary.kill_redis()
         current.kill_redis()
         cluster.restart(outdated)

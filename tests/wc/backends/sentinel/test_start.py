@@ -1,4 +1,4 @@
-"""The configuration and the role that a server or Sentinel starts with."""
+"""How a server or a Sentinel chooses its configuration and role at startup."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def test_a_new_sentinel_monitors_the_first_host() -> None:
     ]
 
 
-def test_a_restarted_sentinel_keeps_its_failover_state_and_drops_outdated_settings() -> None:
-    """The old file has a different quorum, an obsolete option and a host that has been removed."""
+def test_a_restarted_sentinel_keeps_only_its_failover_state() -> None:
+    """The old file also has an outdated quorum, an obsolete option and a removed host."""
     learned = [
         "sentinel myid 0d14d64509fc38289cf0f93ade8ec7dc7ae439cf",
         "sentinel config-epoch lab 7",
@@ -87,7 +87,7 @@ def test_only_a_replica_is_configured_with_replicaof() -> None:
         # In a new cluster, the server waits until a majority of the servers are up and empty.
         (False, {}, 9, False),
         (False, {"h2": 0}, 0, True),
-        # A wiped server must not lead, because its replicas would discard their data.
+        # A wiped server must not become the primary, or its replicas would discard their data.
         (False, {"h2": 0, "h3": 5}, 9, False),
         # After a crash, the Sentinels get time to promote a server that may have more data.
         (True, {"h2": 5}, 0.9, False),
@@ -111,10 +111,10 @@ def test_a_server_resumes_as_the_primary_only_when_that_is_safe(
         (False, True, False, {}, 0, False),
         (False, True, True, {"h2": 5}, 0, True),
         (False, True, False, {"h3": 0}, 2.1, True),  # no reachable server has data
-        (False, True, False, {"h3": 5}, 9, False),  # h3 must remain the only candidate
+        (False, True, False, {"h3": 5}, 9, False),  # only h3 has data, so it must be promoted
     ],
 )
-def test_a_replica_without_data_waits_for_a_primary(
+def test_an_empty_replica_waits_for_a_primary_before_it_starts(
     has_data: bool, started_before: bool, answers: bool, keys: dict[str, int], waited: float,
     may: bool,
 ) -> None:  # fmt: skip

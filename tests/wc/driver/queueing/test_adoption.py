@@ -7,7 +7,7 @@ from tests.wc.support.sample_job import change, submit_job
 pytestmark = pytest.mark.cluster
 
 
-def test_a_job_finishes_without_a_dead_host_and_is_restored_on_its_replacement(make_stepped):
+def test_a_job_finishes_even_if_a_host_dies(make_stepped):
     cluster = make_stepped(adopt_after_seconds=0.5)
     job = submit_job(cluster, files=6)
     job.enqueue()
@@ -20,7 +20,7 @@ def test_a_job_finishes_without_a_dead_host_and_is_restored_on_its_replacement(m
     outcomes = job.wait_and_verify("h1", "h3")
     assert [outcome["away"] for outcome in outcomes] == [["h2"], ["h2"]]
 
-    # There are no workers left, so the new host has to copy the counts.
+    # Replace the dead host. With no workers left, the new host has to copy the counts.
     worker.kill()
     cluster.replace_host("h2")
     cluster.driver("h2")
@@ -48,7 +48,7 @@ def test_compaction_waits_for_an_empty_replica_to_catch_up(make_stepped):
 
 
 def test_a_partition_blocks_a_revision_but_not_the_original_job(make_stepped):
-    """Every host has the whole initial plan, but only its own part of a revision."""
+    """Every host has the whole initial plan, but each host knows only its part of a revision."""
     cluster = make_stepped(adopt_after_seconds=0.5)
     cluster.network.partition("h3")
     job = submit_job(cluster)
@@ -79,7 +79,7 @@ def test_a_driver_repairs_the_metadata_on_its_own_replica(stepped):
     client.hdel(job.keys.manifest, "h1", "h1/revision", "h1/retracted")
     client.hdel(job.keys.files, "h1", "h1/revision")
 
-    job.folder("h3").reopen()  # the other drivers have finished, so they will not help
+    job.folder("h3").reopen()  # only the driver on h3 looks at the job again
 
     job.wait_and_verify()
     assert client.hget(job.keys.files, "h1/revision") == b"0"

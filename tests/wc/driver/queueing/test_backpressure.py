@@ -9,7 +9,7 @@ pytestmark = pytest.mark.cluster
 
 
 def test_a_driver_adopts_splits_while_its_own_queue_is_full(make_stepped, monkeypatch):
-    # A queue that has more than two splits is full.
+    # Lower the limits, so that three splits fill a queue.
     monkeypatch.setattr(outbox, "BACKLOG_FILES", 2)
     monkeypatch.setattr(outbox, "ENQUEUE_SPLITS", 1)
     cluster = make_stepped(nodes=2, adopt_after_seconds=0.5)

@@ -41,18 +41,18 @@ def test_the_number_of_workers_follows_the_load(in_flight, workers):
     assert counts[1:] == workers
 
 
-def test_no_worker_is_added_if_every_input_in_flight_already_has_one():
+def test_no_worker_is_added_if_there_is_already_one_worker_per_input():
     demand = WorkerDemand(1, 9)
     assert [demand.decide(in_flight=4, limit=4, running_now=4) for _ in range(9)] == [1] * 9
 
 
-def test_a_worker_that_is_slow_to_start_is_not_requested_twice():
+def test_a_worker_is_not_requested_twice_if_it_is_slow_to_start():
     demand = WorkerDemand(2, 9)
     assert [demand.decide(99, LIMIT, running_now=2) for _ in range(9)] == [2, 2, *[3] * 7]
 
 
 @pytest.mark.parametrize("rate", [0.5, 1.5, 2.5, 3.9, 9.0])
-def test_the_number_of_workers_settles_within_five_minutes_at_a_constant_rate(rate):
+def test_the_number_of_workers_settles_within_five_minutes_if_the_load_is_constant(rate):
     """In this simulation, each worker processes one input per second."""
     demand, count, in_flight, arrived, counts = WorkerDemand(1, 6), 1, 0, 0.0, []
     for _ in range(900):

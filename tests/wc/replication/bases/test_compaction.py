@@ -37,7 +37,7 @@ def test_compaction_removes_deltas_but_keeps_counts_and_digests(job) -> None:
     assert job.digests() == before
     assert job.all_counts() == [expected] * 3
 
-    # The second compaction extends a base. A view that predates both must refresh correctly.
+    # The second compaction extends a base. The view predates both compactions, and must catch up.
     job.apply(range(41, 61))
     assert job.compact("h1") == [20]
     expected += Counter(total(range(41, 61)))
@@ -142,14 +142,14 @@ def test_deltas_are_archived_if_a_copied_base_already_includes_them(job) -> None
     assert job.archives["h2"].get("h1", range(1, 11)) == known
 
 
-def test_replicas_with_bases_of_different_lengths_have_the_same_counts(job) -> None:
+def test_replicas_have_the_same_counts_even_if_their_bases_cover_different_splits(job) -> None:
     job.apply(range(1, 11))
     job.compact("h1")
     job.apply(range(11, 21))
     job.compact("h2")
     job.apply(range(21, 26))
 
-    # Retract splits that are in both bases, in only one, and in neither.
+    # Splits 2 and 5 are in both bases, split 15 is only in h2's base, and split 25 is in neither.
     job.retract([2, 5, 15, 25])
     expected = total(range(1, 26), [2, 5, 15, 25])
     assert job.all_counts() == [expected] * 3
@@ -237,7 +237,7 @@ def test_drivers_compact_a_job_while_it_is_running(make_stepped, tmp_path):
     assert cluster.counts("job") == [expected] * 3
 
 
-def test_a_split_is_recounted_if_compaction_finds_its_delta_corrupt(make_stepped, tmp_path):
+def test_a_split_is_recounted_if_compaction_finds_that_its_delta_is_corrupt(make_stepped, tmp_path):
     cluster = make_stepped(compact_after_seconds=2.0)
     expected = write_files(tmp_path / "in", files=3, repeat=3)
     cluster.start()

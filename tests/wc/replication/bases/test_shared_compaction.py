@@ -62,8 +62,8 @@ def test_deltas_are_removed_only_after_two_hosts_have_archived_them(drivers: Dri
     assert drivers.h1.fold() is None
     assert drivers.stored()[2] == (0, list(range(1, 11)))
 
-    # Once the keeper has run, one compaction updates all replicas. It skips split 11, which h3
-    # is missing.
+    # After the keeper has archived the deltas, one compaction updates all replicas. Split 11 is
+    # skipped, because h3 does not have it.
     assert drivers.fold() == 10
     assert drivers.stored() == [(10, [11]), (10, [11]), (10, [])]
     assert drivers.counts("h3") == total(range(1, 11))
@@ -71,7 +71,7 @@ def test_deltas_are_removed_only_after_two_hosts_have_archived_them(drivers: Dri
     assert [drivers.archives[n].get("h1", range(1, 12)) for n in HOSTS] == [deltas, deltas, {}]
 
 
-def test_the_base_is_written_only_once_the_split_threshold_is_reached(
+def test_the_base_is_not_written_until_there_are_enough_new_splits(
     drivers: Drivers,
 ) -> None:
     drivers.h2.keep()
@@ -112,7 +112,7 @@ def test_a_disputed_split_is_not_compacted(drivers: Drivers, name: str) -> None:
     assert drivers.stored() == [(0, list(range(1, 11)))] * 3
 
 
-def test_replicas_that_rolled_back_receive_the_base_again(drivers: Drivers) -> None:
+def test_replicas_receive_the_base_again_after_a_rollback(drivers: Drivers) -> None:
     drivers.fold()
     for name in ("h2", "h3"):
         drivers.wipe(name)
@@ -121,8 +121,8 @@ def test_replicas_that_rolled_back_receive_the_base_again(drivers: Drivers) -> N
     assert drivers.stored() == [(10, [])] * 3
 
 
-def test_a_host_without_the_archive_can_repair_a_retraction(drivers: Drivers) -> None:
-    """h3 rolls back to a base that includes a retracted split, whose delta no replica has."""
+def test_a_host_can_recover_a_lost_retraction_even_if_it_has_no_archive(drivers: Drivers) -> None:
+    """h3 rolls back to a base that includes a retracted split. No replica has that delta."""
     drivers.fold()
     before, base = drivers.store("h3").base("h1")
     drivers.retract([4])
@@ -151,7 +151,7 @@ def test_a_compressed_job_is_compacted_and_archived_on_two_hosts(make_stepped, t
         view.refresh(store)
         assert dict(view.tally.items()) == expected
 
-    # Each delta is in two archives, which together are smaller than one uncompressed copy.
+    # Each delta is archived twice, but the archives take less space than one uncompressed copy.
     folders = [node.folder / "jobs" / "job" for node in cluster.nodes]
     archived = [Archive(folder).get(origin, [1, 2]) for folder in folders for origin in HOSTS]
     assert [len(deltas) for deltas in archived] == [2, 0, 2, 2, 2, 0, 0, 2, 2]
