@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from faultline.jobs.stream import max_rate
+from faultline.runs.events import DIVERGED_SECONDS
 from faultline.runs.seconds import rows_since, seconds
 from tests.end_to_end.support import (
     JOB_SECONDS,
@@ -56,6 +57,11 @@ def per_second(cluster, job):
     return seconds({host: rows_since(rows, began) for host, rows in hosts.items()})
 
 
+def seconds_behind(cluster, job):
+    """Count the seconds in which h3 was missing more than ten splits."""
+    return sum((row["lacks_h3"] or 0) > 10 for row in per_second(cluster, job))
+
+
 def has_recovered(cluster, job):
     """Return True if no driver reports a problem, which means that every replica can finish."""
     return not any(
@@ -73,7 +79,8 @@ def test_a_stream_is_counted_exactly_despite_faults(cluster, files, isolate_h3):
         until(lambda: any(row["p99_ms"] for row in per_second(cluster, "clicks")[:-1]))
         cluster.call("kill-worker", "--host", "h2", "--worker", "1")
         isolate_h3()
-        until(lambda: any((row["lacks_h3"] or 0) > 10 for row in per_second(cluster, "clicks")))
+        # The run only reports a divergence that lasts for several seconds.
+        until(lambda: seconds_behind(cluster, "clicks") > DIVERGED_SECONDS + 1)
         cluster.call("heal", "--all")
         until(lambda: has_recovered(cluster, "clicks"))
     finally:
