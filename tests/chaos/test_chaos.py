@@ -86,7 +86,7 @@ def test_a_run_without_a_workload_checks_readiness_instead_of_counts() -> None:
     assert judge([waited, ready])["verdict"] == "unknown"
 
 
-def test_the_verdict_says_that_no_history_was_checked_for_user_programs() -> None:
+def test_the_verdict_warns_if_user_programs_ran_without_a_history_check() -> None:
     assert judge(run(*READS, FINAL))["caveat"] == ""
     judged = judge(run(*READS, FINAL, Operation("work", "ready", "h1", 9, 9, OK, [])))
     assert judged["verdict"] == "valid"

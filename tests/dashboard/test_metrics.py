@@ -70,4 +70,4 @@ def test_every_metric_in_the_grafana_panels_is_exported() -> None:
     )
     panels = json.loads((CHECKOUT / "faultline/dashboard/grafana.json").read_text())["panels"]
     queried = {re.search(r"(faultline|redis)_\w+", panel["targets"][0]["expr"]) for panel in panels}
-    assert {found[0] for found in queried if found} <= exported
+    assert {found[0] for found in queried} <= exported

@@ -123,7 +123,7 @@ def public() -> Iterator[Path]:
 
 
 @needs_root
-def test_root_writes_runs_as_the_owner_of_the_directory(public: Path) -> None:
+def test_root_switches_to_the_directory_owner_before_saving_a_run(public: Path) -> None:
     """The directory's owner must not be able to redirect root's writes with a symlink."""
     home, own = public / "home", public / "root"
     home.mkdir()

@@ -52,7 +52,7 @@ def test_an_immediate_recovery_is_reported_without_an_exact_time() -> None:
 
 
 def test_recovery_is_measured_between_the_end_of_one_fault_and_the_start_of_the_next() -> None:
-    """Two hosts record one partition. Later, a worker is slowed down until the stream ends."""
+    """Two hosts log the same partition. Later, a worker is slowed down until the stream ends."""
     rows = table(10, 10, 500, 10, 10, 10, 800, 20, 10, 10, 10, 90, 90)
     events = [
         event("h1", "partition", "no packets from h3", 2.0, 5.5),

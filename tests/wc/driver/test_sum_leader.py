@@ -101,7 +101,7 @@ def test_a_shared_sum_reports_the_full_vocabulary_size_even_if_it_has_only_the_t
     assert (taken.tally.top(0), taken.distinct) == (tally(WORDS).top(10), len(WORDS))
 
 
-def test_a_follower_ignores_a_sum_shared_by_an_older_version(servers, leader, follower):
+def test_a_follower_ignores_a_sum_in_an_older_format(servers, leader, follower):
     leader.offer(DIGEST, tally(WORDS))
     servers.client("h1").hdel(JobKeys(JOB).sum, "distinct")
     assert follower.take(DIGEST) is None

@@ -174,7 +174,7 @@ def test_the_ca_is_replaced_only_if_no_host_has_its_key(hosts: Cluster) -> None:
     with pytest.raises(PreconditionError, match=r"h3.*only copy"):
         hosts.provision(down="h3")
     assert hosts.provision() == [("h1", CA_KEY), ("h2", CA_KEY)]
-    # If every copy of the key is damaged, a new CA is created, but only for all hosts at once.
+    # If every copy of the key is damaged, all hosts must be provisioned together to get a new CA.
     for name in ALL:
         (hosts.etc(name) / CA_KEY).write_text("damaged")
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
