@@ -8,7 +8,7 @@ from collections import Counter
 import pandas as pd
 import pytest
 
-from tests.end_to_end.support import same, shares_cluster, stopped, until, wait_for_job
+from tests.end_to_end.support import same, shares_cluster, state_of, stopped, until, wait_for_job
 
 pytestmark = [pytest.mark.cluster, shares_cluster]
 
@@ -34,6 +34,8 @@ def test_the_counts_of_a_csv_file_match_pandas_despite_faults(cluster, folder, i
         cluster.call("start-job", "--input", str(path), *options, "--name", "csv", "--no-wait")
         os.kill(held.wait()[0], signal.SIGKILL)
         cluster.call("kill-redis", "--host", "h1")
+    # `heal` fails if a Redis server takes more than a few seconds to restart.
+    until(lambda: (state := state_of(cluster, "csv")) and "h1" not in state.silent)
     cluster.call("heal")
     wait_for_job(cluster, "csv")
     until(lambda: cluster.all_run("h1"))

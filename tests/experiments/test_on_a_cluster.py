@@ -152,6 +152,7 @@ def test_a_lab_records_how_much_work_remained_when_a_fault_was_injected(cluster,
     files = [cluster.folder(host) / "jobs/early/samples.jsonl" for host in HOSTS]
     began = time.time()
     poll(lambda: all(file.exists() and file.stat().st_mtime > began + 1 for file in files))
+    poll(lambda: cluster.all_run("h2"))  # the killed Redis has restarted
     lab.fab("resume-worker")
     lab.fab("start-job", "--name", "early", "--top", "0")
     lab.end("early")
@@ -191,12 +192,11 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
     faults = ("kill-worker --host h2", "kill-driver --host h1", "partition --isolate h2 --for 1")
     scenario = Scenario("job", 1, tuple(Step(0, fault) for fault in faults))
     with trials(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:
-        with cluster.hold("h1", "after-commit"), cluster.hold("h2", "after-commit") as held:
+        with cluster.hold("h1", "after-commit") as h1, cluster.hold("h2", "after-commit") as h2:
             playing = background.submit(runner.play, scenario, print)
-            held.wait()
-            poll(
-                lambda: all(succeeded(host) >= 2 for host in HOSTS)
-            )  # give the checkers some reads
+            poll(lambda: h1.pids or h2.pids)  # one worker may claim the splits of both hosts
+            # Give the checkers some reads.
+            poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))
             may_inject.set()
             poll(lambda: succeeded("nemesis") == len(faults))
         played = playing.result()

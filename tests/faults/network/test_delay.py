@@ -142,8 +142,12 @@ def test_an_interrupted_partition_command_prints_how_to_heal_the_fault(
     command = cluster.command("partition", "--one-way", "h1:h2", "--delay", "30", "--for", "600")
     with subprocess.Popen(command, cwd=CHECKOUT, stderr=subprocess.PIPE, text=True) as process:
         poll(lambda: records(cluster))
-        poll(lambda: any("FL-" in rules for rules in all_rules(cluster).values()))
-        process.send_signal(signal.SIGINT)
+        process.send_signal(signal.SIGSTOP)  # otherwise it exits after measuring for 10 s
+        try:
+            poll(lambda: any("FL-" in rules for rules in all_rules(cluster).values()))
+            process.send_signal(signal.SIGINT)
+        finally:
+            process.send_signal(signal.SIGCONT)
         stderr = process.communicate()[1]
     (fault,) = records(cluster)
     heal(cluster)

@@ -415,8 +415,10 @@ def test_a_commands_children_are_killed_when_the_command_times_out(
     assert not host.broken.exists()
 
 
-def test_a_repeating_fault_continues_after_an_injection_fails(host: FakeHost) -> None:
+def test_a_repeating_fault_continues_after_an_injection_fails(host: FakeHost, monkeypatch) -> None:
     """The injections alternate between success and failure."""
+    # On a busy machine, the timer holds the lock most of the time. Healing must wait for it.
+    monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 120.0)
     done = host.folder / "done"
     host.inject(
         every=0.05,
