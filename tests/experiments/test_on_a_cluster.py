@@ -27,6 +27,7 @@ from faultline.history.operation import OK, read
 from faultline.history.recording import History
 from provision.reporting.result import Listener
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
+from tests.end_to_end.support import holding
 from tests.machine import require_root
 from tests.netns import SECONDS, TestCluster, poll, unique_name, write_inventory
 from wc.core.worker_files import live_workers
@@ -174,7 +175,7 @@ def test_a_lab_records_a_failed_verification(cluster, lab):
 
 
 def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatch):
-    """The workers are paused after a commit, so that every fault is injected during the job."""
+    """The drivers are held as well as the workers, because one batch can finish the job."""
     history, may_inject, inject = History(), threading.Event(), Nemesis.take
 
     def inject_when_allowed(nemesis, step):
@@ -192,16 +193,16 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
     faults = ("kill-worker --host h2", "kill-driver --host h1", "partition --isolate h2 --for 1")
     scenario = Scenario("job", 1, tuple(Step(0, fault) for fault in faults))
     with trials(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:
-        with cluster.hold("h1", "after-commit") as h1, cluster.hold("h2", "after-commit") as h2:
+        with holding(cluster, "after-commit") as workers, holding(cluster, "before-publish"):
             playing = background.submit(runner.play, scenario, print)
-            poll(lambda: h1.pids or h2.pids)  # one worker may claim the splits of both hosts
+            poll(lambda: any(held.pids for held in workers))  # one worker may claim every split
             # Give the checkers some reads.
             poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))
             may_inject.set()
             poll(lambda: succeeded("nemesis") == len(faults))
         played = playing.result()
-    expected = {"kill-worker": 1, "kill-driver": 1, "partition": 1}
-    assert (played["verdict"], played["faults"]) == ("valid", expected)
+    assert played["verdict"] == "valid", played["reason"]
+    assert played["faults"] == {"kill-worker": 1, "kill-driver": 1, "partition": 1}
     assert played["reads"] > 0
     assert cluster.json("check", "--run", played["run"])["verdict"] == "valid"
     assert cluster.json("check")["run"] == played["run"]
