@@ -54,7 +54,8 @@ def _start() -> webdriver.Chrome:
 @pytest.fixture
 def browser(pytestconfig: pytest.Config) -> Iterator[webdriver.Chrome]:
     """A browser with a blank page and an empty log, shared by all tests in this process."""
-    # A session-scoped fixture would start one browser for each module that imports it.
+    # Keep the browser in pytest's stash. A session-scoped fixture would start a separate browser
+    # for each module that imports the fixture.
     if _BROWSER not in pytestconfig.stash:
         pytestconfig.stash[_BROWSER] = _start()
         pytestconfig.add_cleanup(pytestconfig.stash[_BROWSER].quit)

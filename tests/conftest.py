@@ -15,7 +15,8 @@ random_examples.configure()
 # Give replicas longer to respond on a busy machine. All processes and hosts inherit the variable.
 os.environ.setdefault("FAULTLINE_TIMEOUT_SCALE", "2")
 
-#: Path prefixes of the longest tests. They run first, so that no pytest process finishes late.
+#: Path prefixes of the slowest tests. They run first, so that the pytest processes all finish at
+#: about the same time.
 FIRST = (
     "tests/docs/test_guide",
     "tests/end_to_end",

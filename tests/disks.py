@@ -30,7 +30,7 @@ def devices(cluster: TestCluster) -> list[str]:
 
 
 def killed_in_copy(command: str, folder: Path, copies: int = 1) -> None:
-    """Run a shell command, and kill it during its `copies`-th call to `cp`.
+    """Run a shell command, and kill it during its nth call to `cp`, where n is `copies`.
 
     A fake `cp` is installed in `folder`. The interrupted call leaves a partial copy that contains
     the word "half".

@@ -55,7 +55,7 @@ def program(tree: Hierarchy) -> list[str]:
     """Return a `python -m cgroups` command line that uses the same backend as `tree`."""
     container = []
     if tree.version != hierarchy().version:
-        require_root()  # to make the cgroups read-only
+        require_root()  # only root can make the cgroups read-only
         container = ["unshare", "--mount", "sh", "-c", READ_ONLY, "sh"]
     return [*container, sys.executable, "-m", "cgroups"]
 

@@ -56,7 +56,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         pytest.param(0, {"busctl": BUSCTL.replace("echo", "exit 1;")}, False, True, id="refused"),
     ],
 )
-def test_a_process_moves_to_its_own_scope_if_that_helps_it_survive_a_logout(
+def test_a_process_moves_to_its_own_scope_to_survive_a_logout(
     machine: Path, uid: int, files: dict[str, str], moved: bool, killed: bool
 ) -> None:
     """`killed` says whether a logout would still kill the process afterwards."""

@@ -36,7 +36,7 @@ from tests.netns import write_inventory
 def snapshot(
     at: float, host: str, dots: str, kind: str = "read", job: str = "j", **words: int
 ) -> Operation:
-    """Return a read of a replica. ``dots`` is a hex bitmap of h1's counted splits."""
+    """Return an operation that reads a replica. ``dots`` is a hex bitmap of h1's counted splits."""
     return Operation(host, kind, job, at, at, OK, {"dots": {"h1": dots}, "words": words})
 
 
@@ -86,7 +86,7 @@ def test_a_run_without_a_workload_checks_readiness_instead_of_counts() -> None:
     assert judge([waited, ready])["verdict"] == "unknown"
 
 
-def test_the_verdict_warns_if_user_programs_ran_without_a_history_check() -> None:
+def test_the_verdict_warns_if_no_history_was_checked_for_user_programs() -> None:
     assert judge(run(*READS, FINAL))["caveat"] == ""
     judged = judge(run(*READS, FINAL, Operation("work", "ready", "h1", 9, 9, OK, [])))
     assert judged["verdict"] == "valid"
@@ -141,7 +141,7 @@ def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
     assert late["reason"].startswith("the first fault started after the last operation")
 
 
-def test_a_target_is_not_counted_as_hit_after_an_error_or_a_dry_run() -> None:
+def test_a_target_counts_as_hit_only_if_the_fault_was_injected() -> None:
     h1, h2 = ({"host": host, "target": "worker-0"} for host in ("h1", "h2"))
     errors = [{"target": "h1 worker-0", "error": "no effect"}]
     assert targets_hit({"killed": [], "errors": errors}) == []
@@ -169,8 +169,8 @@ def test_a_chaos_run_refuses_to_start_if_one_of_its_job_names_is_taken() -> None
     cluster.cancel_job.assert_not_called()
 
 
-def test_the_timeline_command_rejects_a_chaos_run_with_a_hint(tmp_path: Path) -> None:
-    """If the chaos run recorded any jobs, the hint suggests the run of one of those jobs."""
+def test_fab_timeline_gives_a_hint_when_it_rejects_a_chaos_run(tmp_path: Path) -> None:
+    """If the chaos run recorded any jobs, the hint suggests passing one of them to --run."""
     inventory = tmp_path / "inventory.toml"
     inventory.write_text(
         f'{Path("inventory.toml").read_text()}\n[runs]\nfolder = "{tmp_path}/runs"'
@@ -248,7 +248,7 @@ def test_the_same_seed_generates_the_same_scenario() -> None:
 
     assert draw(1) == draw(1) != draw(2)
     assert scenario.load(draw(1).dump(), "x") == draw(1)
-    # Users record seeds, so a seed must produce the same steps as in earlier releases.
+    # A seed must produce the same steps as in earlier releases, because users save their seeds.
     first = ["pause-worker --host h2 --worker 0 --for 9", "partition --rate 1mbit --for 5"]
     assert [step.run for step in draw(1).steps[:2]] == first
 

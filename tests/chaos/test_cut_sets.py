@@ -1,4 +1,4 @@
-"""The options, temporary cluster and report of scripts/cut_sets.
+"""Tests for scripts/cut_sets: its options, its temporary cluster and its report.
 
 tests/faults/network/test_partition_job.py runs a trial on an existing cluster.
 """

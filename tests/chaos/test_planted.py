@@ -1,4 +1,4 @@
-"""Check that a planted bug is found by running random chaos scenarios.
+"""Random chaos scenarios find a bug that was planted on purpose.
 
 tests/faults/network/test_partition_job.py has a quicker test that uses a fixed scenario.
 """
@@ -24,7 +24,7 @@ LEFTOVERS = "every fault ends, and leaves nothing"
 
 
 @large
-def test_random_runs_find_a_planted_bug_in_retraction(tmp_path: Path) -> None:
+def test_random_scenarios_find_a_bug_planted_in_the_retraction_code(tmp_path: Path) -> None:
     bug = next(bug for bug in mutants.LUA if bug.name.startswith("retracting a compacted"))
     workers = {"per_host": 1, "lease_seconds": 2}
     # Use only faults that do not restart Redis, because a restart would remove the planted bug.

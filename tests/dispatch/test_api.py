@@ -36,7 +36,8 @@ def cluster(
 ) -> Iterator[faultline.Cluster]:
     """A cluster in which only h1's network namespace exists.
 
-    `inside` works differently for an ordinary user, whose threads cannot leave a host's namespace.
+    Each test runs as root and as an ordinary user. `Cluster.inside` works differently for an
+    ordinary user, whose threads cannot leave a host's namespace.
     """
     monkeypatch.setattr(own_namespaces, "is_only_user", lambda: request.param != "root")
     name = unprovisioned.inventory.namespace(unprovisioned.inventory.host("h1"))
@@ -106,7 +107,7 @@ def test_entering_an_unavailable_host_raises_an_error_with_the_reason(cluster):
 def test_the_fork_server_exits_when_the_calling_program_is_killed(
     unprovisioned: TestCluster,
 ) -> None:
-    """The program's child starts a second fork server. Both servers should exit."""
+    """The program and its child process each start a fork server. Both servers should exit."""
     program = (
         f"import faultline, os, signal\ncluster = faultline.Cluster({str(unprovisioned.path)!r})\n"
         "assert cluster.runs()['runs'] == []\n"

@@ -160,12 +160,13 @@ def test_a_connection_error_suggests_provisioning_if_the_namespace_is_missing(
 
 
 def test_custom_tasks_appear_in_the_command_list_and_in_the_help(tmp_path: Path) -> None:
-    """A custom task is refused if it has the name of a built-in command."""
     fabfile, nowhere = tmp_path / "fabfile.py", TestCluster(tmp_path / "none.toml")
     fabfile.write_text((CHECKOUT / "fabfile.py").read_text() + TASKS)
     assert fab(nowhere, "-l").endswith("  second\n  where           Say where.\n")
     assert "--word" in fab(nowhere, "--help", "where")
     assert "--command" in fab(nowhere, "second", "--help")
+
+    # A custom task is refused if it has the name of a built-in command.
     fabfile.write_text(fabfile.read_text().replace("second", "status"))
     assert "Rename your task" in fab(nowhere, "status", code=2)
 

@@ -22,7 +22,7 @@ del TASKS["experiments"]  # no option can make this command fail early
 def test_a_command_accepts_the_defaults_of_all_its_options(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """To stop the command early, pass a missing inventory or an invalid --runs value."""
+    """A nonexistent inventory or an invalid --runs value stops each command before it does work."""
     task = TASKS[name]
     missing = {"inventory": str(tmp_path / "none.toml"), "runs": "none", "json": True}
     options = inspect.signature(task.body).parameters

@@ -115,7 +115,7 @@ def test_a_harmless_option_causes_a_warning_if_it_is_ignored(
     assert [warning.split()[1] for warning in listener.warnings] == ignored.split()
 
 
-def test_kill_redis_refuses_to_combine_the_off_and_primary_flags() -> None:
+def test_fab_kill_redis_refuses_incompatible_flags() -> None:
     with pytest.raises(UsageError, match="--off and --primary"):
         COMMANDS["kill-redis"].run(None, {"off": True, "primary": True}, Listener())
 
@@ -129,7 +129,7 @@ def test_kill_redis_refuses_to_combine_the_off_and_primary_flags() -> None:
         "--workload none --input /a",
     ],
 )
-def test_chaos_refuses_options_that_conflict(
+def test_fab_chaos_refuses_conflicting_options(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, options: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)

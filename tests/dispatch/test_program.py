@@ -70,7 +70,9 @@ def test_json_output_is_refused_if_several_commands_are_given(
 
 @needs_root
 @pytest.mark.parametrize("line", ["--name --", "--name=--", "--name=--json", "--name=-x"])
-def test_a_value_may_begin_with_a_hyphen(line: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_an_option_value_may_begin_with_a_hyphen(
+    line: str, capfd: pytest.CaptureFixture[str]
+) -> None:
     """The error is about the job's name, which shows that the parser passed the value through."""
     program = Program(executor_class=Executor, config_class=Config)
     given = ["start-job", "--input", "/none", "--no-wait", *line.split()]
@@ -119,7 +121,7 @@ def test_exec_accepts_a_program_with_a_space_in_its_path(
 
 
 def test_standalone_programs_report_usage_errors_as_json() -> None:
-    """Fabric's `fab` is a special case, because it gets our error handling from the fabfile."""
+    """`python -m fabric` is included because it gets our error handling only from the fabfile."""
     for command in (["-m", "fabric", "top", "--limt"], ["scripts/read_repair", "--limt"]):
         done = subprocess.run(
             [sys.executable, *command, "--json"],
@@ -149,7 +151,7 @@ def test_standalone_programs_report_usage_errors_as_json() -> None:
         ("count the", "mean --words the?"),
     ],
 )
-def test_help_pages_and_usage_errors_show_what_to_type(
+def test_the_help_and_the_error_messages_show_the_correct_syntax(
     line: str, shown: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     program = Program(executor_class=Executor, config_class=Config)

@@ -16,7 +16,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 FAB = Path(sys.executable).with_name("fab")
 PACKAGES = ("wc", "provision", "cgroups")
 LIBRARIES = ("random", "json", "statistics", "secrets", "toml", "rich", "pip")
-#: A program that calls the Python API. The timeout makes its command run in a helper process.
+#: A program that calls the Python API. It passes a timeout to force the use of a helper process.
 API = "import faultline; print(faultline.Cluster().run('experiments', timeout=300))"
 
 

@@ -136,7 +136,7 @@ def test_the_python_manual_lists_the_keys_of_every_result() -> None:
     rows = dict(re.findall(r"^\| [^|]+ \| `(\w+)` \| (.+) \|$", text, re.MULTILINE))
     for command in COMMANDS.values():
         for name in re.findall(r"(?:Result\[|\| )(\w+)", command.body.__annotations__["return"]):
-            if name == "dict":  # `experiment` returns a part of a Report
+            if name == "dict":  # `fab experiment` has no result type of its own
                 continue
             keys = getattr(results, name).__annotations__
             assert {key for key in keys if f"`{key}`" not in rows[name]} == set(), name

@@ -74,7 +74,7 @@ def isolate_h3(cluster: TestCluster) -> Iterator[Callable[[], object]]:
 
 @pytest.fixture(scope="package")
 def one_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
-    """A running cluster with one host. Commands are three times cheaper here than on `cluster`.
+    """A running cluster with one host. Commands cost a third as much here as on `cluster`.
 
     The host has one permanent worker, and can start two more at its driver's request.
     """

@@ -34,7 +34,8 @@ from wc.core.files import json_lines
 CLONE_NEWNET = 0x40000000
 #: How long to wait for a job. The limit is generous, because the machine may be busy.
 JOB_SECONDS = 200.0
-#: Marks for tests that use `cluster` or `one_host`. Tests with the same mark run in one process.
+#: The pytest marks for tests that use `cluster` or `one_host`. Tests with the same mark run in
+#: one process.
 shares_cluster = pytest.mark.xdist_group("three hosts")
 shares_one_host = pytest.mark.xdist_group("one host")
 
@@ -193,7 +194,7 @@ def samples(cluster: TestCluster, host: str, job: str) -> list[dict[str, Any]]:
 
 
 def applied(client: redis.Redis, job: str, origin: str) -> int:
-    """Return how many of a host's splits a replica has, or 0 if the replica is unreachable."""
+    """Return the number of splits from ``origin`` on a replica, or 0 if it is unreachable."""
     try:
         return int(client.bitcount(JobKeys(job).applied(origin)))  # type: ignore[arg-type]
     except redis.ConnectionError:

@@ -143,7 +143,7 @@ def test_the_publish_option_limits_the_sorted_sets_but_not_the_result(
         assert published(cluster, host, "top100") == ranking[:PUBLISHED]
 
 
-def test_start_job_mentions_that_not_all_words_are_published(cluster, bible, top100):
+def test_fab_start_job_says_how_many_of_the_words_are_published(cluster, bible, top100):
     shown = cluster.fab("start-job", "--name", "top100", "--top", "0").stdout
     assert f"top {PUBLISHED} of {len(bible.counts):,} words" in shown
 
@@ -161,7 +161,7 @@ def test_tampering_with_the_published_top_words_is_detected(cluster, bible, rank
     (last_word, last_count), (next_word, next_count) = ranking[PUBLISHED - 1 : PUBLISHED + 1]
     client, key = admin(cluster, "h2"), JobKeys("top100").counts
 
-    # An extra word makes the set invalid, even though its count is right.
+    # An extra word makes the sorted set invalid, even though the word's count is correct.
     client.zadd(key, {next_word: next_count})
     verdict = cluster.call("verify", "--job", "top100", code=1)
     assert verdict["differences"] == [["h2", "published", next_word, 0, next_count]]

@@ -34,7 +34,7 @@ def test_the_counts_of_a_csv_file_match_pandas_despite_faults(cluster, folder, i
         cluster.call("start-job", "--input", str(path), *options, "--name", "csv", "--no-wait")
         os.kill(held.wait()[0], signal.SIGKILL)
         cluster.call("kill-redis", "--host", "h1")
-    # `heal` fails if a Redis server takes more than a few seconds to restart.
+    # Wait for h1's Redis to restart first, because `heal` waits only a few seconds for it.
     until(lambda: (state := state_of(cluster, "csv")) and "h1" not in state.silent)
     cluster.call("heal")
     wait_for_job(cluster, "csv")

@@ -142,7 +142,7 @@ def test_durability_can_change_while_the_host_is_shut_down(cluster):
 
 
 @pytest.mark.cluster
-def test_fab_status_shows_the_drivers_periodic_checkpoints(cluster):
+def test_fab_status_shows_periodic_checkpoints(cluster):
     configure(cluster, FREQUENT_CHECKPOINTS)
     history = cluster.folder("h1") / "jobs/.checkpoints.json"
     history.unlink(missing_ok=True)
@@ -222,7 +222,7 @@ def test_provision_moves_a_corrupt_append_only_file_aside(cluster):
 
 
 def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
-    """The conversion finds the local Redis in wc.json, but h2's old file lists only h1's Redis."""
+    """The conversion needs the local Redis to be in wc.json, but h2's old file lists only h1."""
     document = {"cluster": {"name": "lab", "connection": "netns", "hosts": 2}}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
     site = Site(inventory, inventory.host("h2"), Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))

@@ -55,7 +55,7 @@ def released_examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def add_released_test(released: Path, folder: Path) -> None:
-    """Copy an example's released test to ``folder``, so that it runs alongside the current one."""
+    """Copy the released version of an example's test to ``folder``, to run with the current one."""
     example = released.name
     old, new = (one / f"{example}.toml" for one in (released, CHECKOUT / "examples" / example))
     assert tomllib.loads(old.read_text()) == tomllib.loads(new.read_text()), (
@@ -72,13 +72,14 @@ def test_etcd_is_linearizable_in_the_current_and_released_examples(released_exam
 
 
 @pytest.mark.xdist_group("examples-with-released-versions")
-def test_kv_loses_writes_in_the_current_and_released_examples(released_examples, tmp_path):
+def test_the_current_and_released_kv_examples_both_lose_writes(released_examples, tmp_path):
     add_released_test(released_examples / "kv", tmp_path)
     output = run_example("kv", tmp_path)
     assert "= 2 failed" in output
     assert " operations on x are not linearizable\n" in output
 
-    # The report of the released test starts with the lost write and the read that missed it.
+    # The released test's report starts with the verdict, which shows the write that was lost and
+    # the read that missed it.
     report = re.split(r"_ test_no_write_is_lost _", output)[2]
     sections = re.findall(r"\n-+ (.+?) -+(?=\n)", report)
     assert sections[:2] == [

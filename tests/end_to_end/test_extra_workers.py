@@ -130,7 +130,7 @@ def test_the_scaler_does_not_restart_a_worker_during_a_stop_or_kill_fault(one_ho
     with requesting(one_host, 3):
         until(lambda: workers(one_host).keys() == ALL_WORKERS)
         one_host.call(fault, "--worker", "1", "--for", "600")
-        # Stop worker 2 as a control. When the scaler restarts it, worker 1 must stay down.
+        # For comparison, stop worker 2 without a fault. The scaler should restart only worker 2.
         old = workers(one_host)[SECOND_EXTRA]
         stopping.request_stop(str(one_host.folder("h1")), "worker-2")
         until(lambda: workers(one_host).get(SECOND_EXTRA, old) != old)
@@ -141,7 +141,7 @@ def test_the_scaler_does_not_restart_a_worker_during_a_stop_or_kill_fault(one_ho
 def test_provisioning_reconfigures_extra_workers_without_restarting_redis(one_host):
     before = one_host.programs("h1")
     with requesting(one_host, 2):
-        # No worker may keep running with the old settings.
+        # After the settings change, `provision` must replace every running worker.
         until(lambda: FIRST_EXTRA in workers(one_host))
         outdated = set(workers(one_host).values())
         assert provision(one_host, lease_seconds=3) > 0

@@ -43,7 +43,7 @@ def files(folder):
     [("--activate", 0), ("activate", 1)],
     ids=["before any host has started", "after the first host has started"],
 )
-def test_repeating_start_job_completes_a_half_submitted_job(
+def test_a_half_submitted_job_completes_if_fab_start_job_is_run_again(
     cluster, files, monkeypatch, dies_before, started_hosts
 ):
     name, ask = f"started-on-{started_hosts}", JobHosts.ask
@@ -99,7 +99,7 @@ def test_a_job_is_counted_once_if_two_commands_start_it_concurrently(cluster, fi
 
 
 @shares_one_host
-def test_fab_status_prints_json_lines_until_ctrl_c_in_watch_mode(one_host):
+def test_fab_status_in_watch_mode_prints_json_lines_until_interrupted(one_host):
     command = one_host.command("status", "--watch", "--every", "0.1", "--json")
     with subprocess.Popen(
         command, cwd=one_host.checkout, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

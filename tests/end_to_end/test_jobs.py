@@ -78,7 +78,7 @@ def test_commands_default_to_the_latest_job(one_host, files):
 
 
 @shares_one_host
-def test_old_jobs_can_be_deleted_by_age_or_by_the_number_to_keep(one_host, files):
+def test_old_jobs_can_be_selected_for_deletion_by_age_or_by_count(one_host, files):
     older, newer = (one_host.call("start-job", "--input", files)["job"] for _ in range(2))
     assert one_host.call("delete-job", "--older-than", "7d")["jobs"] == []
     assert older in one_host.call("delete-job", "--all-but", "1")["deleted"]

@@ -54,7 +54,7 @@ def quick_folder(public: Path) -> Iterator[Path]:
 
 @large
 @shares_cluster
-def test_many_small_files_are_enqueued_gradually_in_shared_splits(
+def test_many_small_files_are_grouped_into_splits_and_enqueued_gradually(
     cluster: TestCluster, quick_folder: Path
 ) -> None:
     expected: Counter[str] = Counter()
@@ -95,7 +95,7 @@ def test_many_small_files_are_enqueued_gradually_in_shared_splits(
     rate = len(clients) * BACKLOG_FILES / seconds
     print(f"enqueued {rate:,.0f} files/s; then counted in {time.monotonic() - begun:.1f} s")
     assert answer["complete"]
-    # Each host's last split may not be full.
+    # There can be one extra split per host, because a host's last split may be only partly full.
     assert 0 <= answer["total"] - MANY_FILES // FILES_PER_SPLIT <= len(clients)
     assert same(count_of(answer), expected)
 

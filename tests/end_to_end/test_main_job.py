@@ -14,7 +14,7 @@ from tests.netns import poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.main]
 
-#: The most commits that may be delayed by the partition and delivered after it heals.
+#: An upper bound on the number of delayed commits that can arrive after the partition heals.
 LATE_COMMITS = 6
 
 
@@ -22,7 +22,7 @@ LATE_COMMITS = 6
     params=[pytest.param(kind, marks=pytest.mark.xdist_group(kind)) for kind in placement.KINDS]
 )
 def lab(request, tmp_path):
-    """An unprovisioned cluster of each kind.
+    """An unprovisioned cluster of each kind (netns and loopback).
 
     The kind that "auto" selects on this machine has three hosts, as in the README. The other kind
     has two, to save time.

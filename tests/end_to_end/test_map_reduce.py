@@ -34,7 +34,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
 
 @pytest.fixture
 def wheels(cluster: TestCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Provision the cluster first, then make tinywheel the only package that pip can find."""
+    """Make tinywheel the only package that pip can find, once the cluster is provisioned."""
     own_wheels.index(tmp_path, monkeypatch, {"tinywheel": []})
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
@@ -90,7 +90,7 @@ def test_a_job_can_be_resumed_with_its_uploaded_files_and_packages(
     assert "its files" in error_of(cluster, given, 2)
     data.write_text(original)
 
-    # Changes to the options and the input are ignored, with a warning.
+    # The resumed job ignores changed options and new input files, and warns about each one.
     (folder / "added.txt").write_text("1,1\n")
     changed = ["7" if word == "3" else word for word in given]
     maps, speculation, added = cluster.json("map-reduce", *changed, "--no-speculation")["warnings"]
@@ -170,7 +170,7 @@ def reduce(key, rows): yield key, sum(row.number for row in rows) / len(list(row
     assert cluster.json("verify", "--job", answer["job"])["verdict"] == "valid"
 
 
-def test_skipping_every_record_is_an_error(cluster: TestCluster, folder: Path) -> None:
+def test_a_job_fails_if_every_record_is_skipped(cluster: TestCluster, folder: Path) -> None:
     write(folder, {"app.py": f"def map(place, line): yield int(line), 1\n{REDUCE}", "in": "x\n"})
     assert "nothing to reduce" in error_of(cluster, job(folder, "--skip-bad-records", "1"), 1)
 
@@ -227,7 +227,7 @@ def test_cancelling_a_job_kills_its_subprocesses_and_removes_its_files(
     assert ".gone" not in jobs_on_disk(cluster)
 
 
-def test_repeating_a_job_writes_its_output_after_a_failed_upload(
+def test_a_failed_upload_is_retried_when_the_job_is_run_again(
     cluster: TestCluster, folder: Path
 ) -> None:
     """The upload fails because the app creates a read-only output directory while it runs."""
@@ -239,7 +239,7 @@ def map(place, fields):
     os.makedirs("{output}", mode=0o555, exist_ok=True)
     yield fields[0], 1
 """
-    # The input is another job's output, in which the tab is escaped.
+    # Use another job's output as the input. That job escapes the tab in its key.
     project.run(folder, MAP + REDUCE, "--reduces=2", text="a\tb\n", output="first")
     write(folder, {"app.py": source + REDUCE})
     more = ("--reader", "fields", "--name", "upload")
@@ -276,7 +276,7 @@ def test_a_local_engine_installs_the_packages_that_the_app_requires(
     given = ("--engine", "processes", "--app", str(app), "--input", f"{tmp_path}/*.txt")
     cluster.json("map-reduce", *given, *shipped_app.OPTIONS, "--output", f"{tmp_path}/out")
     assert parts(tmp_path / "out") == one_part(shipped_app.expected_output().encode())
-    # The package has been cached, so a later job does not report another installation.
+    # The package is now cached, so requesting it again must not report an installation.
     install_in_cache(["tinywheel"], report=pytest.fail)
 
     app.write_text("pip = ['absentwheel']")

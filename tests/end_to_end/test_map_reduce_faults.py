@@ -45,7 +45,7 @@ def reduce(remainder, numbers):
 
 
 def kill_a_busy_worker(hold_file: Path) -> None:
-    """Wait until a task is being held, and kill the worker that started it."""
+    """Wait until ``hold_file`` has paused a task, then kill the worker that started the task."""
     until(hold_file.read_text)
     os.kill(int(hold_file.read_text().split()[0]), signal.SIGKILL)
 

@@ -63,7 +63,7 @@ def test_each_side_of_a_partition_keeps_its_own_counts_until_manual_repair(
     assert len(screen) <= 22
     assert screen[1].startswith("  waiting for `fab read-repair`: h1 is missing")
 
-    # Wait for retransmissions to stop, or a delayed commit would arrive when the partition heals.
+    # Wait for retransmissions to stop. Otherwise, a delayed commit would arrive after `heal`.
     until(lambda: not any(has_undelivered_requests(cluster, host) for host in clients))
     assert "Run `fab read-repair`" in cluster.fab("heal").stdout
     assert "waiting for `fab read-repair`" in cluster.call("verify", code=2)["reason"]

@@ -28,7 +28,7 @@ def cluster(tmp_path_factory):
         len(HOSTS),
         workers={"per_host": 1, "lease_seconds": 2},
         redis={"checkpoint_seconds": 3600, "compact_after": 0},
-        repair={"interval_seconds": 0},  # no repair daemon, because the drivers repair too
+        repair={"interval_seconds": 0},  # no repair daemon; the drivers repair the replicas
     ) as cluster:
         give_disks(cluster, "128MiB")
         cluster.fab("provision")

@@ -50,7 +50,7 @@ def test_a_raft_cluster_survives_a_killed_leader_and_a_wiped_node(tmp_path, bibl
 
 @pytest.mark.needs("tcpdump")
 def test_raft_traffic_is_encrypted_when_tls_is_enabled(tmp_path, folder, raft):
-    """Turning TLS on or off during a job must not lose any counts."""
+    """The test turns TLS on and off while jobs are running, and checks that no counts are lost."""
     with netns_cluster(tmp_path, redis=raft, workers={"per_host": 1}) as cluster:
         cluster.fab("provision")
         with tls.eavesdrop(cluster) as seen:

@@ -19,7 +19,7 @@ from tests.fab_server import forking_fab
 from tests.netns import CHECKOUT, netns_cluster
 
 LINES = Path(__file__).with_name("released.txt").read_text().splitlines()
-#: Inventory tables for the commands in released.txt, which need workers and a user's program.
+#: Inventory settings. The commands in released.txt need workers and a user program.
 TABLES: dict[str, Any] = {
     "programs": [{"name": "node", "command": "sleep 3000"}],
     "workers": {"per_host": 1},

@@ -99,7 +99,7 @@ def test_a_job_cannot_set_its_own_write_quorum(cluster, folder):
     assert "write_quorum" in refused.stderr
 
 
-def test_killing_the_primary_at_an_interval_is_refused(cluster):
+def test_fab_kill_redis_refuses_to_kill_the_primary_repeatedly(cluster):
     assert "--every" in cluster.fab("kill-redis", "--primary", "--every", "2", code=2).stderr
 
 
