@@ -71,7 +71,8 @@ def serve():
         if Path(*module.split(".")).with_suffix(".py").exists():
             import_module(module)
     if "faultline.program" in sys.modules:
-        sys.modules["faultline.program"].commands()  # each command caches its parameters
+        # Cache each command's parameters before forking.
+        sys.modules["faultline.program"].commands()
     if "--fork-agents" in sys.argv:
         import_module("provision.connect.agent_fork").enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)

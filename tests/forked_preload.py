@@ -18,6 +18,6 @@ MODULES = (
 
 for module in MODULES:
     import_module(module)
-program.commands()  # each command caches its parameters
+program.commands()  # cache each command's parameters before forking
 sysconfig.get_config_vars()
 gc.freeze()  # otherwise, a child's first full collection would copy all the server's memory

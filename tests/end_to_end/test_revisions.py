@@ -41,7 +41,7 @@ def test_a_job_accepts_more_paths_than_fit_on_a_command_line(one_host, folder):
     assert one_host.call("start-job", *inputs, "--name", "many")["words"] == [["word", 701]]
     assert "and 691 more" in one_host.error("start-job", inputs[0], "--name", "many")
 
-    # Retract all but "0" and "1". Even after it is deleted, "[1]" must not be read as a glob.
+    # Retract all files but "0" and "1". The deleted file "[1]" must not be treated as a glob.
     paths[0].unlink()
     one_host.call("retract", inputs[0], *inputs[3:], "--job", "many")
     assert one_host.call("top", "--job", "many")["words"] == [["word", 2]]

@@ -83,7 +83,7 @@ def test_a_run_can_be_plotted_even_if_its_cluster_is_gone(one_host, folder):
 
 @shares_cluster
 @pytest.mark.usefixtures("no_drawing")
-def test_fab_timeline_uses_the_hosts_samples_if_no_run_was_recorded(cluster, folder):
+def test_a_timeline_is_drawn_from_samples_on_the_hosts_if_no_run_was_recorded(cluster, folder):
     cluster.call("start-job", "--input", write_texts(folder, a="a"), "--name=unseen", "--no-wait")
     until(lambda: len(job_files(cluster, "unseen", "outcome.json")) == 3)
     assert "unseen" not in {run["name"] for run in cluster.call("runs")["runs"]}
@@ -144,7 +144,7 @@ def test_each_revision_is_recorded_as_a_separate_run(one_host, folder):
 @shares_one_host
 @pytest.mark.usefixtures("no_drawing")
 def test_a_run_is_not_confused_with_a_later_version_of_its_job(one_host, folder):
-    """With --no-wait, a new version has no run. Its verdict must not be saved in an older run."""
+    """--no-wait records no run, and the new version's verdict must not go into an older run."""
     files = write_texts(folder, a="a", b="b", c="c")
     start_job = ("start-job", "--input", files, "--name", "versions")
     retract = ("retract", "--job", "versions", "--input")

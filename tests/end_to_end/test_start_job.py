@@ -158,7 +158,7 @@ def test_attaching_to_a_job_fails_if_its_files_have_changed(one_host, folder):
     assert one_host.call(*command)["words"] == replaced["words"]
 
 
-def test_the_no_wait_option_makes_start_job_return_before_the_job_finishes(one_host, folder):
+def test_a_job_can_be_started_without_waiting_for_it_to_finish(one_host, folder):
     files = write_texts(folder, a="a b a")
     with one_host.hold("h1", "before-commit") as held:
         answer = one_host.call("start-job", "--input", files, "--name", "unwatched", "--no-wait")

@@ -25,7 +25,7 @@ class Bucket:
         self.backend = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
         self.backend.create_bucket("data", "us-east-1")
         self.moto = create_backend_app("s3")
-        #: Failures for the next requests. Each is an HTTP status, or None to drop the connection.
+        #: How the next requests should fail: an HTTP status, or None to drop the connection.
         self.failures = []
 
     def __call__(self, environ, start_response):
@@ -61,7 +61,7 @@ def test_a_job_survives_an_outage_of_the_object_store(one_host, bucket):
     options = ("--input", "s3://data/texts/*.txt", "--split-size", "4KiB", "--no-wait")
     with one_host.hold("h1", "after-claim"):
         one_host.call("start-job", "--name", "stored", *options)
-        # The S3 client retries after a dropped connection, but HTTP 400 makes the worker retry.
+        # The S3 client retries the two dropped connections. The worker has to retry the HTTP 400.
         bucket.failures = [None, None, 400]
     answer = one_host.call("start-job", "--name", "stored")
     assert not bucket.failures

@@ -79,7 +79,7 @@ def test_a_stream_is_counted_exactly_despite_faults(cluster, files, isolate_h3):
         until(lambda: any(row["p99_ms"] for row in per_second(cluster, "clicks")[:-1]))
         cluster.call("kill-worker", "--host", "h2", "--worker", "1")
         isolate_h3()
-        # The run only reports a divergence that lasts for several seconds.
+        # A divergence is only reported if it lasts for several seconds.
         until(lambda: seconds_behind(cluster, "clicks") > DIVERGED_SECONDS + 1)
         cluster.call("heal", "--all")
         until(lambda: has_recovered(cluster, "clicks"))
@@ -131,7 +131,7 @@ def test_the_shed_policy_lists_the_files_that_it_dropped(one_host, files):
 def one_trial(monkeypatch):
     """Make `--rate max` run one short trial, at 10 files per second.
 
-    A real search depends on the machine's speed, so tests/jobs/stream/ tests it by simulation.
+    A real search depends on the machine's speed, so it is simulated in tests/jobs/stream/.
     """
     monkeypatch.setattr(max_rate, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10))
     monkeypatch.setattr(max_rate, "TRIAL_SECONDS", 0.5)

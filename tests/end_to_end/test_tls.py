@@ -1,4 +1,4 @@
-"""TLS in the default replication mode. See test_replication.py and test_raft.py for the others."""
+"""TLS in the default replication mode. test_replication.py and test_raft.py cover other modes."""
 
 import pytest
 

@@ -32,13 +32,13 @@ def outage(cluster, public):
         yield state_file
     finally:
         if "error" in cluster.call("cancel-job", "--job", "stuck", code=(0, 2)):
-            cluster.call("delete-job", "--job", "stuck")  # another host has already finished it
+            cluster.call("delete-job", "--job", "stuck")  # it finished, so it cannot be cancelled
         cluster.call("start-redis", "--host", "h3")
         until(lambda: cluster.all_run("h3"))
         wait_for_job(cluster, "done")
 
 
-def test_fab_jobs_warns_that_it_omits_the_files_of_an_unreachable_host(cluster):
+def test_the_job_listing_warns_that_it_omits_the_files_of_an_unreachable_host(cluster):
     answer = cluster.call("jobs", code=1)
     assert list(answer["unreachable"]) == ["h3"]
     assert next(job for job in answer["jobs"] if job["name"] == "done")["without"] == ["h3"]

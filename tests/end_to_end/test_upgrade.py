@@ -85,7 +85,7 @@ def upgrade(request, tmp_path_factory, public, bible):
 
 
 def run_old_jobs(old, inputs, texts):
-    """Leave two compacted jobs, a retraction, a failed split and a CSV job on the cluster."""
+    """Use `old` to create two compacted jobs, a retraction, a failed split and a CSV job."""
 
     def count(job, *options, code=0):
         source = ("--input", f"{inputs / job}/*", "--split-size", "16KiB")
@@ -168,7 +168,7 @@ def test_an_unfinished_job_completes_after_the_upgrade(upgrade):
 def test_a_finished_job_keeps_its_counts_after_the_upgrade(upgrade):
     top = upgrade.cluster.json("top", "--job", "finished", "--limit", "0")
     upgrade.assert_counted("finished", top)
-    # An absent word has a count of 0, even if the old version did not mark the sorted set complete.
+    # A missing word's count is 0, even if the old version never marked the sorted set as complete.
     answer = upgrade.cluster.json("count", "--job", "finished", "--words", "the no-such-word")
     assert answer["words"] == [["the", count_of(top)["the"]], ["no-such-word", 0]]
 
@@ -204,7 +204,7 @@ def test_a_csv_job_keeps_its_original_parsing_rules_after_the_upgrade(upgrade):
     assert cluster.json("verify", "--job", "tweets")["verdict"] == "valid"
 
 
-def test_provisioning_once_installs_the_new_version_completely(upgrade):
+def test_the_upgrade_is_complete_after_provisioning_only_once(upgrade):
     cluster = upgrade.cluster
     if worker_code(upgrade.old_tree) != worker_code(CHECKOUT):
         assert (cluster.folder("h1") / "env").resolve() != upgrade.old_environment

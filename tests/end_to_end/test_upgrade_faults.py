@@ -55,7 +55,7 @@ def test_old_faults_can_be_healed_before_and_after_the_upgrade(tmp_path):
 
         # Replace an old fault with a new one. The old timers must cope with the new record format.
         new.fab("slow-worker", "--cpu", "40", "--unmeasured", *UNTIL_HEALED)
-        # `provision` has healed the `stop` fault, and the old timers heal the two expiring faults.
+        # `provision` healed the `stop` fault. Wait for the old timers to heal the two short faults.
         poll(lambda: h2_worker.sound and len(records(new)) == 4)
         poll(lambda: new.all_run("h1"))
         new.fab("heal", "--only", partition)

@@ -38,7 +38,7 @@ def reduce(key, values):
 
 
 def options(cluster, folder, name):
-    """Return the options for a job. The jobs "map" and "reduce" block in the phase of that name."""
+    """Return a job's options. A job named "map" or "reduce" blocks when it reaches that phase."""
     words = ["--engine", "cluster", "--name", name, "--no-speculation"]
     words += ["--input", f"{folder}/*.txt", "--output", str(folder / name)]
     if name == "bundled":
@@ -68,13 +68,14 @@ def test_half_finished_jobs_survive_an_upgrade(folder, tmp_path):
             os.killpg(process.pid, signal.SIGINT)
             ended(process, 130)
 
-        # Leave a finished job, a job in each phase, and a job with a bundled app.
+        # With the old version, finish one job. Interrupt a job in each phase and a bundled app.
         old.fab("provision")
         old.fab("map-reduce", *options(old, folder, "finished"))
         interrupt("map", "map-map", 1)
         interrupt("reduce", "reduce", 2)
         poll(lambda: old.all_run("h1"))
-        for worker in ("worker-0", "worker-1", "worker-2"):  # `provision` waits for busy workers
+        # Kill the blocked workers, because `provision` would otherwise wait for them to finish.
+        for worker in ("worker-0", "worker-1", "worker-2"):
             old.fab("kill", "--process", worker, "--for", "3600")
         interrupt("bundled", "bundled-map", 0)
 
@@ -82,7 +83,7 @@ def test_half_finished_jobs_survive_an_upgrade(folder, tmp_path):
         refusal = new.json("map-reduce", *options(new, folder, "refused"), code=2)
         assert "fab provision" in refusal["error"]["message"]
 
-        # After the upgrade, repeating each command gives the output of the old version.
+        # Resume each job after the upgrade. Its output should match what the old version writes.
         (folder / "gate").touch()
         new.fab("provision")
         new.fab("heal")

@@ -57,7 +57,7 @@ def find_split(cluster, client, word):
     )
 
 
-def test_verify_lists_wrong_counts_and_extra_words_in_the_sorted_set(cluster, h2):
+def test_verify_reports_wrong_counts_and_extra_words_in_the_sorted_set(cluster, h2):
     with restored(h2, KEYS.counts):
         h2.zadd(KEYS.counts, {"the": 5, "unicorn": 7})
         shown = cluster.fab(*VERIFY, code=1).stdout

@@ -20,8 +20,8 @@ from tests.netns import CHECKOUT, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-#: A wrapper that runs the script $1 as the user $0. The checkout's parent directories may be
-#: private, so the wrapper hides them behind empty ones to let the user reach the checkout's .venv.
+#: A wrapper that runs the script $1 as the user $0. The user needs the checkout's .venv, whose
+#: parent directories may be private, so the wrapper remounts the checkout under public directories.
 RUN_AS_USER = f"""
 set -e
 mount --bind {CHECKOUT} /mnt
@@ -33,7 +33,7 @@ exec "${{@:2}}" su -w "$index_settings" - "$0" -c "$1"
 """
 #: A prefix that runs a command in a chroot, where the kernel refuses to create user namespaces.
 IN_CHROOT = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
-#: The clone's directory name. It is not ASCII, to test such paths for a user who has no locale.
+#: The clone's directory name. It checks that non-ASCII paths work for a user who has no locale.
 CLONE = "répertoire"
 SMALL_CLUSTER = """
 [cluster]
@@ -145,8 +145,8 @@ def test_the_readme_commands_work_without_root(student):
 
     readme = (CHECKOUT / "README.md").read_text()
     *six, check = shell_blocks("README.md", readme.split("## Six commands")[1].split("\n## ")[0])
-    # The sample job is still running, so read-repair exits with code 1 if a replica misses the
-    # next commit. The job then cannot finish without another repair.
+    # Exit code 1 is allowed, because the sample job is still running and a replica may miss a
+    # commit during `read-repair`. The job then needs another repair, so the loop below retries.
     script = "\n".join([". .venv/bin/activate", *(block.script for block in six)])
     assert "before    h1" in student.run(f"{script} || [ $? = 1 ]")
     verify = "until fab verify; do fab read-repair || :; done"
@@ -208,7 +208,7 @@ def test_hosts_run_as_plain_processes_if_namespaces_are_blocked(student):
     assert "plain processes on 127." in printed
     assert "matches an independent recount" in printed
 
-    # The hosts remain plain processes outside the chroot, where namespaces are available.
+    # Namespaces are available outside the chroot, but the existing hosts remain plain processes.
     assert "no firewall" in student.run(f"{small} .venv/bin/fab partition")
 
     student.run(f"{small} .venv/bin/fab destroy --yes")

@@ -67,7 +67,7 @@ def test_the_confidence_level_is_computed_with_the_sign_test() -> None:
     assert interval([9, 1, 2, 3, 4, 5, 6, 7, 8])[:2] == (2, 8)
 
 
-#: A custom experiment. Its fault is injected too late unless the workload is scaled up four times.
+#: A custom experiment. Its fault comes too late unless the workload is scaled by 4 or more.
 CUSTOM_EXPERIMENT = """
 from faultline.experiments.model import Arms, LabCluster, experiment
 

@@ -30,7 +30,7 @@ def burn():
     while time.process_time() - began < {BURN}: pass
 """
 #: A script that runs the meter while a daemon and a short-lived child use CPU time. After reading a
-#: line from stdin, it prints the CPU seconds used by other programs, then all other CPU seconds.
+#: line from stdin, it prints the background load and the remaining capacity, in CPU seconds.
 MEASURE = f"""{DEFINE_BURN}
 import psutil, signal
 from faultline.experiments import background_load
@@ -83,8 +83,8 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = False) -> Result:
     """Run an experiment whose two arms take ten times as long under background load.
 
-    ``shares`` gives the load during each run and each check for a quiet machine, in order. The
-    experiment must consume every value.
+    ``shares`` lists the meter's readings in order. Each run takes one reading, and so does each
+    check for a quiet machine. The experiment must consume every reading.
     """
     meter, runs = ScriptedMeter(*shares), count()
 
@@ -121,7 +121,7 @@ def test_a_disturbed_run_is_repeated_at_most_twice(tmp_path: Path) -> None:
     assert re.match("No answer: .*busy.* 1 of 2 runs", answer(result))
 
 
-def test_the_answer_is_withheld_until_a_later_command_repeats_the_disturbed_run(
+def test_the_answer_is_withheld_until_the_disturbed_run_has_been_repeated(
     tmp_path: Path,
 ) -> None:
     result = measured(tmp_path, 0.62, 0, 0.5)

@@ -88,7 +88,7 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         poll(lambda: "fab provision" in text("help"))
         address = browser.current_url
 
-        # Provisioning returns once the workers are running. The open page finds the new hosts.
+        # Provisioning should wait for the workers, and the page should then show the new hosts.
         provisioned(lab)
         assert all(live_workers(cluster.folder(host) / "jobs") for host in HOSTS)
         poll(lambda: "all replicas are identical" in text("state"))
@@ -109,7 +109,8 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         poll(lambda: browser.find_elements(By.CSS_SELECTOR, '.cut[data-link="h1:h2"]'))
         poll(lambda: "s left" in text("faults"))
         assert "fab partition --links h1:h2 --for 60" in text("typed")
-        poll(lambda: "partition" in text("missing"))  # a band in the chart of missing splits
+        # The partition appears as a band in the chart of missing splits.
+        poll(lambda: "partition" in text("missing"))
 
         press("heal")
         poll(lambda: not browser.find_elements(By.CSS_SELECTOR, ".cut"))
@@ -161,7 +162,7 @@ def test_a_lab_records_how_much_work_remained_when_a_fault_was_injected(cluster,
     assert lab.wrong == []
 
 
-def test_a_lab_raises_fault_missed_if_the_job_finished_before_the_fault(cluster, lab):
+def test_a_lab_raises_an_error_if_the_job_finished_before_the_fault(cluster, lab):
     lab.fab("start-job", "--input", lab.text(0.1), "--name", "late", "--top", "0")
     lab.inject("kill-worker")
     with pytest.raises(FaultMissed, match="finished before `fab kill-worker`"):
@@ -175,7 +176,7 @@ def test_a_lab_records_a_failed_verification(cluster, lab):
 
 
 def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatch):
-    """The drivers are held as well as the workers, because one batch can finish the job."""
+    """One batch could finish the job before the faults, so both workers and drivers are held."""
     history, may_inject, inject = History(), threading.Event(), Nemesis.take
 
     def inject_when_allowed(nemesis, step):
@@ -195,8 +196,9 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
     with trials(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:
         with holding(cluster, "after-commit") as workers, holding(cluster, "before-publish"):
             playing = background.submit(runner.play, scenario, print)
-            poll(lambda: any(held.pids for held in workers))  # one worker may claim every split
-            # Give the checkers some reads.
+            # Wait for only one worker, because it may claim every split.
+            poll(lambda: any(held.pids for held in workers))
+            # Wait until the history has a few reads for the checkers to examine.
             poll(lambda: all(succeeded(host) >= 2 for host in HOSTS))
             may_inject.set()
             poll(lambda: succeeded("nemesis") == len(faults))

@@ -16,8 +16,8 @@ from tests.netns import CHECKOUT, FAB_SECONDS, TestCluster
 def run(cluster: TestCluster, line: str, *more: str, code: int = 0) -> dict[str, Any]:
     """Run a command line through the Python API, and return its `--json` data.
 
-    This is much faster than `cluster.fab`. The timeout makes the command run in the API's fork
-    server, which also forks the hosts' agents instead of starting Python for each request.
+    This is much faster than `cluster.fab`. When given a timeout, the API runs the command in its
+    fork server, which also forks the hosts' agents instead of starting Python for each request.
     """
     api = faultline.Cluster(cluster.path)
     return api.run(*line.split(), *more, codes=[code], timeout=FAB_SECONDS)

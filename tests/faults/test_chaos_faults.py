@@ -27,7 +27,7 @@ def random_steps(workload, *faults):
     return [step.words for step in plan.steps]
 
 
-def test_scenarios_use_only_crash_points_that_the_workload_reaches():
+def test_scenarios_include_a_crash_point_only_if_the_workload_reaches_it():
     assert {words[2] for words in random_steps("job", "crash")} == set(REACHED)
     assert {words[0] for words in random_steps("none", "crash", "pause")} == {"pause-worker"}
     with pytest.raises(UsageError, match=r"--faults crash .* --workload none"):

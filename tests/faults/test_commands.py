@@ -192,7 +192,7 @@ def test_a_crash_point_stays_armed_until_it_is_turned_off_or_expires(cluster, wo
         ("slow-worker --cpu 50 --unmeasured", "restore-worker"),
     ],
 )
-def test_healing_all_workers_includes_the_extra_workers(cluster, inject, heal):
+def test_extra_workers_are_included_when_all_workers_are_healed(cluster, inject, heal):
     run(cluster, f"{inject} --host h1 --worker 2 --for 10m")
     assert len(run(cluster, heal)["healed"]) == 1
     assert not records(cluster)
@@ -310,7 +310,7 @@ os.kill(os.getpid(), signal.SIGKILL)
     poll(lambda: len(records(cluster)) == 1)
     assert (workers[0].stopped, workers[2].stopped) == (True, False)
 
-    # The timer has its own command line, so it survives if a user kills the program by name.
+    # The timer must not inherit the program's command line, or `pkill -f` would kill both of them.
     (timer,) = (cluster.folder("h1") / "run/faults").glob("*.timer")
     command = Path(f"/proc/{json.loads(timer.read_text())['pid']}/cmdline").read_text()
     assert "command_server" in command

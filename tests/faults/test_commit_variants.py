@@ -25,7 +25,7 @@ def test_a_crash_corrupts_the_counts_if_commits_are_not_atomic(cluster, workers,
 
 
 def test_a_crash_leaves_the_counts_exact_if_commits_are_atomic(cluster, workers, folder):
-    """A job keeps its commit method when it is started again or updated."""
+    """The job should also keep its commit method when it is started again or updated."""
     run(cluster, "crash-worker --at after-increments --for 10m", *workers[0].options)
     answer = start_job(cluster, folder, "fcall")
     assert answer["words"] == COUNTS

@@ -63,7 +63,8 @@ def cluster(shared):
     if records(shared):
         run(shared, "heal --all")
     run(shared, "wait-ready")
-    for host in ("h1", "h2"):  # a leftover file would free up space when it is overwritten
+    # Delete the file `large`, because overwriting an old copy would free up space on a full disk.
+    for host in ("h1", "h2"):
         file(shared, host, "large").unlink(missing_ok=True)
         subprocess.run(["sync", file(shared, host, "")], check=True)
     return shared
@@ -163,7 +164,7 @@ def test_provisioning_turns_a_host_back_on_after_a_power_cut(cluster):
     assert cluster.all_run("h1")
 
 
-def test_power_returns_even_if_the_deadline_passes_during_the_cut(cluster):
+def test_power_is_restored_even_if_the_fault_expires_while_it_is_being_injected(cluster):
     before = cluster.programs("h1")
     assert run(cluster, "power-cut --for 0.1")["killed"]
     poll(lambda: not records(cluster) and cluster.programs("h1") not in ({}, before))
@@ -236,7 +237,7 @@ def test_heal_reports_disk_faults_that_were_undone_externally(cluster):
 
 
 def test_filling_a_fragmented_disk_leaves_no_free_block(tmp_path):
-    """On a fragmented disk, the file that fills it needs extra blocks to list its extents."""
+    """On a fragmented disk, the filler file needs extra blocks for its list of extents."""
     require_disks()
     disk, rng = Disk(str(tmp_path)), random.Random(1)
     try:
@@ -286,7 +287,7 @@ steps = [
 """
 
 
-def test_chaos_reports_that_no_history_was_checked_for_user_programs(cluster, tmp_path):
+def test_a_chaos_run_on_user_programs_reports_that_no_history_was_checked(cluster, tmp_path):
     (tmp_path / "scenario.toml").write_text(SCENARIO)
     (result,) = run(cluster, f"chaos --schedule {tmp_path}/scenario.toml")["runs"]
     assert result["faults"] == {"power-cut": 1, "pause": 1, "fill-disk": 1, "partition": 1}

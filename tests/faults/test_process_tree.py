@@ -105,7 +105,7 @@ def wait_for_heartbeats(cluster):
 
 
 def process_tree(cluster):
-    """Return the program's live processes. They are found by user, so orphans are included."""
+    """Return the program's live processes. They are matched by UID, so orphans are included."""
     uid, found = program_file(cluster).stat().st_uid, set()
     for process in psutil.process_iter():
         with suppress(psutil.NoSuchProcess):
@@ -128,7 +128,7 @@ def wait_until_running(cluster):
 
 
 def assert_down(cluster):
-    """Check that the program is down, using heartbeats to catch a process that keeps forking."""
+    """Check that the program is down. Heartbeats would reveal a process that keeps forking."""
     before = heartbeats(cluster)
     assert not process_tree(cluster)
     assert not cluster.programs("h1")
@@ -241,10 +241,10 @@ def test_a_killed_program_stays_down_until_the_context_manager_exits(cluster):
 
 
 @with_cgroups
-def test_a_second_kill_replaces_the_deadline_of_the_first(cluster):
+def test_killing_a_program_again_replaces_the_earlier_deadline(cluster):
     wait_until_running(cluster)
     cluster.run("kill --for 10m")
-    asked = time.time()  # the duration starts before the `kill` command returns
+    asked = time.time()  # the fault's timer starts before the `kill` command returns
     cluster.run("kill --for 1")
     wait_until_running(cluster)
     poll(lambda: cluster.run("faults")["faults"][-1]["ended"])

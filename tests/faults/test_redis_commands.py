@@ -69,7 +69,7 @@ def test_a_stopped_redis_restarts_with_its_data_when_the_fault_expires(cluster):
     assert admin(cluster, "h1").get("{job}:probe") == b"kept"
 
 
-def test_start_redis_starts_a_server_that_was_paused_and_then_stopped(cluster):
+def test_redis_can_be_started_after_it_was_paused_and_then_stopped(cluster):
     run(cluster, "pause --process redis --for 10m")
     run(cluster, "stop-redis --for 10m")
     assert redis_pid(cluster) == 0
@@ -79,21 +79,21 @@ def test_start_redis_starts_a_server_that_was_paused_and_then_stopped(cluster):
     assert "nothing to heal" in cluster.fab("start-redis").stdout
 
 
-def test_start_redis_heals_a_fault_that_keeps_a_killed_server_down(cluster):
+def test_starting_redis_heals_the_fault_that_killed_it(cluster):
     (fault,) = run(cluster, "kill-redis --for 10m")["faults"]
     assert redis_pid(cluster) == 0
-    # `--off` only heals faults started with `--every`, so it suggests `fab heal` for this fault.
+    # `--off` heals only repeating faults (`--every`), so the command suggests `fab heal` instead.
     assert f"`fab heal --only {fault['id']}`" in cluster.fab("kill-redis", "--off").stderr
     assert run(cluster, "start-redis")["healed"] == [fault["id"]]
     assert redis_pid(cluster)
 
 
-def test_start_redis_suggests_how_to_heal_a_pause(cluster):
+def test_starting_a_paused_redis_prints_how_to_heal_the_fault(cluster):
     (fault,) = run(cluster, "pause --process redis --for 10m")["faults"]
     assert f"`fab heal --only {fault['id']}`" in cluster.fab("start-redis").stderr
 
 
-def test_a_stop_redis_fault_ends_if_redis_is_started_through_supervisord(cluster):
+def test_starting_redis_through_supervisord_ends_the_fault_that_stopped_it(cluster):
     run(cluster, "stop-redis --for 10m")
     folder = str(cluster.folder("h1"))
     supervisord.start(folder, supervisord.info(folder, "redis"))
@@ -110,7 +110,7 @@ def test_heal_does_not_wait_for_redis_while_a_fault_keeps_it_down(cluster, monke
 
 
 def test_wiping_redis_deletes_the_data_even_during_a_background_save(cluster):
-    """Redis keeps its ACL users and its function library."""
+    """The ACL users and the function library should survive the wipe."""
     poll(lambda: run_id(cluster))
     client = admin(cluster, "h1")
     client.mset({f"{{job}}:{number}": "lost" for number in range(1000)})

@@ -1,4 +1,4 @@
-"""What fault commands print when hosts are unreachable."""
+"""The output of the fault commands when hosts are unreachable."""
 
 import pytest
 

@@ -116,7 +116,7 @@ def test_an_alias_runs_the_general_command_with_a_preset_process(name: str) -> N
     assert alias.doc.startswith(f"Alias for `{verb} --process {process}`.")
 
 
-def test_a_healing_command_is_recognized_in_both_its_alias_and_its_general_form() -> None:
+def test_a_healing_command_is_recognized_whether_or_not_it_uses_an_alias() -> None:
     for line in ("kill-redis --off", "kill --process redis --off"):
         assert table.ended_by(line.split()) is table.KINDS["kill-redis"]
     assert table.ended_by(["kill", "--process", "redis"]) is None

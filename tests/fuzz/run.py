@@ -93,7 +93,7 @@ def run(
         finally:
             process.kill()
     new = sorted(set(findings.glob(own)) - before)
-    # No new file appears if an earlier run found the same input. In that case, consult the log.
+    # If an earlier run saved the same input, there is no new file, so take its name from the log.
     finding = new[0] if new else _named_finding(log)
     if process.returncode != 0 and finding is None:
         raise CannotFuzz(f"{fuzzer.name} exited with code {process.returncode}: {_tail(log)}")

@@ -52,7 +52,7 @@ def test_a_delay_with_jitter_reorders_packets_without_losing_any(cluster: TestCl
     assert answer["round_trip_ms"]["h2"]["h1"] >= 1000
     assert "reachability" not in answer
 
-    # One host rejects a second delay, so the other hosts roll it back.
+    # A host that already has a delay rejects the new one, so the other hosts roll the new one back.
     assert "--delay at a time" in errors_of(partition(cluster, code=1, isolate="h1", delay="1ms"))
     assert len(records(cluster)) == 1
 
@@ -132,7 +132,7 @@ def test_the_partition_command_fails_if_the_delay_has_no_effect(without_netem: T
         cluster.connector("h1").run(f"iptables -w -t nat -D {rule}")
         cluster.connector("h2").run("ip route del 198.18.0.99")
     assert "delay had no effect" in errors_of(answer)
-    # Only the failed delay was rolled back.
+    # The failed delay was rolled back, but the first delay should still be active.
     assert [fault["id"] for fault in heal(cluster)["healed"]] == [first["id"]]
 
 

@@ -151,7 +151,7 @@ def test_a_rate_limit_slows_down_one_direction(cluster):
     assert transfer(cluster, "h1", "h2", 128_000) > 0.6  # about 1 s at 1 Mbit/s
     assert limited_bytes() > 128_000
 
-    # One host rejects a second rate limit, so the other hosts roll it back.
+    # h1 already has a rate limit and rejects the new one, so the other hosts roll the new one back.
     answer = partition(cluster, code=1, isolate="h3", rate="2mbit")
     assert "only one --rate or --delay at a time" in errors_of(answer)
     assert len(records(cluster)) == 1
@@ -175,7 +175,7 @@ def test_a_partition_overrides_existing_firewall_rules_without_changing_them(clu
         shell("iptables -w -X OTHER")
 
 
-def test_heal_reports_a_link_that_another_firewall_rule_blocks(cluster):
+def test_healing_reports_a_link_that_is_blocked_by_an_unrelated_firewall_rule(cluster):
     shell = cluster.connector("h1").run
     shell("iptables -w -A INPUT -s 198.18.0.2 -j DROP")
     try:
@@ -189,7 +189,7 @@ def test_heal_reports_a_link_that_another_firewall_rule_blocks(cluster):
 
 def test_a_partition_expires_if_fab_is_killed_while_applying_it(cluster):
     kill_controller(cluster, "partition --isolate h2 --for 1", when=lambda: records(cluster))
-    # Wait for `timers` as well, because some agents may not have recorded the fault yet.
+    # Some agents may not have recorded the fault yet, so wait for the agents and timers to exit.
     poll(lambda: not timers(cluster.name) and not records(cluster))
     assert_open_links(cluster, ALL_LINKS)
 
@@ -232,7 +232,7 @@ def test_the_api_raises_a_usage_error_for_an_unknown_host(cluster):
     assert error.value.answer["error"]["kind"] == "usage"
 
 
-def test_commands_report_a_partition_whose_firewall_rules_were_flushed(cluster):
+def test_a_partition_is_reported_as_vanished_if_its_firewall_rules_are_flushed(cluster):
     name = partition(cluster, one_way="h1:h2", unmeasured=True)["id"]
     cluster.connector("h2").run("iptables -w -F INPUT")
     assert "firewall rules" in cluster.fab("faults", "--last", "0").stdout

@@ -1,4 +1,4 @@
-"""The links that are cut by each shape of partition. These tests need no network."""
+"""Working out which links to cut for each partition shape. These tests need no network."""
 
 from __future__ import annotations
 
