@@ -36,7 +36,7 @@ from tests.machine import require_root
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 FAB = Path(sys.executable).with_name("fab")
-#: How long to wait for a `fab` command and for a condition. The limits allow for a busy machine.
+#: Timeouts for running a `fab` command and for polling a condition. Both allow for a busy machine.
 FAB_SECONDS = 240
 SECONDS = 120.0
 
@@ -122,7 +122,7 @@ class TestCluster:
         return dict(json.loads(self.fab(*arguments, "--json", code=code).stdout))
 
     def call(self, *arguments: str, code: int | tuple[int, ...] = 0) -> dict[str, Any]:
-        """Like `json`, but run the command through the Python API, which is much cheaper."""
+        """Return a command's result like `json` does, but use the much faster Python API."""
         codes = (code,) if isinstance(code, int) else code
         return faultline.Cluster(self.path).run(*arguments, codes=codes)
 
@@ -137,7 +137,7 @@ class TestCluster:
         self.path.write_text(toml.dumps(document))
 
     def edited_copy(self, change: Callable[[dict[str, Any]], None]) -> TestCluster:
-        """Return the same cluster with a changed copy of its inventory. The hosts do not change."""
+        """Return a TestCluster that controls the same hosts with an edited inventory copy."""
         copy = replace(self, path=self.path.with_name(f"copy-{secrets.token_hex(4)}.toml"))
         copy.path.write_text(self.path.read_text())
         copy.edit(change)
@@ -267,7 +267,7 @@ def poll(condition: Callable[[], object], seconds: float = SECONDS) -> None:
 
 
 def awaited(condition: Callable[[], object]) -> str:
-    """Return the source code of a condition, which says more than the name of a lambda."""
+    """Return a condition's source code for error messages, as a lambda has no useful name."""
     try:
         return " ".join(inspect.getsource(condition).split())
     except (OSError, TypeError):

@@ -142,7 +142,7 @@ WITHOUT_FAULTS = {
         ),
         pandas=True,
     ),
-    # In the older layout, workers need not exit, because the client kills them.
+    # In the older version of the course, the client kills the workers, so they need not exit.
     "workers-never-exit": Planted(
         "none",
         "correct",
@@ -182,7 +182,8 @@ WITHOUT_FAULTS = {
         ),
         deleted=("config.json",),
     ),
-    # The solution repairs mylib.lua as it loads it, so the file's syntax error is not to blame.
+    # This variant fixes the syntax error in mylib.lua before loading the file, so the grader should
+    # blame the tokenizer for the wrong counts.
     "wrong-tokenizer-with-harmless-lua-error": Planted(
         "one-worker",
         "wrong",
@@ -242,7 +243,8 @@ UNDER_WORKER_FAULTS = {
         "wrong",
         "No worker called XAUTOCLAIM",
         edits=(PACED, NO_TAKEOVER),
-        # The remaining workers wait forever, so end the run once only abandoned files are left.
+        # The surviving workers would wait forever for the abandoned files. End the run as soon as
+        # no other files are left.
         sandbox_edits=(
             (
                 "activity.py",
@@ -286,8 +288,8 @@ UNDER_WORKER_FAULTS = {
     "wrong-tokenizer": Planted(
         "crash", "correct", words="wrong", edits=(PACED, ("worker.py", '.split(" ")', ".split()"))
     ),
-    # This variant has its own tokenizer, so the skipped file only shows up when the grader
-    # duplicates the input.
+    # This variant skips a file, but its custom tokenizer hides the missing words. The grader only
+    # notices when it duplicates the input.
     "skips-a-file": Planted(
         "crash",
         "wrong",
@@ -344,8 +346,9 @@ UNDER_REDIS_FAULTS = {
     ),
 }
 
-#: A variant whose non-atomic commit is hard to catch. Workers commit one at a time and are rarely
-#: between the two steps, the client never restarts Redis, and every checkpoint is soon overwritten.
+#: A variant with a non-atomic commit that is hard to detect. Workers commit one at a time and spend
+#: little time between the two steps. The client never restarts Redis, and every checkpoint is soon
+#: overwritten.
 TWO_STEP_COMMIT = Planted(
     "redis",
     "wrong",

@@ -20,7 +20,7 @@ from tests.netns import poll
 
 @pytest.fixture
 def assert_run_is_killed(tmp_path, monkeypatch):
-    """A function that grades with a fake sandbox, and expects Ctrl-C to kill that sandbox.
+    """A function that grades in a fake sandbox and checks that Ctrl-C kills the sandbox.
 
     It takes a callback, which runs in the grading thread once the sandbox has started.
     """

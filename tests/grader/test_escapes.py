@@ -110,8 +110,8 @@ def test_a_submission_cannot_escape_the_sandbox_or_exceed_its_limits(folder: Pat
     )
     prepare()  # download the packages now, because the grader will have no network
     command = ["unshare", "--net", "sh", "-c", NETWORK, "sh", sys.executable, "-c", GRADER]
-    # The submission's user is allowed to kill the `sleep` process, so only the sandbox protects it.
-    # That process has another real user ID, so that it is not counted as part of the submission.
+    # The submission's user may kill the `sleep` process, so only the sandbox protects it. `sleep`
+    # has a different real user ID, so that it does not count as part of the submission.
     users = (f"--ruid={USER + 2}", f"--euid={USER}")
     with subprocess.Popen(["setpriv", *users, "sleep", "600"]) as outside:
         try:

@@ -83,7 +83,7 @@ def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path)
     assert not store.record(Submission("ada", digest="1")).runs
 
 
-def test_a_caveat_names_the_submissions_that_another_faultline_version_graded(
+def test_a_caveat_lists_the_submissions_graded_by_another_version_of_faultline(
     tmp_path: Path,
 ) -> None:
     (tmp_path / RUNS).write_text(RELEASED)
@@ -94,7 +94,7 @@ def test_a_caveat_names_the_submissions_that_another_faultline_version_graded(
     assert "another version of faultline for ada." in caveat
 
 
-def test_the_feedback_notes_that_the_keep_client_option_skips_the_top_method(
+def test_the_feedback_says_if_the_top_method_was_not_checked(
     tmp_path: Path,
 ) -> None:
     record = Store(tmp_path, replace(SETTINGS, keep_client=True)).record(Submission("ada"))

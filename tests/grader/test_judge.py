@@ -85,8 +85,8 @@ def test_the_verdict_is_unknown_if_the_baseline_run_times_out() -> None:
     )
 
 
-def test_a_timeout_is_explained_by_the_state_of_the_stream() -> None:
-    """The counts are only examined if no files are left in the stream."""
+def test_the_explanation_of_a_timeout_depends_on_the_state_of_the_stream() -> None:
+    """The grader examines the word counts only if no files are left in the stream."""
     late = "The run timed out after 9 s"
     assert cause(TWICE_B, late, workers=3) == f"{late}. {cause(TWICE_B)}"
     assert cause({"x": 4}, late, workers=3, pending=1, claims=1).endswith("the remaining files.")

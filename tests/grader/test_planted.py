@@ -30,8 +30,8 @@ from tests.grader.planted import (
 )
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
-#: A marker that runs a test in parallel with the rest of this file. It is for the tests that spend
-#: most of their time waiting for Redis.
+#: A marker for tests that spend most of their time waiting for Redis. They run in parallel with the
+#: other tests in this file.
 redis_group = pytest.mark.xdist_group("grader-redis-faults")
 
 

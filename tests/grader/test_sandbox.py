@@ -77,8 +77,8 @@ def test_an_unconventional_submission_is_judged_by_its_counts(run, submission):
     assert len(outcome.output) < 10_000
 
 
-def test_malformed_counts_and_a_broken_library_are_reported(run, submission):
-    """The test also checks that the sandbox provides shared memory and cpulimit."""
+def test_the_sandbox_reports_malformed_counts_and_a_broken_lua_library(run, submission):
+    """The client uses shared memory and cpulimit, to check that the sandbox provides both."""
     client = """
 import multiprocessing, os, time
 from multiprocessing.shared_memory import SharedMemory
@@ -108,7 +108,7 @@ redis.set("files", "not a stream")
     assert outcome.library_error.startswith("mylib.lua: Error compiling function: line 2: ")
 
 
-def test_the_error_points_to_the_import_if_a_starter_file_is_missing(run, submission):
+def test_the_error_names_the_importing_line_if_a_starter_file_is_missing(run, submission):
     copy_with_edits(REFERENCE, submission, NO_PANDAS)
     (submission / "base.py").unlink()
     assert "Line 10 of worker.py imports base.py, which is missing" in run().ended

@@ -76,7 +76,7 @@ def test_a_non_integer_value_makes_the_verdict_unknown(value: Any) -> None:
         assert f"{value!r} (counter values must be integers)" in verdict.reason
 
 
-def test_every_client_of_a_cluster_needs_a_final_read() -> None:
+def test_the_verdict_is_unknown_if_a_client_made_no_final_read() -> None:
     history = [done(0, "increment", 1, client="b"), done(1, "read_counter", 1)]
     assert repr(judge(history, clients=["a", "b"])).startswith("unknown: b did not read x")
 
@@ -138,7 +138,7 @@ def test_verdicts_match_brute_force_on_random_histories() -> None:
             increments.append(done(at, "increment", rng.randint(-4, 4), result))
             seen = sum(one.value for one in increments if one.result != FAIL and rng.random() < 0.5)
             stale.append(done(at, "read_counter", seen, client="b"))
-        increments.append(done(9, "increment", 1))  # so that no stale read is a final read
+        increments.append(done(9, "increment", 1))  # keeps the stale reads from being final
         chance = {OK: 0.95, UNKNOWN: 0.5, FAIL: 0.05}
         values = [
             sum(one.value for one in increments if rng.random() < chance[one.result]) for _ in "abc"

@@ -152,7 +152,9 @@ def test_healthy_runs_are_valid(history: Sequence[Operation], options: dict[str,
 
 
 @pytest.mark.parametrize("began", [9.9, 13])
-def test_the_verdict_is_valid_with_a_note_if_the_last_fault_came_too_late(began: float) -> None:
+def test_the_verdict_is_valid_with_a_note_if_the_run_ended_too_early_to_test_a_fault(
+    began: float,
+) -> None:
     faults = [fault(2, 4), fault(began, began, "killed")]
     verdict = judge([*HEALTHY, SLOW_WRITE, *outage(range(10, 12))], faults=faults)
     assert verdict
@@ -207,7 +209,7 @@ def test_a_shortened_evidence_table_keeps_the_least_successful_client() -> None:
     ("update", "read"), [("add", "read_all"), ("increment", "read_counter"), ("write", "read")]
 )
 @pytest.mark.parametrize("first", [OK, UNKNOWN])
-def test_an_unknown_verdict_quotes_the_most_frequent_error_and_the_final_read(
+def test_an_unknown_verdict_quotes_the_most_frequent_error_and_why_the_final_read_failed(
     update: str, read: str, first: str
 ) -> None:
     """Errors that differ only in an ID count as the same error."""
@@ -275,7 +277,7 @@ def test_every_invalid_register_is_reported() -> None:
     assert verdict.reason.count("not linearizable") == 2
 
 
-def test_the_counter_checker_says_what_it_did_not_check() -> None:
+def test_the_counter_checker_notes_the_limitations_of_its_verdict() -> None:
     updates = [done(0, "increment", 5), done(2, "increment", -1)]
     verdict = judge([*updates, done(1, "read_counter", 0), done(3, "read_counter", 4)])
     assert verdict

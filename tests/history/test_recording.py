@@ -57,7 +57,7 @@ def test_mistakes_in_client_code_are_explained() -> None:
     assert history.judge().reason.endswith("never read successfully: the block did not set a value")
 
 
-def test_a_witness_contains_only_the_operations_that_prove_a_write_was_lost(
+def test_the_witness_of_a_lost_write_contains_only_the_relevant_operations(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     history = faultline.History()

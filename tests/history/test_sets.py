@@ -20,7 +20,7 @@ def test_all_violations_are_reported_together() -> None:
     assert [one.kind for one in verdict.witness] == ["add", "add", "read_all"]
 
 
-def test_losses_from_all_final_reads_are_combined() -> None:
+def test_an_element_is_reported_as_lost_if_it_is_missing_from_any_final_read() -> None:
     values = {"a": 5, "b": [*ALL, 3, 99], "c": ALL[:-1], "d": ALL[1:]}
     reads = [done(at, "read_all", values[c], client=c) for at, c in enumerate(values, 20)]
     verdict = judge(ADDS + reads)

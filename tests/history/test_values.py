@@ -61,7 +61,9 @@ def test_equal_values_of_different_types_match(written: Any, found: Any) -> None
         ([1, 2], [2, 1]),
     ],
 )
-def test_similar_but_different_values_are_a_violation(written: Any, found: Any) -> None:
+def test_a_read_is_a_violation_if_its_value_only_resembles_the_written_value(
+    written: Any, found: Any
+) -> None:
     assert judged(("write", written), ("read", found)).verdict == "invalid"
 
 
@@ -85,7 +87,7 @@ def test_the_verdict_is_unknown_if_values_cannot_be_compared(
 
 
 @pytest.mark.parametrize("elements", [{1: "a"}.keys(), map(int, [b"1"]), deque([1]), range(1, 2)])
-def test_read_all_accepts_any_iterable(elements: Any) -> None:
+def test_the_elements_of_a_set_can_be_recorded_as_any_iterable(elements: Any) -> None:
     assert judged(("add", 1), ("read_all", elements))
 
 

@@ -8,7 +8,7 @@ from tests.wc.stepping.cluster import stepped_cluster
 
 
 class SteppedHosts(JobHosts):
-    """Sends the controller's commands to a stepped cluster, one host at a time."""
+    """An adapter that sends the controller's commands to a stepped cluster, one host at a time."""
 
     def __init__(self, inventory, stepped):
         super().__init__(inventory)

@@ -83,7 +83,7 @@ def test_files_are_grouped_into_splits_only_if_there_are_many_plain_text_files()
         ({"kind": "reduce", "most_bad": 0}, MANY_MAPS, 1),
     ],
 )
-def test_map_tasks_group_numerous_files_unless_bad_records_may_be_skipped(
+def test_many_files_can_share_a_map_task_unless_bad_records_may_be_skipped(
     tasks: dict[str, Any], files: int, expected: int
 ) -> None:
     assert files_per_split(rows([1] * files), Reading(), Mock(**tasks)) == expected

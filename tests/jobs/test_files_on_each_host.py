@@ -46,7 +46,7 @@ def cluster(tmp_path_factory, disk):
 def single(cluster):
     """The same hosts with replication = "single", so that new jobs only count the files on h1.
 
-    The controller decides which hosts count, so there is no need to provision again.
+    The controller chooses a job's hosts, so the cluster need not be provisioned again.
     """
     return cluster.edited_copy(lambda document: document.update(redis={"replication": "single"}))
 
@@ -81,8 +81,8 @@ def test_a_file_is_counted_once_if_both_hosts_have_identical_copies(cluster, sin
     assert "count once" in done.stderr
     assert json.loads(done.stdout)["words"] == [["one", 1]]
 
-    # The job still uses only h1 if the inventory says "crdt". A new file on h2 would be skipped,
-    # so the update is refused.
+    # The job stays on h1 even if the inventory now says "crdt". Updating the job would skip this
+    # new file on h2, so the update is refused.
     write(disk, "copies/b", h2="two")
     message = cluster.error("start-job", "--update", "--name", "copies")
     assert "copies/b on h2 is not on h1" in message
@@ -124,7 +124,7 @@ def without_h2(cluster):
     [("missing", {"h2": "two"}), ("different", {"h1": "one", "h2": "two"})],
     ids=["h1 has no such file", "h1 has a different file"],
 )
-def test_verify_explains_that_files_on_a_removed_host_cannot_be_recounted(
+def test_fab_verify_explains_that_it_cannot_recount_the_files_of_a_removed_host(
     cluster, without_h2, disk, job, texts
 ):
     cluster.call("start-job", "--input", write(disk, f"{job}/a", **texts), "--name", job)
@@ -134,7 +134,7 @@ def test_verify_explains_that_files_on_a_removed_host_cannot_be_recounted(
     assert "--update" not in reason
 
 
-def test_verify_does_not_suggest_an_update_if_one_of_the_jobs_hosts_was_removed(
+def test_fab_verify_does_not_suggest_updating_a_job_if_a_host_was_removed(
     cluster, without_h2, disk
 ):
     cluster.call("start-job", "--input", write(disk, "changed/a", h1="one"), "--name", "changed")

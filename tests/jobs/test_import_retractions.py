@@ -17,7 +17,7 @@ pytestmark = pytest.mark.cluster
 def test_importing_retractions_uses_the_archives_of_other_hosts(
     stepped, controller, tmp_path, monkeypatch
 ):
-    """To subtract a compacted split, h3 needs its counts from the host that enqueued it."""
+    """To subtract a compacted split, h3 must fetch the counts from the split's origin."""
     keys, path = JobKeys("job"), tmp_path / "state.sqlite"
     clients = {node.name: stepped.client(node.name) for node in stepped.nodes}
 

@@ -33,7 +33,8 @@ def test_braces_are_expanded_and_duplicates_removed(typed: list[str], expected: 
 def test_wildcards_are_literal_in_the_name_of_the_working_or_home_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    # `here` is both the working and the home directory. As a glob, its name would match lab2.
+    # `here` is both the working directory and the home directory. If its name were treated as a
+    # glob, it would match lab2.
     here = tmp_path / name
     for path in (
         "lab2/a1",
@@ -56,13 +57,13 @@ def test_wildcards_are_literal_in_the_name_of_the_working_or_home_directory(
     ]:
         [file] = expand_all(joined([typed]).split("\n"), Reading())
         assert expected.samefile(file.path.removeprefix("file://")), typed
-    # Older versions did not escape the directory name. For an exact file name, the old and new
-    # forms are the same input. For a glob, they differ if the old form would match files in lab2.
+    # Older versions stored the directory name unescaped. An unescaped path counts as the same input
+    # as the escaped one, unless it is a glob that would match files in lab2.
     assert is_same(f"{here}/a[1]", joined(["a[1]"]))
     assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 
 
 @pytest.mark.parametrize("typed", ["", "/a\n/b", "/a/{1..3}.txt"])
-def test_empty_globs_newlines_and_brace_ranges_are_refused(typed: str) -> None:
+def test_a_glob_is_refused_if_it_is_empty_or_contains_a_newline_or_brace_range(typed: str) -> None:
     with pytest.raises(UsageError, match="--input"):
         joined([typed])

@@ -33,7 +33,7 @@ class Hosts:
         yield self._updates[host.name]
 
 
-def test_a_host_is_reported_as_lost_if_it_fails_after_the_job_finished(
+def test_a_host_is_reported_as_lost_if_it_fails_before_confirming_completion(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(job_progress, "LAST_SECONDS", 0.2)

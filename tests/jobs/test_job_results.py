@@ -145,7 +145,10 @@ def test_the_summary_shows_the_counting_time_if_publishing_was_slow() -> None:
 
 
 def republished(first: dict[str, Any], **changes: Any) -> dict[str, Any]:
-    """Return an update from a host that republished at 9,000 s. ``first`` has its earlier times."""
+    """Return an update from a host that republished the job at 9,000 s.
+
+    ``first`` holds the timestamps of the original publication.
+    """
     return update("done", outcome=outcome(counted=8999.0, ended=9000.0, first=first, **changes))
 
 
@@ -301,7 +304,7 @@ def test_an_unknown_verdict_gives_the_reason() -> None:
     assert line.endswith("h2: gone")
 
 
-def test_the_word_table_safely_shows_markup_control_codes_and_long_words() -> None:
+def test_the_word_table_is_not_garbled_by_markup_or_control_codes_or_long_words() -> None:
     out = StringIO()
     Console(file=out, width=100).print(word_table([("[red]", 3), ("a\x1b[2J", 2), ("x" * 999, 1)]))
     text = out.getvalue()

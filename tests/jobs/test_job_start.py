@@ -49,8 +49,10 @@ def test_a_host_stores_the_file_lists_of_its_peers_only_if_files_are_shared(
 
 
 @pytest.mark.parametrize(("files", "batch"), [(3000, 64), (30, 256)])
-def test_batches_are_smaller_when_files_share_splits(files: int, batch: int) -> None:
-    """With 3,000 tiny files, each split holds 64 of them. With 30, each file is a split."""
+def test_a_batch_holds_fewer_splits_if_each_split_contains_many_files(
+    files: int, batch: int
+) -> None:
+    """With 3,000 tiny files, each split holds 64 files. With 30 files, each split holds one."""
     workers = SimpleNamespace(per_host=2)
     inventory: Any = SimpleNamespace(workers=workers, hosts=())
     request = specifying.JobRequest("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
@@ -58,7 +60,7 @@ def test_batches_are_smaller_when_files_share_splits(files: int, batch: int) -> 
     assert specifying.specify(inventory, request, shares).batch == batch
 
 
-def test_submission_stops_if_an_unreachable_host_may_already_have_the_job(
+def test_a_job_is_not_submitted_if_it_may_already_exist_on_an_unreachable_host(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """h1 may already have started a job with this name, which must not be overwritten."""

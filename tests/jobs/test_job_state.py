@@ -13,7 +13,7 @@ from faultline.jobs.state.job_state import job_state, merge_wait_reasons
 
 
 def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[str, Any]:
-    """Return a replica's record of the splits that one host (their origin) has queued."""
+    """Return a replica's record of the splits that were enqueued by one host."""
     return {
         "total": total,
         "applied": applied,
@@ -112,7 +112,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
         ),
         # The job is a stream that shed some of its files.
         (answer(outcome={"shed": 3}), answer(), "incomplete", []),
-        # An update was interrupted after it had started on h1 only.
+        # An update was interrupted, so only h1 has started the new revision.
         (
             answer(ended=False, h1=origin(5, 5, revision=1)),
             answer(ended=False, h1=origin(5, 5, revision=1)),
@@ -195,7 +195,7 @@ def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
     assert ended.waits_for == ()
 
 
-def test_a_problem_is_shown_with_its_observers_unless_the_affected_host_reports_it() -> None:
+def test_a_problem_is_attributed_to_its_observers_unless_the_affected_host_reports_it() -> None:
     """h3 is cut off and reports nothing, whereas h2 knows that its Redis is out of memory."""
     merged = merge_wait_reasons(
         {

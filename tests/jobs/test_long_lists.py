@@ -54,7 +54,7 @@ def test_json_preserves_every_word():
     assert "".join(json_pieces(answer)) == json.dumps({"words": pairs, "h1": {"words": []}})
 
 
-def test_csv_keeps_formulas_numbers_and_dates_as_text():
+def test_csv_output_marks_formulas_numbers_and_dates_as_text():
     marked = ["=1+1", "\t=1", "+0000", "-x", "@a", "'tis", "007", "$5", "MARCH1", "true", "#N/A"]
     plain = ["", "May", "a=1", 'a,"b', "#tag", "h2o", "a\nb"]
     text = written(CSV, [(word, 1) for word in [*marked, *plain, "\0"]])

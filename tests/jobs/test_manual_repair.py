@@ -15,7 +15,8 @@ from wc.replication.bases.delta_archive import Archive
 
 pytestmark = pytest.mark.cluster
 
-#: A wait in simulated seconds. If automatic repair were on, it would recover a job in this time.
+#: How long to wait, in simulated seconds. Automatic repair would recover a job within this time if
+#: it were enabled.
 LONG_WAIT = 12
 
 
@@ -38,7 +39,9 @@ def read_repair(controller):
     return repair_replicas(controller, "job", (), (), check=False)
 
 
-def test_replicas_stay_diverged_after_a_partition_until_read_repair(stepped, controller, expected):
+def test_replicas_do_not_converge_after_a_partition_until_read_repair_is_run(
+    stepped, controller, expected
+):
     stepped.network.partition("h3")
     stepped.run(LONG_WAIT, tick=1.0)
     stepped.network.heal()

@@ -18,7 +18,7 @@ SPEC = JobSpec("j", "/in/*.txt\n/in/b c", "whitespace", "strict", 1, 1, tuple(HO
 
 
 class Hosts:
-    """A fake cluster on which a retraction needs the compacted splits 1 and 2 from h1.
+    """A fake cluster for a retraction of h1's splits 1 and 2, which have been compacted.
 
     ``archived`` lists the splits whose counts are still in each host's archive.
     """
@@ -80,7 +80,7 @@ def test_a_retraction_is_refused_if_the_job_does_not_store_per_split_counts(
     assert "revise" not in hosts.asked
 
 
-def test_repeating_an_interrupted_retraction_completes_it(
+def test_an_interrupted_retraction_completes_when_it_is_repeated(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The first attempt activated the revision only on h1, which had the retracted file."""

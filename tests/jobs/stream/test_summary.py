@@ -43,7 +43,7 @@ def test_the_summary_shows_throughput_latency_and_problems() -> None:
     assert lines[heading + 1] == "  h1/7: /in/7.txt has changed"
 
 
-def test_the_summary_reports_unsent_files_shed_files_and_missing_hosts() -> None:
+def test_the_summary_reports_missing_hosts_and_files_that_were_unsent_or_shed() -> None:
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
     del rows["h3"]
     outcome = {"complete": True, "away": [], "dead": {}, "stats": {}, "unsent": 7}
@@ -60,7 +60,7 @@ def test_the_summary_reports_unsent_files_shed_files_and_missing_hosts() -> None
 
 @pytest.mark.parametrize("seconds", [6.0, 0.0], ids=["with a duration", "until all are sent"])
 def test_the_sending_time_is_not_rounded_up_to_the_next_sample(seconds: float) -> None:
-    """Two hosts send 6,000 files in 6 s, but only record the last ones in the seventh second."""
+    """Two hosts send 6,000 files in 6 s, but the last files only appear in a later sample."""
     begins, rate = streams.START, 1500.0  # 1,000/s, scaled up because h3 has no files
     due = [0, *(min(3000, 500 * second + 400) for second in range(7))]
     sender = [{"at": begins + 0.8 + n, "due": number} for n, number in enumerate(due, -1)]

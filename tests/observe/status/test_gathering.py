@@ -106,7 +106,7 @@ def test_a_cluster_without_jobs_has_no_latest_job() -> None:
         (False, {"words": 1, "distinct": 2}, "no"),
     ],
 )
-def test_the_status_table_shows_how_many_words_were_published_if_some_were_left_out(
+def test_the_status_table_says_if_only_some_of_the_words_were_published(
     published: bool, extent: dict[str, int] | None, text: str
 ) -> None:
     assert tables.published({"published": published, "extent": extent}) == text

@@ -35,7 +35,7 @@ def clock(monkeypatch):
 
 
 def write_log(folder, clock, runs, status="exit status 7"):
-    """Write a log of exits and restarts. `runs` gives the seconds before each exit."""
+    """Write a log of exits and restarts. `runs` lists the duration of each run in seconds."""
 
     def line(text):
         stamp = datetime.fromtimestamp(clock.now).astimezone()
@@ -60,7 +60,9 @@ def test_a_crash_loop_is_found_in_the_log_of_a_real_supervisord(tmp_path):
         poll(is_in_loop)
 
 
-def test_a_crash_loop_ends_when_the_program_stays_up_much_longer_than_before(tmp_path, clock):
+def test_a_crash_loop_ends_once_the_program_runs_much_longer_than_it_did_between_crashes(
+    tmp_path, clock
+):
     write_log(tmp_path, clock, [2, 3, 2])
     clock.sleep(6)
     assert crash_loops.find(str(tmp_path), RUNNING)["app"].status == "exit status 7"

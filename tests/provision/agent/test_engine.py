@@ -107,7 +107,7 @@ def host(tmp_path: Path) -> FakeHost:
 
 @pytest.fixture
 def hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
-    """A shell command that hangs. Its timeout expires as soon as the command has started.
+    """A shell command that hangs. The fixture makes it time out as soon as it has started.
 
     The command writes the PID of a child process to the file `pid`.
     """
@@ -224,7 +224,7 @@ def test_a_failed_injection_is_undone(host: FakeHost) -> None:
 
 
 def test_a_fault_leaves_no_record_if_both_injection_and_healing_fail(host: FakeHost) -> None:
-    # The old fault cannot be healed, so its replacement fails and only the old record remains.
+    # The first fault cannot be healed, so replacing it fails and its record is kept.
     host.inject(heal="echo stuck >&2; exit 4")
     timer = host.timer()
     assert "stuck" in host.inject(id="x-t-2", before="echo now", heal="exit 5", code=1)
@@ -304,7 +304,7 @@ def test_a_fault_is_no_longer_listed_after_a_reboot(
 
 
 @pytest.mark.parametrize("noticed_by", ["timer", "check", "heal", "replacement"])
-def test_a_fault_is_reported_once_if_it_is_undone_externally(
+def test_a_fault_is_reported_as_vanished_only_once_if_it_is_undone_externally(
     host: FakeHost, noticed_by: str
 ) -> None:
     fault = StallClients(files=[str(host.broken)])

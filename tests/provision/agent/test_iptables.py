@@ -73,9 +73,9 @@ def test_each_fault_removes_only_its_own_rules() -> None:
 @pytest.mark.needs("nftables")
 def test_a_faults_rules_can_be_removed_even_if_native_nftables_rules_exist() -> None:
     """iptables cannot parse the native rule, and so cannot list the chain that contains it."""
-    # Create the chain that older versions of faultline shared between all faults.
     native = "insert rule ip filter INPUT ct state established accept"
     run("nft", "table ip filter { chain INPUT { type filter hook input priority 0; }; }")
+    # Create the chain that older versions of faultline shared between all faults.
     run("iptables", "-w", "-N", "FL-ab-in")
     run("iptables", "-w", "-I", "INPUT", "-j", "FL-ab-in")
     for fault in ("partition-1", "partition-2"):

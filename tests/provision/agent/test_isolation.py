@@ -40,7 +40,8 @@ def test_each_host_has_its_own_hostname_and_can_resolve_its_peers(tmp_path: Path
         with netns_cluster(tmp_path, 2) as cluster:
             run_only(cluster, {"name": "who", "command": command})
             provision(cluster)
-            # The command mentions /dev/shm, so the program must see the machine's own /dev/shm.
+            # A program whose command mentions /dev/shm should get the machine's shared /dev/shm
+            # instead of a private one.
             for host in ("h1", "h2"):
                 for path in (Path(memory, host), Path(files, host)):
                     poll(lambda path=path: path.exists() and path.read_text())

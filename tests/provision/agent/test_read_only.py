@@ -26,7 +26,7 @@ def run(directory: Path, *words: str | Path) -> int:
 
 
 @pytest.mark.parametrize("command", ["empty", "destroy"])
-def test_deleting_read_only_directories_does_not_change_link_targets(
+def test_link_targets_are_unchanged_when_read_only_directories_are_deleted(
     tmp_path: Path, command: str
 ) -> None:
     host, outside = tmp_path / "host", tmp_path / "outside"
