@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.netns import unique_name
 
-#: For each shell, the startup file that it reads before every command, and typical content.
+#: The name and typical content of each shell's startup file, which runs before every command.
 RC_FILES = {
     "bash": (".bashrc", "echo 'Welcome to the cluster'\necho careful >&2\nPATH=$HOME/bin:$PATH\n"),
     "tcsh": (".tcshrc", "echo 'Welcome to the cluster'\nset path = ($HOME/bin $path)\n"),

@@ -11,7 +11,8 @@ def cluster(tmp_path_factory):
     """Two provisioned hosts in network namespaces, for the "provision" xdist group."""
     with netns_cluster(tmp_path_factory.mktemp("netns"), hosts=2, **MINIMAL) as cluster:
         provision(cluster)
-        # supervisord reports a program as running even before it has read its configuration.
+        # Wait for each program to log "ready". supervisord reports a program as running even
+        # before the program has read its configuration.
         for host in cluster.inventory.hosts:
             for program in ("driver", "commands", "worker-0"):
                 log = cluster.folder(host.name) / f"log/{program}.log"

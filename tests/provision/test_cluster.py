@@ -35,7 +35,7 @@ def passwords(cluster, host):
     return {path.name: path.read_text() for path in folder.iterdir()}
 
 
-def test_provisioning_again_changes_nothing(cluster):
+def test_reprovisioning_changes_nothing(cluster):
     before = cluster.programs("h1")
     hosts = cluster.json("provision")["hosts"]
     assert {name: host["changed"] for name, host in hosts.items()} == {"h1": 0, "h2": 0}
@@ -72,10 +72,11 @@ def test_provisioning_reverts_manual_edits_unless_it_is_a_dry_run(cluster):
         assert {name for name, pid in pids[host].items() if pid != current[name]} == readers
 
 
-def test_provisioning_restores_a_lost_password_a_killed_supervisord_and_a_deleted_namespace(
-    cluster,
-):
-    """The old programs keep running on both hosts, so they must be stopped and replaced."""
+def test_provisioning_repairs_damaged_hosts(cluster):
+    """h1 loses a password and its supervisord, and h2 loses its namespace.
+
+    The old programs keep running on both hosts, so they must be stopped and replaced.
+    """
     wait_for_programs(cluster)
     before, old_pids = passwords(cluster, "h1"), cluster.programs("h2").values()
     names = [cluster.inventory.namespace(host) for host in cluster.inventory.hosts]
@@ -92,7 +93,7 @@ def test_provisioning_restores_a_lost_password_a_killed_supervisord_and_a_delete
 
 
 def test_a_damaged_checkpoint_is_moved_aside(cluster):
-    """The first provisioning run starts Redis and discovers the damage. The second repairs it."""
+    """Provisioning runs twice: once to start Redis and find the damage, and once to repair it."""
     wait_for_programs(cluster)
     folder = cluster.folder("h1")
     stopping.stop(str(folder), ["redis"])
@@ -206,7 +207,7 @@ def test_fab_provision_and_fab_destroy_can_be_rerun_after_an_interruption(cluste
         assert other.json("start-job", *job)["complete"]
         assert "no job 'separate'" in cluster.fab("top", "--job", "separate", code=2).stderr
 
-        # The interrupted `fab destroy` is rerun when the `with` block ends.
+        # Interrupt `fab destroy`. It runs again when the `with` block ends.
         interrupt(other.command("destroy", "--yes"), signal.SIGKILL, after="remove")
 
     assert not namespaces.of_cluster(other.name)

@@ -32,7 +32,7 @@ def firewall(cluster, host, rule):
 
 
 def check(inventory, *names):
-    """Run only the port check on the named hosts. Return each host's error, and the notes."""
+    """Check the ports of the named hosts without provisioning. Return the errors and notes."""
     counts, reporter = {name: StepCounts() for name in names}, Reporter(names, None)
     with Hosts(inventory) as hosts:
         check_ports(hosts, counts, names, reporter, dry_run=False)
@@ -59,7 +59,10 @@ def test_a_firewall_is_reported_if_it_drops_sentinel_traffic(cluster):
 
 
 def test_a_closed_port_causes_a_note_rather_than_an_error(cluster):
-    """The firewall blocks only the link from h2 to itself, which `--limit h1` does not probe."""
+    """The firewall rule should have no effect, because only h1 probes the ports.
+
+    The rule blocks only the link from h2 to itself.
+    """
     with firewall(cluster, "h2", "-s 198.18.0.2 -p tcp --dport 26379 -j DROP"):
         errors, notes = check(with_sentinel(cluster.inventory), "h1")
     assert errors == {"h1": ""}

@@ -69,7 +69,7 @@ def test_a_host_can_be_destroyed_after_it_is_removed_from_the_inventory(cluster)
     assert "no longer in the inventory (h2)" in error
 
 
-def test_fab_destroy_can_be_rerun_after_a_mount_point_makes_it_fail(cluster):
+def test_fab_destroy_can_be_rerun_after_failing_on_a_mount_point(cluster):
     wait_for_programs(cluster)
     folder, user = cluster.folder("h1"), cluster.inventory.worker_user
 
@@ -93,7 +93,7 @@ def test_fab_destroy_can_be_rerun_after_a_mount_point_makes_it_fail(cluster):
     assert (folder / ".faultline").exists()
 
     # The next `fab destroy` removes the rest. It waits while an unrelated process is running as
-    # the cluster's user, but ignores a sandbox that has the same user ID.
+    # the cluster's user, but ignores a process with that user ID in another PID namespace.
     exits_late = ["sh", "-c", f"while [ -e {folder.parent} ]; do sleep 0.1; done; sleep 1"]
     in_sandbox = ["unshare", "--pid", "--fork", "setpriv", "--reuid", user, "sh", "-c", "echo; cat"]
     with (

@@ -35,7 +35,7 @@ def test_unsaved_redis_data_survives_when_a_disk_is_added(tmp_path):
         provision(cluster)
         assert redis_cli(cluster, "get", "key") == job_file.read_text() == "kept"
 
-        # A power cut kills even a checkpoint process that has outlived its Redis server.
+        # A power cut kills the checkpoint process, even if its Redis server has already died.
         wait_for_programs(cluster)
         redis_cli(cluster, "config", "set", "rdb-key-save-delay", "600000000")
         redis_cli(cluster, "bgsave", "schedule")
@@ -94,10 +94,8 @@ def test_the_disk_shrinks_only_if_the_data_fits(small_cluster):
     assert (folder / "disk.img").stat().st_size == 64 << 20
 
 
-def test_data_survives_an_interruption_while_it_is_being_moved_off_the_disk(
-    small_cluster, tmp_path
-):
-    # Interrupt the fourth copy, which is the `programs` directory with the data file.
+def test_data_survives_if_moving_it_off_the_disk_is_interrupted(small_cluster, tmp_path):
+    # Interrupt the fourth `cp` command, which copies the directory that holds the data file.
     interrupt_move(small_cluster, tmp_path, size=0, copies=4)
     assert_provisioning_keeps_the_data(small_cluster)
 

@@ -73,7 +73,7 @@ def test_doctor_finds_system_tools_for_a_user_who_is_not_root(
 
 
 def test_doctor_examines_each_ssh_host(over_ssh: TestCluster) -> None:
-    """h1 has a leftover folder from another cluster and an unrelated folder. h2 is unreachable."""
+    """h1 has two folders: an unrelated one, and one left by another cluster. h2 is unreachable."""
     leftover = over_ssh.folder("h1").parents[1] / f"{over_ssh.name}-other/h9"
     unrelated = leftover.with_name("unrelated")
     original = over_ssh.path.read_text()

@@ -20,7 +20,7 @@ def test_a_cluster_cannot_be_locked_twice(monkeypatch: pytest.MonkeyPatch) -> No
         pass
 
 
-def test_the_lock_blocks_neither_other_clusters_nor_later_runs() -> None:
+def test_a_lock_does_not_block_other_clusters_or_later_commands() -> None:
     name = unique_name()
     for _ in range(2):
         with cluster_lock(name), cluster_lock(unique_name()):

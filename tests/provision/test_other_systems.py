@@ -81,7 +81,7 @@ def grade_error(cluster: TestCluster) -> str:
 
 
 def test_sentinel_mode_requires_the_same_redis_release_on_all_hosts(tmp_path: Path) -> None:
-    """The fake server reports a newer release on h3. h3 is checked even with `--limit h1`."""
+    """The fake server reports a newer release on h3, which is checked even with `--limit h1`."""
     with tempfile.TemporaryDirectory(dir="/opt") as folder:
         server = Path(folder, "redis-server")
         server.write_text(

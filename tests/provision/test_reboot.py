@@ -52,7 +52,10 @@ def network(host: TestCluster) -> Inventory:
 
 
 def reboot(host: TestCluster) -> None:
-    """Kill every process, unmount the disk, mark faults as pre-reboot, and restart sshd."""
+    """Simulate a reboot: kill all processes, unmount the disk, and restart sshd.
+
+    The fault records are edited so that they appear to come from an earlier boot.
+    """
     inventory, folder = network(host), host.folder("h1")
     namespaces.kill_processes([inventory.namespace(inventory.host("h1"))])
     subprocess.run(["umount", "--lazy", folder / "disk"], check=True)
@@ -64,7 +67,7 @@ def reboot(host: TestCluster) -> None:
 
 
 def start_unit(host: TestCluster) -> None:
-    """Run the systemd unit's start commands, with a default locale that is not installed."""
+    """Run the systemd unit's start commands as if the host's default locale were missing."""
     values = {"folder": host.folder("h1"), "host": "h1", "cluster": host.name}
     unit = templates.render("faultline.service", values).decode()
     *before, main = re.findall(r"^ExecStart(?:Pre)?=(.*)", unit, re.MULTILINE)
@@ -102,7 +105,7 @@ def test_provisioning_restores_a_rebooted_host_that_has_no_systemd(host: TestClu
     assert data.read_text() == "kept"
 
 
-def test_a_job_survives_a_reboot_that_ends_every_fault(host: TestCluster) -> None:
+def test_a_job_completes_after_a_reboot_clears_all_faults(host: TestCluster) -> None:
     """The faults are set to last an hour. `fab start-job` keeps running during the reboot."""
     host.fab("slow-worker", "--cpu", "50", "--for", "1h")
     host.fab("crash-worker", "--at", "after-claim", "--probability", "1", "--for", "1h")

@@ -60,7 +60,7 @@ def test_programs_and_commands_do_not_inherit_ignored_or_blocked_signals(tmp_pat
         printed = file.read_text() + run(*CALLER, sys.executable, "-c", API, MASKS)
         assert signals_in(printed) == [set()] * 8
 
-        # `fab exec` replaces itself with the command, so under nohup SIGHUP should stay ignored.
+        # `fab exec` replaces itself with the command, so SIGHUP should stay ignored under nohup.
         printed = run("env", "--default-signal", "nohup", FAB, "exec", MASKS)
         assert signals_in(printed) == [set(), {signal.SIGHUP}]
 

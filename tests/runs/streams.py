@@ -14,7 +14,7 @@ from tests.machine import hdrh
 
 Row = dict[str, Any]
 START, SECONDS, HOSTS = 1766085600.0, 120, ("h1", "h2", "h3")
-#: Each host's rate in files per second, and the number of files in flight that starts backpressure.
+#: Each host's input rate in files per second, and the maximum number of files in flight.
 RATE, BOUND = 42.0, 150
 #: The start and end times of the slow-worker fault and of the partition, in seconds.
 SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
@@ -69,7 +69,8 @@ def _service(host: str, worker: int, at: float, chance: random.Random) -> float:
 
 
 def _rows(host: str, chance: random.Random) -> list[Row]:
-    files: list[tuple[float, float, float, float]] = []  # due, injected, begun, committed
+    # Each tuple holds the times at which a file was due, injected, started and committed.
+    files: list[tuple[float, float, float, float]] = []
     free = [(0.0, 0), (0.0, 1)]
     due = injected = waited = 0.0
     held: list[tuple[float, float]] = []

@@ -94,6 +94,6 @@ def test_a_fault_lasts_until_it_is_healed_or_the_run_ends() -> None:
     found = [events.of_fault({**fault, "began": a, "ended": b}, 20.0) for a, b in spans]
     assert [(one["at"], one["until"]) for one in found] == [(3, 9), (3, 20), (3, None)]
     assert found[0]["text"] == "worker-0 slow"
-    # A partition's text already names the hosts, so its target is not added.
+    # The target is not added to a partition's description, which already names the hosts.
     cut = {"target": "x", "text": "no packets from h1", "began": 1.0, "ended": 2.0}
     assert events.of_fault({**fault, **cut}, 20.0)["text"] == "no packets from h1"

@@ -79,11 +79,13 @@ def test_pruning_removes_only_the_oldest_runs(runs: RunFolders) -> None:
     assert (elsewhere / RUN).exists()
 
 
-def test_pruning_keeps_invalid_runs_and_the_runs_of_an_active_command(runs: RunFolders) -> None:
+def test_runs_are_not_pruned_if_they_are_invalid_or_belong_to_an_active_command(
+    runs: RunFolders,
+) -> None:
     for start, name in enumerate(("invalid", "old", "before")):
         write(runs, name, start)
     runs.write("invalid", {VERDICT: '{"verdict": "invalid"}'})
-    # A command keeps all its runs, even if they exceed the limit. The next command prunes them.
+    # A command's runs are all kept, even if they exceed the limit. The next command prunes them.
     with runs.holding(keep=2):
         for start in (3, 4, 5):
             RunFolders(runs.path).prune(write(runs, str(start), start), keep=2)

@@ -16,7 +16,7 @@ from provision.inventory.model import load
 
 
 def record(project: Path, value: int) -> Path:
-    """Record a run that writes 1 and reads ``value``. The run always gets the same name."""
+    """Record a run in which a client writes 1 and reads ``value``. The run's name is fixed."""
     project.mkdir()
     inventory = project / "inventory.toml"
     inventory.write_text(f'[cluster]\nname = "lookup"\n[runs]\nfolder = "{project}/runs"\n')

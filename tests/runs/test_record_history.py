@@ -82,7 +82,7 @@ def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
 
 
 def test_operations_are_converted_to_timeline_events_and_rates() -> None:
-    """An operation becomes an event only if it waited a long time or is part of the witness."""
+    """An operation becomes an event only if it was slow or helps to prove a violation."""
     operations = [
         Operation("client", "write", "x", 100 + n / 10, 100 + n / 10 + 0.01, OK, n)
         for n in range(30)
@@ -115,7 +115,7 @@ def test_the_verdict_is_unknown_if_the_faults_cannot_be_read_from_the_hosts(
     assert Path(cluster.timeline()["html"]).stat().st_size < 10e6
 
 
-def test_the_timeline_shows_when_a_client_lost_acknowledged_writes(inventory: Path) -> None:
+def test_the_timeline_shows_when_acknowledged_writes_were_lost(inventory: Path) -> None:
     """Two clients each add ten elements per second, and h1's elements are lost during a fault."""
     adds = [
         Operation(host, "add", "s", START + n / 10, START + n / 10 + 0.01, OK, f"{host}$_{n}$_")

@@ -25,7 +25,7 @@ def test_the_recovery_time_includes_the_wait_for_a_takeover_after_a_worker_is_ki
     killed = event("h2", "kill-worker", "worker-1 killed", 103.2)
     (found,) = recoveries(rows, [killed], 100.0)
     assert (found["before_ms"], found["peak_ms"]) == (10, 3000)
-    assert round(found["seconds"], 1) == 2.8  # the sixth second is the last slow one
+    assert round(found["seconds"], 1) == 2.8  # from the kill to the last slow row, at 6 s
     assert line(found) == (
         "h2 worker-1 killed: latency rose from 10 ms to 3,000 ms, recovered after 2.8 s"
     )
@@ -51,7 +51,7 @@ def test_an_immediate_recovery_is_reported_without_an_exact_time() -> None:
     assert line(found).endswith("from 10 ms to 500 ms, recovered within a second")
 
 
-def test_recovery_is_measured_between_the_end_of_one_fault_and_the_start_of_the_next() -> None:
+def test_recovery_is_measured_from_the_end_of_a_fault_until_the_next_fault_starts() -> None:
     """Two hosts log the same partition. Later, a worker is slowed down until the stream ends."""
     rows = table(10, 10, 500, 10, 10, 10, 800, 20, 10, 10, 10, 90, 90)
     events = [

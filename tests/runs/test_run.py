@@ -5,7 +5,7 @@ from pathlib import Path
 from faultline.runs.run import Run
 
 
-def test_a_run_without_a_revision_number_is_matched_by_whether_its_job_was_revised():
+def test_matching_uses_the_revised_flag_if_a_run_has_no_revision_number():
     original = Run(Path(), {"figures": {"revised": False}})
     revised = Run(Path(), {"figures": {"revised": True}})
     assert [original.has_revision(number) for number in (0, 2)] == [True, False]

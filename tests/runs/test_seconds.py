@@ -60,7 +60,7 @@ def test_missing_measurements_are_tolerated() -> None:
     assert seconds({"h1": rows_since([], 1000.0)}) == []
 
 
-def test_a_change_in_the_number_of_workers_is_not_shown_before_it_happens() -> None:
+def test_the_worker_count_does_not_drop_before_a_worker_dies() -> None:
     """A worker dies at 2.1 s, and rows are recorded 0.4 s after each full second."""
     rows = [row(at + 0.4, 0, workers=dict.fromkeys(range(2 if at < 2 else 1))) for at in range(5)]
     assert column("workers", rows) == [2, 2, 1, 1]

@@ -76,7 +76,7 @@ def test_a_folder_path_is_refused_if_an_inventory_cannot_use_it(folder: str) -> 
 
 @pytest.mark.cluster
 @needs_root
-def test_the_status_ssh_and_down_commands_handle_missing_machines(tmp_path: Path) -> None:
+def test_subcommands_handle_missing_machines(tmp_path: Path) -> None:
     folder = str(tmp_path / "machines")
     status = vms("status", folder=folder)
     assert status.returncode == 1
@@ -96,7 +96,7 @@ def test_the_status_ssh_and_down_commands_handle_missing_machines(tmp_path: Path
 @pytest.mark.cluster
 @needs_root
 @pytest.mark.parametrize("name", ["v2/notes.txt", "image/photo.png", "known_hosts"])
-def test_the_down_command_never_deletes_files_that_the_script_did_not_create(
+def test_teardown_never_deletes_files_that_the_script_did_not_create(
     name: str, tmp_path: Path
 ) -> None:
     (file := tmp_path / name).parent.mkdir(exist_ok=True)
@@ -110,10 +110,8 @@ def test_the_down_command_never_deletes_files_that_the_script_did_not_create(
 @pytest.mark.cluster
 @needs_root
 @pytest.mark.parametrize("proof", [".faultline-vms", "image/made"])
-def test_the_down_command_removes_a_folder_that_the_script_created(
-    proof: str, tmp_path: Path
-) -> None:
-    """Older versions wrote no marker, so their folders are recognized by the finished image."""
+def test_teardown_removes_a_folder_that_the_script_created(proof: str, tmp_path: Path) -> None:
+    """Older versions wrote no marker file, so a finished VM image also identifies the folder."""
     folder = tmp_path / "machines"
     for name in (proof, "image/root.ext4", "v1/disk.qcow2", "known_hosts"):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)

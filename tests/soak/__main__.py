@@ -36,7 +36,7 @@ SECONDS, LIMIT = 20, 900
 
 
 def play(own: TestCluster, rng: Random) -> None:
-    """Run one round, and raise an exception if it fails. The job `kept` spans all rounds."""
+    """Run one round, and raise an exception if it fails. All rounds share a job named "kept"."""
     cluster, folder = Cluster(own.path), own.path.with_name("input")
     pattern = f"{folder}/**/*.txt"
 
@@ -63,7 +63,7 @@ def play(own: TestCluster, rng: Random) -> None:
     start = ("start-job", "--name", "kept", "--input", pattern)
     try:
         fab(*start, "--update", "--no-wait")
-    except Error as error:  # the job is new, or replacing hosts has lost its counts
+    except Error as error:  # the job is new, or its counts were lost when hosts were replaced
         if not any(advice in str(error) for advice in ("no job", "--replace")):
             raise
         fab(*start, "--replace", "--no-wait")
@@ -86,7 +86,7 @@ def main() -> int:
     rng, end, rounds, findings = Random(seed), time.monotonic() + given.seconds, 0, []
     handle_interruptions()
     with suppress(KeyboardInterrupt), own_cluster(name, **TABLES) as own:
-        own.inventory.parent.chmod(0o755)  # the workers read the input
+        own.inventory.parent.chmod(0o755)  # let the workers read the input in this folder
         print(f"seed {seed}, inventory {own.inventory}, {given.seconds} s", flush=True)
         try:
             while time.monotonic() < end:

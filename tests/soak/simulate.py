@@ -19,7 +19,7 @@ RUNS = 100
 
 
 def soak(first_seed: int, seconds: float, runs: int = RUNS) -> None:
-    """Print a line for each seed that passes, and raise the first failure."""
+    """Run seeds until time runs out, and print a line for each. A failure raises an exception."""
     began, schedules = time.monotonic(), 0
 
     def new() -> Schedules:

@@ -76,11 +76,11 @@ def add_to_set(history: Any, host: Any) -> None:
 
 
 def test_clients_run_inside_their_hosts(inventory: Path) -> None:
-    """The logs, the verdict and the timeline are saved in a run folder afterwards."""
+    """When the clients finish, the logs, the verdict and the timeline are saved as a run."""
     cluster = faultline.Cluster(inventory)
 
     def since(moment: float, result: str) -> set[str]:
-        """Return the clients that started an operation after ``moment`` and got this result."""
+        """Return the clients that started an operation after ``moment`` and got ``result``."""
         ended = (one for one in operations(history) if one.result == "ok" or one.error)
         return {one.process for one in ended if one.began > moment and one.result == result}
 
@@ -335,7 +335,7 @@ def test_a_client_can_pause_itself(cluster):
     assert pause.text == "h1 client-1 stopped by SIGSTOP"
 
 
-def test_a_context_manager_raises_if_another_user_ends_its_fault(cluster):
+def test_a_fault_context_manager_raises_if_someone_else_heals_the_fault(cluster):
     other_user = copy.copy(cluster)
     for fault, command in (
         (lambda: cluster.partition(isolate="h2", unmeasured=True, for_="5m"), "heal"),

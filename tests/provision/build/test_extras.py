@@ -28,7 +28,7 @@ GIT = {"url": "file:///src", "vcs_info": {"vcs": "git", "commit_id": "abc"}, "su
         ("pyvenv.cfg", None, " '/path/to/faultline[*]'"),
     ],
 )
-def test_the_install_command_uses_the_original_installer_and_source(
+def test_the_suggested_command_matches_how_faultline_was_installed(
     marker: str, source: object, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The installer is recognized by its marker file.

@@ -71,7 +71,7 @@ def test_the_c_kernel_avoids_constructs_that_break_on_older_pythons() -> None:
 
 
 @pytest.mark.usefixtures("no_dependencies")
-def test_changing_a_source_file_changes_the_bundles_name(
+def test_the_bundle_gets_a_new_name_if_a_source_file_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("pyproject.toml", "wc/a.py"):
@@ -86,8 +86,8 @@ def test_changing_a_source_file_changes_the_bundles_name(
 
 
 @pytest.mark.usefixtures("no_dependencies")
-def test_the_bundles_name_does_not_depend_on_the_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Having no compiler at all does change the name, because the C kernel is then left out."""
+def test_the_bundle_has_the_same_name_with_any_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The name changes only if there is no compiler, because the C kernel is then left out."""
     names = []
     for compiled in (b"one compiler's", b"another's", None):
         monkeypatch.setattr(wheels, "extension", lambda _, compiled=compiled: compiled)
@@ -119,7 +119,7 @@ def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
     assert all(name.endswith(("-any.whl", "_aarch64.whl")) for name in names), names
 
 
-def test_the_bundles_build_tools_are_declared_as_dependencies() -> None:
+def test_the_tools_for_building_the_bundle_are_declared_as_dependencies() -> None:
     """Some installers, such as uv, do not provide pip or setuptools by default."""
     project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
     declared = {Requirement(line).name for line in project["optional-dependencies"]["control"]}

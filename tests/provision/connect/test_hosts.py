@@ -111,7 +111,7 @@ def test_closing_a_connector_kills_the_commands_of_all_threads(tmp_path: Path) -
         poll(lambda: len(list(tmp_path.iterdir())) == 2)
 
         def all_commands_exit() -> bool:
-            connector.close()  # one call can miss a command that is just starting
+            connector.close()  # retried, because it can miss a command that is just starting
             return all(run.done() for run in runs)
 
         poll(all_commands_exit)

@@ -1,4 +1,4 @@
-"""The choice of namespaces or plain processes for local hosts, and the limits of the latter."""
+"""Whether local hosts use namespaces or plain processes, and what plain processes cannot do."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ def test_each_cluster_gets_its_own_loopback_subnet_if_namespaces_are_forbidden(
     assert [host.address for host in one.hosts] == [str(one.cluster.subnet[n]) for n in (1, 2, 3)]
     assert place("one").hosts == one.hosts != other.hosts
     assert one.folder(one.hosts[0]) == f"{data}/one/h1"
-    assert place(connection="netns").cluster.connection == "netns"  # provisioning refuses it later
+    # An explicit "netns" is accepted here. It is refused later, during provisioning.
+    assert place(connection="netns").cluster.connection == "netns"
     with pytest.raises(UsageError, match=r"198.18.0.2 is not .* on this machine"):
         place(programs=[PROGRAM | {"command": "serve --peer=198.18.0.2:7000"}])
 
@@ -80,7 +81,7 @@ def test_an_existing_cluster_keeps_plain_processes_when_namespaces_become_availa
         ({"redis": {"replication": "wait"}}, {"links": "h1:h2"}, "Redis servers"),
     ],
 )
-def test_a_partition_of_plain_processes_is_refused_if_it_needs_a_firewall(
+def test_a_loopback_cluster_refuses_a_partition_that_needs_a_firewall(
     place: Place, tables: dict[str, Any], options: dict[str, Any], reason: str
 ) -> None:
     with pytest.raises(UsageError, match=f"{reason}.*no firewall.*namespaces or over SSH"):
@@ -95,7 +96,7 @@ def test_alpine_linux_is_refused_because_it_uses_musl(
         place()
 
 
-def test_chaos_generates_only_partitions_that_work_without_a_firewall(place: Place) -> None:
+def test_fab_chaos_avoids_partitions_that_need_a_firewall(place: Place) -> None:
     assert "partition" not in scenario.faults_of(place(programs=[PROGRAM]))
     drawn = scenario.draw(
         place(), "job", ["partition"], seconds=99, interval=1, intensity=1, seed=1

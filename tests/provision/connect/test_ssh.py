@@ -140,7 +140,7 @@ def test_the_ssh_connector_can_run_commands_and_transfer_files(
         assert (len(big.stderr), big.stdout) == (5_000_000, "done\n")
 
 
-def test_a_command_is_killed_on_timeout_or_when_its_stream_or_connection_closes(
+def test_a_command_is_killed_if_it_times_out_or_its_stream_or_connection_closes(
     over_ssh: TestCluster,
 ) -> None:
     # Use random durations, so that these `sleep` commands are not confused with another test's.

@@ -83,7 +83,10 @@ def test_an_ssh_config_alias_can_supply_the_address_key_and_proxy(
 def test_the_login_command_works_in_any_directory(
     over_ssh: TestCluster, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The host is an ssh_config alias. The key and known_hosts have relative paths with spaces."""
+    """The host is an ssh_config alias.
+
+    The paths of the key file and the known_hosts file are relative and contain spaces.
+    """
     host, known_hosts = over_ssh.inventory.host("h1"), Path("known 100% hosts")
     (home / ".ssh/config").write_text(f"Host box\nHostName {host.address}\nRemoteCommand tmux\n")
     monkeypatch.chdir(home)
@@ -117,7 +120,7 @@ def test_an_encrypted_key_works_only_after_it_is_added_to_ssh_agent(
     ) as agent:
         try:
             assert agent.stdout is not None
-            agent.stdout.readline()  # printed once the agent is listening
+            agent.stdout.readline()  # the agent prints a line once it is listening
             monkeypatch.setenv("SSH_AUTH_SOCK", str(socket))
             subprocess.run(["ssh-add", "-q", login], check=True)
             with locked:
@@ -141,7 +144,7 @@ def test_settings_for_persistent_connections_and_tunnels_are_overridden(
     """A command should run as usual, and should be killed when its connector closes."""
     (home / ".ssh/config").write_text(f"{settings}\n")
     host = over_ssh.inventory.host("h1")
-    # Keep the proxy out of ssh's process group, so that it behaves like a direct connection.
+    # Keep the proxy out of ssh's process group, to imitate a direct connection.
     host = replace(host, proxy_command=f"setsid {host.proxy_command}")
     with SshConnector(host, over_ssh.inventory.cluster.known_hosts) as connector:
         lines = connector.stream("echo $$; exec sleep 600")

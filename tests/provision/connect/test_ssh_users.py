@@ -85,7 +85,7 @@ def shell_user(sudo_hosts: TestCluster, request: pytest.FixtureRequest) -> Itera
         yield replace(host, user=user)
 
 
-def test_login_messages_are_not_part_of_a_commands_output(
+def test_command_output_does_not_include_login_messages(
     sudo_hosts: TestCluster, shell_user: Host
 ) -> None:
     script = "echo 'a\n!b'; echo \"c\" >&2; id -un; cat; exit 3"
@@ -142,7 +142,7 @@ def test_fab_connect_prints_a_command_that_opens_a_root_shell(provisioned: TestC
 
 
 def test_a_non_linux_controller_can_run_a_job(provisioned: TestCluster) -> None:
-    """With `--local`, both hosts count the file, although the inventory says that it is shared."""
+    """`--local` makes both hosts count the file, although the inventory declares shared files."""
     cluster = without_linux(provisioned)
     with TemporaryDirectory(dir="/var/tmp") as name:
         Path(name).chmod(0o755)
@@ -226,7 +226,7 @@ def assert_only_ssh_connects(cluster: TestCluster) -> None:
 def test_a_fault_heals_after_its_ssh_session_is_killed(
     provisioned: TestCluster, tmp_path: Path
 ) -> None:
-    """The fault cannot heal until the session is dead, so its timer has to outlive the session."""
+    """The undo command waits until the session is killed, so the timer must outlive the session."""
     active, killed = tmp_path / "active", tmp_path / "killed"
     undo = f"until [ -e {killed} ]; do sleep 0.05; done; rm {active}"
     fault = ShellFault(do=f"touch {active}", undo=undo)

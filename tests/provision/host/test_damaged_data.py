@@ -35,7 +35,7 @@ def is_ready(folder: Path) -> bool:
 
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A killed Redis server's folder, with a checkpoint, an append-only file and its base file."""
+    """The folder of a killed Redis server, with a checkpoint, an append-only file and its base."""
     folder = tmp_path_factory.mktemp("saved")
     process = start_redis(folder, "yes")
     poll(lambda: is_ready(folder))
@@ -88,7 +88,10 @@ def test_damage_is_reported_if_and_only_if_redis_refuses_to_start(
     change: Callable[[bytes], bytes] | None,
     damaged: bool,
 ) -> None:
-    """Redis tolerates only a truncated last command. A `change` of None deletes the file."""
+    """Redis tolerates a truncated last command, but no other damage.
+
+    If `change` is None, the file is deleted.
+    """
     data = tmp_path / "data"
     shutil.copytree(saved, data, ignore=shutil.ignore_patterns("log", "socket"))
     (path,) = data.glob(file)
@@ -134,7 +137,7 @@ def test_data_is_not_reported_as_damaged_if_it_comes_from_valkey_or_a_newer_redi
         (("starting",), False),
     ],
 )
-def test_damage_is_judged_by_the_last_completed_attempt_to_start_redis(
+def test_the_damage_check_uses_only_the_last_completed_startup_attempt(
     tmp_path: Path, events: tuple[str, ...], damaged: bool
 ) -> None:
     lines = {

@@ -30,7 +30,7 @@ def test_path_metadata_is_combined_with_checksums() -> None:
     }
 
 
-def test_users_and_the_library_status_are_parsed() -> None:
+def test_unix_users_and_the_redis_function_library_status_are_parsed() -> None:
     assert facts.users("fl-a|fl-a|999|faultline cluster a\n") == {
         "fl-a": UserFact("fl-a", "faultline cluster a", "999")
     }
@@ -39,7 +39,7 @@ def test_users_and_the_library_status_are_parsed() -> None:
     assert facts.library("[]") == {}
 
 
-def test_memory_is_the_smallest_of_the_machines_total_and_its_cgroup_limits() -> None:
+def test_the_reported_memory_is_capped_by_cgroup_limits() -> None:
     assert facts.least("8000000000\nmax\n4000000000\n") == 4_000_000_000
     assert facts.least("") == 0
     here = subprocess.run(["sh", "-c", MEMORY], capture_output=True, text=True, check=False)

@@ -73,7 +73,7 @@ def test_tls_is_refused_if_the_raft_module_lacks_tls_support(inventory: Inventor
 
 
 @needs_root
-def test_the_servers_error_is_printed_if_its_trial_run_fails(inventory: Inventory):
+def test_a_failed_trial_run_prints_the_error_from_redis(inventory: Inventory):
     script = server_commands.trial(with_redis(inventory, raft_module="/etc/os-release"))
     with subprocess.Popen(
         ["sh", "-c", script], stderr=subprocess.PIPE, text=True, start_new_session=True

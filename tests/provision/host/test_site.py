@@ -106,10 +106,10 @@ def test_a_host_gets_a_scaler_only_if_it_has_a_driver_and_spare_workers(
         ("netns", '[redis]\nreplication = "single"\n', 5_972_688_896),
     ],
 )
-def test_redis_servers_on_one_machine_share_most_of_its_memory(
+def test_most_of_the_memory_is_divided_among_the_redis_servers_on_a_machine(
     tmp_path: Path, connection: str, tables: str, expected: int
 ) -> None:
-    """The machine has 10 GB, and each limit is rounded down to a multiple of 64 MiB."""
+    """The machine has 10 GB. Each server's `maxmemory` is rounded down to a multiple of 64 MiB."""
     (tmp_path / "known_hosts").touch()
     known = f'known_hosts = "{tmp_path}/known_hosts"\n' if connection == "ssh" else ""
     text = INVENTORY.format(connection=connection).replace("[[hosts]]", f"{known}[[hosts]]", 1)
@@ -121,7 +121,7 @@ def test_redis_servers_on_one_machine_share_most_of_its_memory(
     assert f"maxmemory {expected}\n" in templates.render("redis.conf", values).decode()
 
 
-def test_a_password_is_not_reported_missing_for_a_newly_added_redis_user() -> None:
+def test_a_new_redis_user_is_not_expected_to_have_a_password() -> None:
     """If no ACL file mentions a user, the user is new in this version and has no password yet."""
     no_host, fresh = [], Facts()
     older = replace(Facts(), redis_users=frozenset(USERS[:-1]))

@@ -26,7 +26,7 @@ def write(folder: Path, document: dict[str, Any]) -> Path:
     return path
 
 
-#: Invalid inventories, each with the phrases expected in its error. " ... " separates the phrases.
+#: Invalid inventories, each with the phrases expected in its error (separated by " ... ").
 REFUSED = {
     "unknown table": ({"workrs": {}}, 'Unknown table [workrs] ... Did you mean "workers"?'),
     "unknown key": (
@@ -292,7 +292,7 @@ def test_omitted_settings_get_their_default_values(tmp_path: Path) -> None:
         inventory.host("h22")
 
 
-def test_an_ssh_cluster_has_one_replica_if_replication_is_set_to_single(tmp_path: Path) -> None:
+def test_an_ssh_cluster_has_one_replica_in_single_server_mode(tmp_path: Path) -> None:
     document = {"cluster": SSH, "redis": {"replication": "single"}}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.replicas] == ["h1"]
@@ -301,7 +301,7 @@ def test_an_ssh_cluster_has_one_replica_if_replication_is_set_to_single(tmp_path
     assert inventory.cluster.known_hosts == tmp_path / "known"
 
 
-def test_all_redis_servers_form_one_replica_if_replication_is_set_to_wait(tmp_path: Path) -> None:
+def test_all_redis_servers_form_one_replica_in_sentinel_mode(tmp_path: Path) -> None:
     document = {"redis": {"replication": "wait"}, "hosts": THREE}
     inventory = load(write(tmp_path, document))
     assert [host.name for host in inventory.redis_hosts] == ["h1", "h2", "h3"]

@@ -66,14 +66,14 @@ def test_the_error_gives_the_valid_range_if_a_count_is_out_of_range(
         assert fact in str(refused.value)
 
 
-def test_the_error_gives_the_required_value_if_only_one_count_is_valid() -> None:
+def test_the_error_gives_the_required_value_if_the_minimum_equals_the_maximum() -> None:
     assert units.count(1, 1).option("--many", "1") == 1
     with pytest.raises(UsageError, match="must be 1, got '2'"):
         units.count(1, 1).option("--many", "2")
 
 
 @given(st.text())
-def test_parsing_any_text_returns_a_value_within_limits_or_raises_value_error(text: str) -> None:
+def test_arbitrary_text_is_either_rejected_or_parsed_to_a_value_within_limits(text: str) -> None:
     for quantity in (units.size(), units.duration(0.1, 10), units.percent(1, 9), units.share()):
         with suppress(ValueError):
             assert 0 <= quantity.parse(text) <= units.LARGEST

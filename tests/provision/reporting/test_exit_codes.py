@@ -57,7 +57,7 @@ def test_unexpected_errors_propagate_if_faultline_debug_is_set(
         exit_code(fails_with(ValueError("odd")))
 
 
-def test_a_commands_own_exit_code_is_returned() -> None:
+def test_the_return_value_of_a_command_becomes_the_exit_code() -> None:
     assert [exit_code(lambda code=code: code) for code in (0, 1)] == [0, 1]
 
 

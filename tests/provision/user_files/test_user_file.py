@@ -34,7 +34,7 @@ def test_writing_to_a_pipe_or_a_symlink_loop_is_refused(tmp_path: Path) -> None:
 
 
 @needs_root
-def test_root_does_not_follow_a_symlink_if_its_owner_cannot_write_to_the_target(
+def test_root_does_not_follow_a_symlink_if_the_link_owner_cannot_write_to_the_target(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "file").write_text("root's")
@@ -45,7 +45,7 @@ def test_root_does_not_follow_a_symlink_if_its_owner_cannot_write_to_the_target(
     assert (tmp_path / "file").read_text() == "root's"
 
 
-def test_pruning_the_runs_folder_keeps_a_regular_file_named_latest(tmp_path: Path) -> None:
+def test_pruning_does_not_delete_a_regular_file_named_latest(tmp_path: Path) -> None:
     (tmp_path / "latest").write_text("mine")
     RunFolders(tmp_path).prune()
     assert (tmp_path / "latest").read_text() == "mine"

@@ -49,7 +49,7 @@ def nodes(tmp_path_factory):
         yield cluster
 
 
-def test_a_host_runs_only_the_users_program_if_the_word_count_is_disabled(nodes):
+def test_a_host_runs_only_the_custom_program_if_the_word_count_is_disabled(nodes):
     assert list(nodes.programs("h1")) == ["node"]
     assert nodes.json("logs", "--host", "h1", "--process", "node")["lines"][0] == "serving h1"
     assert provision(nodes).changed == 0
@@ -110,7 +110,7 @@ def test_fab_status_reports_a_crash_loop_even_while_the_program_is_running(nodes
 
 
 @pytest.mark.needs("openssh-client", "openssh-server")
-def test_restarting_a_program_can_empty_its_folder_on_an_ssh_host(tmp_path):
+def test_fab_restart_can_empty_the_program_folder_on_an_ssh_host(tmp_path):
     (tmp_path / "node.py").write_text(SERVER)
     with ssh_cluster(tmp_path, hosts=1) as cluster:
         run_only(cluster, NODE)
@@ -120,7 +120,7 @@ def test_restarting_a_program_can_empty_its_folder_on_an_ssh_host(tmp_path):
         assert not data.exists()
         assert len(starts(cluster, "h1")) == 1
 
-        # There is no Redis, so `status` tests the network through the program's port.
+        # There is no Redis, so `fab status` checks the network through the program's port.
         wait_for_programs(cluster)
         assert cluster.json("status")["reachability"] == {"h1": {"h1": True}}
     assert not cluster.folder("h1").exists()
@@ -158,7 +158,7 @@ def test_programs_can_depend_on_programs_on_other_hosts(tmp_path):
         sentinel = cluster.folder("h1") / "programs/sentinel"
         assert (cluster.folder("h2") / "programs/redis/inits").read_text() == "init\n"
 
-        # The user's `redis` is not treated as the word count's Redis.
+        # A custom program named `redis` is not mistaken for the word count's Redis server.
         assert "counting = false" in cluster.fab("wipe-redis", "--yes", code=2).stderr
 
         # Restarting a killed program neither reruns its init command nor restores its files.

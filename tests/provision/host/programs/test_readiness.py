@@ -23,7 +23,10 @@ STARTS = (0, 1, 3, 6, 10, 15, 21, 28, 36, 45, 55)
 def test_a_crashing_program_gets_more_time_while_a_peer_is_starting(
     peer: str, ready_at: int, broken_at: int | None
 ) -> None:
-    """The peer is a program on another host: `node` itself, or one listed before or after it."""
+    """The crashing program is `node`, and the peer is a program on another host.
+
+    The peer is either another instance of `node`, or a program listed before or after `node`.
+    """
     watch = Watch(["before", "node", "after"], 0)
 
     def is_broken(now: int) -> bool:

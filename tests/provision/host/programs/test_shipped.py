@@ -31,7 +31,7 @@ class Node:
         (self.root / "files.tar").write_bytes(archive("node", [], ["."], self.source, "/data"))
 
     def start(self, init: str = "", code: int = 0) -> dict[str, str]:
-        """Prepare the program's folder as its start script does, and return the files in it."""
+        """Prepare the folder as the program's start script would, and return its files."""
         words = [self.root / "state", self.root / "files.tar", *["sh", "-c", init] * bool(init)]
         command = [sys.executable, "-I", prepare.__file__, *words]
         assert subprocess.run(command, cwd=self.folder, check=False).returncode == code
@@ -93,7 +93,7 @@ def test_shipping_fails_if_a_listed_file_is_missing(node: Node) -> None:
         sent(node, "run", "missing")
 
 
-def test_shipping_fails_if_a_listed_symlink_points_outside_the_inventorys_folder(
+def test_shipping_fails_if_a_listed_symlink_leads_outside_the_inventory_folder(
     node: Node,
 ) -> None:
     """Provisioning runs as root, so following the link could leak another user's private file."""
@@ -103,7 +103,7 @@ def test_shipping_fails_if_a_listed_symlink_points_outside_the_inventorys_folder
         sent(node, "run", "link")
 
 
-def test_a_programs_edits_to_a_file_are_kept_until_a_new_version_is_shipped(node: Node) -> None:
+def test_an_edited_file_is_kept_until_a_new_version_is_shipped(node: Node) -> None:
     node.ship(a="1", b="1")
     assert node.start() == {"a": "1", "b": "1"}
     node.write(a="own", b="own")
@@ -114,7 +114,7 @@ def test_a_programs_edits_to_a_file_are_kept_until_a_new_version_is_shipped(node
     assert node.start() == {"a": "1", "b": "2"}
 
 
-def test_upgrading_from_an_older_version_keeps_the_files_that_the_program_wrote(node: Node) -> None:
+def test_a_program_keeps_its_data_after_faultline_is_upgraded(node: Node) -> None:
     """Older versions unpacked the files with tar, and kept no record of them."""
     node.ship(state="1", code="1")
     subprocess.run(["tar", "-xf", node.root / "files.tar"], cwd=node.folder, check=True)

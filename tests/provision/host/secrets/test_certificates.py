@@ -79,7 +79,7 @@ class Cluster:
         return written
 
     def context(self, name: str, protocol: int, key: str) -> ssl.SSLContext:
-        """Return a host's TLS context. Loading keys is slow, so it is cached by file content."""
+        """Return a host's TLS context. Contexts are cached, because loading keys is slow."""
         ca, certificate, private_key = paths = [self.etc(name) / file for file in (CA, HOST, key)]
         content = (protocol, *(path.read_bytes() for path in paths))
         if content not in self.contexts:
@@ -110,7 +110,7 @@ def hosts(tmp_path: Path) -> Cluster:
     return cluster
 
 
-def test_provisioning_again_neither_writes_nor_reads_a_key(hosts: Cluster) -> None:
+def test_reprovisioning_does_not_read_or_write_any_keys(hosts: Cluster) -> None:
     hosts.assert_trust()
     assert hosts.provision() == hosts.fetched == []
 
@@ -159,7 +159,7 @@ def test_a_new_certificate_can_be_issued_while_another_host_is_down(hosts: Clust
 def test_hosts_trust_each_other_throughout_a_renewal(
     hosts: Cluster, days: int, renewed: list[str]
 ) -> None:
-    """The clock on h2 is `days` days ahead, and provisioning is interrupted after every file."""
+    """`days` sets how far ahead h2's clock is. Provisioning is interrupted after every file."""
     hosts.days_ahead["h2"] = days
     for expected in product(ALL, renewed):
         assert hosts.provision(stop_after=1) == [expected]
@@ -191,8 +191,8 @@ def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bo
     hosts.inventory = replace(hosts.inventory, redis=replace(hosts.inventory.redis, tls=on))
     with pytest.raises(PreconditionError, match="Cannot reach h3"):
         hosts.provision(down="h3")
-    # Suppose that an interrupted run changed the setting only on h1. A partial run is then allowed
-    # only if it changes the setting on at least one more host.
+    # Suppose that provisioning was interrupted after it changed the setting on h1. Provisioning a
+    # subset of the hosts is then allowed only if it changes the setting on another host.
     hosts.configs["h1"] = configs[on]
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
         hosts.provision("h1")
