@@ -20,7 +20,7 @@ from wc.mapreduce.readers import records
 from wc.text.charset import codec_name
 from wc.worker.count_split import reader
 
-# Sample text. In UTF-16, the bytes where U+0A05 meets U+4E00 could be mistaken for a newline.
+# Sample text. In UTF-16, the adjacent bytes of U+0A05 and U+4E00 could be mistaken for a newline.
 UNICODE = "un café\r\n\n\u4e00\u0a05\u4e00 😀\nlast"
 FILLER = "plain words\n" * 400
 

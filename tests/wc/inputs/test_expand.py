@@ -67,7 +67,7 @@ def test_a_dangling_symlink_is_reported(tmp_path: Path) -> None:
         names(tmp_path, "*")
 
 
-def test_the_error_escapes_control_characters_in_a_file_name(tmp_path: Path) -> None:
+def test_control_characters_in_a_file_name_are_escaped_in_the_error_message(tmp_path: Path) -> None:
     (tmp_path / "a\x1b.txt").write_bytes(b"PK\x03\x04 and so on")
     with pytest.raises(InputError) as caught:
         names(tmp_path, "*")

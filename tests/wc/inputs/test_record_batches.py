@@ -17,7 +17,7 @@ from wc.verify import file_text, tweets
 
 
 def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
-    """Count each batch of three records as a worker does, and check that `verify` agrees."""
+    """Return the word counts of each three-record batch, after checking them against `verify`."""
     status, data, batches = path.stat(), path.read_bytes(), []
     decoder = codecs.getincrementaldecoder(file_text.codec_of(data, reading.encoding))
     rules = int(reading.tokenizer[-1])
@@ -48,7 +48,7 @@ def test_batches_contain_whole_records(tmp_path: Path, line_end: str, begin: str
 def test_a_spreadsheet_export_gives_the_same_batches_in_any_encoding(
     tmp_path: Path, codec: str, line_end: str
 ) -> None:
-    """In cp932, the second byte of "л" is the same as the separator, "|"."""
+    """In cp932, the second byte of "л" could be mistaken for the "|" separator."""
     rows = ["Отчёт|", "id|Твит", "1|чай", '2|"л\nл"', "|", '3|л"', "|", "|", "|", ""]
     path = tmp_path / "tweets.csv"
     path.write_bytes(line_end.join(rows).encode(codec))

@@ -75,7 +75,7 @@ def noise(rng, separator=",", line_end="\n", most=40):
     return "".join(rng.choices(pieces, weights, k=rng.randrange(most)))
 
 
-def test_counting_in_splits_agrees_with_pandas_even_if_quotes_are_misplaced(rng, save):
+def test_the_total_of_all_splits_agrees_with_pandas_even_if_quotes_are_misplaced(rng, save):
     for _ in range(EXAMPLES):
         data = f"id,text,a,b,c\n1,first\n{noise(rng)}last".encode()
         expected, counts = csv_truth.words(data), count_splits(save(data), rng.randint(1, 20))
@@ -107,7 +107,7 @@ def test_splitting_a_csv_file_does_not_change_its_counts_in_any_dialect(
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
         sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])
-        # Omit the padding if the limit is 30 bytes, because it takes several rows to detect.
+        # Detecting the padding takes several rows, so omit it if the limit is only 30 bytes.
         padding = rng.choice(["", " "]) if longest > 30 else ""
         header = (sep + padding).join(rng.sample(["text", *"abc"], 4))
         text = header + end + noise(rng, sep, end, 60)
@@ -137,7 +137,7 @@ def test_workers_agree_on_boundaries_even_after_a_record_that_is_too_long(rng, m
             assert reused.find(offset, len(data)) == expected, data
 
 
-def test_only_a_few_kilobytes_are_read_to_find_a_record_boundary_in_ordinary_tweets():
+def test_finding_a_record_boundary_reads_only_a_few_kilobytes_of_ordinary_tweets():
     data, reads = b"id,text\n" + b'1,"green,\ntea"\n2,tea\n' * 100_000, []
     boundaries(data, reads).find(len(data) // 2, len(data))
     assert sum(reads) < 20_000

@@ -35,7 +35,7 @@ DENIED = 403, "AccessDenied"
 @dataclass
 class Bucket:
     name: str
-    #: A function that returns a status and an error code to reject a request, or None to allow it.
+    #: A hook that can reject a request by returning a status and an error code. None allows it.
     refuse: Callable[[Request], tuple[int, str] | None] = lambda _: None
 
     def url(self, key: str) -> str:

@@ -1,4 +1,4 @@
-"""Small files can share a split without affecting the counts or the file names in errors."""
+"""When small files share a split, the counts stay the same and errors identify the right file."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ CHANGES: dict[str, tuple[Callable[[Path], object], type[OSError]]] = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_the_error_names_the_file_that_changed(tmp_path: Path, change: str) -> None:
+def test_the_error_says_which_file_changed(tmp_path: Path, change: str) -> None:
     split = shared(tmp_path, [b"one ", b"two ", b"three "])
     alter, error = CHANGES[change]
     alter(tmp_path / "1.txt")

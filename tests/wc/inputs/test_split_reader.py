@@ -56,7 +56,7 @@ def test_the_splits_of_a_file_add_up_to_the_whole_file(tmp_path, data, size):
 
 
 def test_a_split_is_read_in_pieces_of_a_fixed_size(tmp_path):
-    """Closing the reader partway through a split must also close the file."""
+    """This test also checks that closing the reader partway through a split closes the file."""
     path = tmp_path / "input"
     path.write_bytes(b"word " * 400_000)
     open_files = Path("/proc/self/fd")
@@ -87,7 +87,7 @@ def test_a_missing_file_is_an_error(tmp_path):
         list(SplitReader(gone, Reading()))
 
 
-def test_an_invalid_byte_is_traced_to_its_file_offset_even_in_the_second_split(tmp_path):
+def test_the_file_offset_of_an_invalid_byte_is_correct_even_in_the_second_split(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"ab " * 100 + b"\xff" + b" cd" * 100)
     pieces = SplitReader(splits(whole_file(path), 200)[1], Reading())

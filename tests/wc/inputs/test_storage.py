@@ -71,7 +71,7 @@ def url() -> Iterator[str]:
 def test_a_file_on_a_web_server_can_be_read_in_splits(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is an error if the file is missing, or if its ETag has changed since planning."""
+    """This test also checks the errors for a missing file and for a changed ETag."""
     manifest = Manifest(17, expand(url, Reading()))
     splits = [split for _, split in manifest.splits(1, manifest.total)]
     texts = [b"".join(SplitReader(split, Reading())) for split in splits]  # type: ignore[arg-type]

@@ -90,7 +90,7 @@ def test_s3_folder_markers_are_skipped_but_empty_files_are_not(
 def test_planning_reuses_connections_to_s3(
     serve: Callable[[Answer], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If S3 denies access to one of the objects, the error must name that object."""
+    """This test also checks that an "access denied" error says which object was affected."""
     changed = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
     rows = (f"<Contents><Key>{n}.txt</Key><Size>3</Size>{changed}</Contents>" for n in range(500))
     listing = f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()

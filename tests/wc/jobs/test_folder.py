@@ -13,7 +13,7 @@ MANIFEST = Manifest(100, [InputFile("/in/a", 10, 1, "", False)])
 
 
 def spec(created):
-    """Return a specification. Its creation time identifies the controller that submitted it."""
+    """Return a job specification. Its creation time identifies the controller that submitted it."""
     return JobSpec("job", "/in/*", "whitespace", "strict", 100, 1, ("h1",), True, created)
 
 

@@ -1,4 +1,4 @@
-"""Jobs handle crashes, bad files and revisions correctly when several files are in one split."""
+"""When several files share a split, a job still copes with crashes, bad files and revisions."""
 
 import pytest
 
@@ -58,7 +58,9 @@ def test_a_revision_fixes_a_shared_split_that_failed_because_of_one_bad_file(ste
     assert sorted(listed) == sorted(map(str, job.inputs.iterdir()))
 
 
-def test_retracting_a_compacted_file_recounts_only_the_rest_of_its_split(make_stepped):
+def test_only_the_other_files_in_a_split_are_recounted_if_a_compacted_file_is_retracted(
+    make_stepped,
+):
     cluster = make_stepped(nodes=1, compact_after_seconds=0.0)
     job = submit_job(cluster, files=8, share=4)
     first, second, third, *_ = job.paths

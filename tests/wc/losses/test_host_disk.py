@@ -38,7 +38,7 @@ def host_state(host):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("content", [b"", b"\0" * 40], ids=["empty", "zeros"])
-def test_commands_tolerate_progress_files_damaged_by_a_power_cut(host, job, content):
+def test_commands_still_work_if_a_power_cut_has_damaged_the_progress_files(host, job, content):
     host.start()
     job.wait()
     folder = job.folder("h1").path
@@ -94,7 +94,7 @@ def test_a_job_is_not_shown_as_finished_after_redis_loses_a_retraction(host, job
 
 
 @pytest.mark.cluster
-def test_a_deleted_job_stays_hidden_after_redis_loses_the_deletion(host, job):
+def test_a_deleted_job_stays_hidden_even_if_redis_still_has_it(host, job):
     (driver,) = job.enqueue()
     driver.kill()
     folder = job.folder("h1").path
@@ -115,7 +115,7 @@ def test_a_job_is_listed_even_if_redis_has_lost_it(host, job):
     assert job_state(job.name, {"h1": host_state(host)}).state == "enqueueing"
 
 
-def test_verification_waits_for_a_lost_job_until_the_replica_becomes_unreachable(monkeypatch):
+def test_verification_stops_waiting_for_a_lost_job_if_the_replica_becomes_unreachable(monkeypatch):
     job_missing = {"reachable": True, "job": None}
     unreachable = {"reachable": False, "job": None, "error": "off"}
     replies = iter([job_missing, job_missing, unreachable])
@@ -145,7 +145,7 @@ def test_a_command_reports_a_full_disk_without_a_traceback(job):
 
 
 @pytest.mark.cluster
-def test_the_watch_and_state_commands_report_a_full_disk(host, job, monkeypatch):
+def test_a_full_disk_is_shown_in_the_progress_and_state_of_a_job(host, job, monkeypatch):
     job.enqueue()
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     settings = config.load(host.node("h1").config_path)

@@ -91,7 +91,7 @@ def test_a_job_finishes_even_if_one_replica_cannot_extend_its_append_only_file(m
 
 
 @pytest.mark.cluster
-def test_a_replica_loses_nothing_in_crashes_if_it_has_an_append_only_file(stepped):
+def test_a_crashed_replica_loses_nothing_if_it_has_an_append_only_file(stepped):
     restart_with_options(stepped, "h3", *APPEND_ONLY)
     job = submit_job(stepped)
     job.enqueue()
@@ -116,7 +116,7 @@ def test_a_commit_is_copied_from_a_peer_if_the_append_only_file_is_truncated(ste
 
     node.kill_redis()
     (file,) = node.folder.glob("appendonlydir/*.incr.aof")
-    file.write_bytes(file.read_bytes()[:-5])  # simulates a write cut short by a power cut
+    file.write_bytes(file.read_bytes()[:-5])  # simulate a power cut during a write
     stepped.restart_redis("h3", *APPEND_ONLY)
     assert (job.applied("h3"), job.queued("h3")) == (0, 1)
 

@@ -145,7 +145,7 @@ def test_a_command_waits_for_the_driver_to_restore_a_lost_job(host, name):
     assert host.ask(node, "top", "--job", name, "--limit", "1")["job"] == "job"
 
 
-def test_a_command_waits_for_redis_to_restart_in_single_mode(make_stepped, capsys):
+def test_a_command_waits_for_redis_to_restart_if_there_is_only_one_server(make_stepped, capsys):
     cluster = make_stepped(nodes=1, replication="single")
     node = cluster.node("h1")
     node.kill_redis()

@@ -61,6 +61,6 @@ def expected_output() -> str:
 
 @cache
 def hash_with_seed_zero(text: str) -> int:
-    """Return the value that hash(text) must have in every task."""
+    """Return hash(text) with PYTHONHASHSEED=0, which is the seed that every task should use."""
     command = [sys.executable, "-S", "-c", f"print(hash({text!r}))"]
     return int(subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "0"}))

@@ -48,7 +48,7 @@ def lines(output: Path) -> list[bytes]:
     return [line for part in parts for line in part.read_bytes().splitlines(keepends=True)]
 
 
-def test_the_wordcount_app_writes_the_same_files_in_one_process_as_in_several(
+def test_the_wordcount_app_writes_the_same_files_whether_or_not_it_runs_in_parallel(
     bible: Path, tmp_path: Path
 ) -> None:
     expected = Counter("".join(c if c.isalpha() else " " for c in bible.read_text()).split())

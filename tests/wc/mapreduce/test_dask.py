@@ -135,7 +135,8 @@ def test_a_job_finishes_even_if_its_worker_starts_late_and_is_then_killed(
         cluster.start_worker()
         task = job.wait_for_task()
 
-        # A second job on the same worker uses its own helper.py, and retries a task that fails.
+        # A second job on the same worker uses its own helper.py. Its task fails once and is
+        # retried.
         convert = "1 / 0 if is_first_call() else word.lower()"
         output = run_app(tmp_path / "lower", convert, "Ab\n", *options)
         assert output == workers.expected_output({"ab": 1}, cluster.venv)
@@ -160,7 +161,7 @@ def test_a_crashed_task_is_reported_with_its_worker_and_exit_code(
     poll(lambda: not workers.has_app_files(cluster.worker_home))
 
 
-def test_the_error_names_the_worker_that_lacks_a_dependency(
+def test_the_error_says_which_worker_lacks_a_dependency(
     cluster: DaskCluster, tmp_path: Path
 ) -> None:
     hidden = (cluster.packages / "msgspec").rename(cluster.venv / "hidden")

@@ -58,7 +58,7 @@ def test_an_app_is_refused_if_it_returns_a_single_result_instead_of_yielding_it(
 
 
 @pytest.mark.parametrize("result", ["pairs", "iter(pairs)", "tuple(pairs)", "dict(pairs).items()"])
-def test_map_and_reduce_may_return_a_collection_instead_of_yielding(tmp_path, result):
+def test_the_map_and_reduce_functions_may_return_a_collection_instead_of_yielding(tmp_path, result):
     source = (
         f"def map(place, line):\n    pairs = [('a', 1), ('b', 2)]\n    return {result}\n"
         "reduce = lambda key, values: [sum(values)]"
@@ -66,7 +66,7 @@ def test_map_and_reduce_may_return_a_collection_instead_of_yielding(tmp_path, re
     assert run(tmp_path, source) == "a\t1\nb\t2\n"
 
 
-def test_an_app_that_defines_map_can_still_call_the_builtin_map(tmp_path):
+def test_an_app_can_call_the_builtin_map_even_if_it_defines_its_own(tmp_path):
     source = f"{MAP}def reduce(key, values): yield ','.join(map(str, values))"
     assert run(tmp_path, source, text="a\na\n") == "a\t1,1\n"
 
@@ -95,12 +95,12 @@ def test_a_job_warns_if_an_argument_is_the_relative_path_of_an_undeclared_file(t
 
 
 @pytest.mark.parametrize("module", ["random", "msgspec", "wc"])
-def test_a_job_warns_if_a_local_module_is_shadowed_by_one_that_faultline_uses(tmp_path, module):
+def test_a_job_warns_if_a_local_module_is_shadowed_by_a_faultline_import(tmp_path, module):
     write(tmp_path, {f"{module}.py": "", "json.py": "", "mine.py": f"import {module}"})
     run(tmp_path, f"import mine\n{MAP}{REDUCE}", warns=[f"instead of {tmp_path}/{module}.py"])
 
 
-def test_a_job_warns_if_the_app_pins_a_different_version_of_a_faultline_dependency(tmp_path):
+def test_a_job_warns_if_the_app_and_faultline_need_different_versions_of_a_package(tmp_path):
     write(tmp_path, {"site/msgspec-0.1.dist-info/METADATA": "Name: msgspec\nVersion: 0.1\n"})
     source = f"pip = ['msgspec==0.1']\n{MAP}{REDUCE}"
     run(tmp_path, source, "--packages=site", warns=["instead of 0.1"])
@@ -118,7 +118,7 @@ def test_a_two_letter_string_is_not_mistaken_for_a_key_value_pair(tmp_path):
 
 
 @pytest.mark.parametrize("engine", ["sequential", "processes"])
-def test_the_hash_seed_and_unrelated_files_do_not_affect_a_job(tmp_path, engine):
+def test_a_job_is_not_affected_by_the_hash_seed_or_by_unrelated_files(tmp_path, engine):
     """The app imports the standard `random` module, although there is a random.py next to it."""
     source = f"import random\nfrom helper import map\n{REDUCE}"
     helper = "def map(place, line): yield hash(line), 1"
@@ -144,7 +144,7 @@ def map(place, line):
 {REDUCE}"""
     found = run(tmp_path, source, app="src/app.py", text="1")
     assert found.split() == ["app.py", "data", "data/x", "lib", "stop", "1"]
-    # An error names the original file rather than the copy.
+    # The error message refers to the original file rather than the copy.
     message = run(tmp_path, source, app="src/app.py", text="0", output="failed", code=1)
     assert message.startswith(f"{tmp_path}/src/lib/__init__.py, line 2: map() failed")
 
@@ -171,7 +171,7 @@ def test_an_error_points_to_the_failing_module_even_if_it_is_outside_the_app_dir
     assert message.startswith(f"{tmp_path}/parsing.py, line 2: map() failed")
 
 
-def test_an_app_may_have_ordinary_variables_named_files_and_pip(tmp_path):
+def test_an_app_may_use_the_names_of_settings_for_its_own_variables(tmp_path):
     source = f"files = ['left']\npip = 0.5\ndef map(place, line): yield files[0], pip\n{REDUCE}"
     assert run(tmp_path, source) == "left\t0.5\n"
 
@@ -184,7 +184,7 @@ def test_the_versions_and_extras_of_required_packages_are_checked(tmp_path, monk
 
 
 def test_the_error_explains_how_to_declare_a_file_that_is_missing_on_a_worker(tmp_path):
-    """This app tolerates a missing file, so without the error its result would be wrong."""
+    """The app does not fail if the file is missing, so it could silently give a wrong result."""
     text = "from pathlib import Path\nSTOP = (Path(__file__).parent / 'data' / 'stop').exists()\n"
     write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
     app = AppSource.read(f"{tmp_path}/app.py")

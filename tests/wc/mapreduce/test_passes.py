@@ -60,10 +60,8 @@ def test_a_reduce_function_can_treat_its_values_as_a_collection_or_an_iterator(
         ("next(v)\n yield sum(v) + sum(v)", "app.py, line 5"),
     ],
 )
-def test_a_job_warns_if_it_is_unclear_whether_a_second_loop_should_restart_the_values(
-    tmp_path, body, where
-):
-    """The second loop does not restart, but continues from where the first loop stopped."""
+def test_a_job_warns_if_the_app_loops_over_values_that_it_has_partly_read(tmp_path, body, where):
+    """The loop continues after the last value read, although the app may expect a fresh start."""
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[where]) == "8\n"
 

@@ -47,7 +47,7 @@ pytestmark = [
 
 @dataclass
 class Java:
-    """The shared Java process. Its `python3` is in ``venv``, and its files are under ``home``."""
+    """The shared Java process. It runs Python from ``venv`` and keeps its files in ``home``."""
 
     gateway: Any
     home: Path

@@ -34,7 +34,7 @@ from wc.mapreduce.readers import READERS, SPLITTABLE, place, records
 
 @pytest.mark.parametrize("reader", sorted(READERS.keys() - {"fields"}))
 def test_each_line_is_read_once_with_the_right_position(tmp_path: Path, reader: str) -> None:
-    """The cases are a missing final newline, an empty file, CRLF and repeated byte order marks."""
+    """The input covers a missing final newline, an empty file, CRLF and extra byte order marks."""
     mark = "\ufeff"
     texts = {"a": "one\n\ntwo\nthree", "b": "x" * 40 + "\n", "c": "", "d": "é\nf\n", "e": "g\nh\n"}
     for name, text in texts.items():
@@ -343,7 +343,7 @@ def test_all_pairs_from_a_skipped_record_are_discarded(tmp_path: Path, combine: 
     assert lines(tmp_path / "out") == [b"a\t3\n"]
 
 
-def test_printing_in_an_app_does_not_corrupt_the_json_result(tmp_path: Path) -> None:
+def test_the_json_result_stays_valid_if_the_app_prints_to_stdout(tmp_path: Path) -> None:
     """This test also checks that --folder and --output can be on different file systems."""
     (tmp_path / "app.py").write_text(
         "import os\nprint('one')\ndef map(place, line): yield line, os.system('echo two')\n"
@@ -381,7 +381,7 @@ def test_a_glob_without_matches_is_an_error(tmp_path: Path) -> None:
     assert "No files match" in answer["error"]["message"]
 
 
-def test_an_existing_or_unwritable_output_is_rejected(tmp_path: Path) -> None:
+def test_the_output_path_is_rejected_if_it_exists_or_is_unwritable(tmp_path: Path) -> None:
     (tmp_path / "out").mkdir()
     answer = run("sort", __file__, tmp_path / "out", code=2)
     assert "already exists" in answer["error"]["message"]
@@ -398,7 +398,7 @@ def test_a_job_does_not_delete_the_folder_of_another_job_with_the_same_pid(tmp_p
     assert theirs.exists()
 
 
-def test_intermediate_files_can_be_kept_under_the_names_used_by_the_mit_mapreduce_lab(
+def test_saved_intermediate_files_follow_the_naming_scheme_of_the_mit_mapreduce_lab(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "text").write_text("b a\nb\n")
@@ -481,7 +481,7 @@ def test_skipping_a_line_does_not_change_the_numbers_of_later_lines(tmp_path: Pa
     assert project.run(tmp_path, source, *options, text=b"a\n\xff\nb\n") == "a\t1\nb\t3\n"
 
 
-def test_an_option_is_reported_if_it_would_have_no_effect(tmp_path: Path) -> None:
+def test_the_user_is_told_if_an_option_has_no_effect(tmp_path: Path) -> None:
     source = project.MAP + project.REDUCE
     assert "--engine sequential" in project.run(tmp_path, source, "--address=local[2]", code=2)
     project.run(tmp_path, source, "--maps=4", text=gzip.compress(b"a\n"), warns=["--maps 4"])

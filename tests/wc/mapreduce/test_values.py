@@ -1,4 +1,4 @@
-"""Keys and values keep their meaning from map to reduce, and from one job to the next."""
+"""Keys and values keep their meaning between the map and reduce phases, and between jobs."""
 
 import json
 import random
@@ -35,7 +35,7 @@ def test_ints_and_floats_are_grouped_and_sorted_by_value(tmp_path, monkeypatch, 
     assert sorted(found.splitlines()) == sorted(expected)
 
 
-def test_tuple_keys_are_grouped_together_if_their_numbers_are_equal(tmp_path):
+def test_equal_ints_and_floats_are_grouped_together_inside_tuple_keys(tmp_path):
     source = f"def map(place, line): yield ('n', eval(line)), 1\n{REDUCE}combine = sum"
     found = run(tmp_path, source, text="10\n4\n4.0\n-0.0\n0.0\n2.5\n")
     assert found == "n\t0.0\t2\nn\t2.5\t1\nn\t4.0\t2\nn\t10\t1\n"
@@ -56,7 +56,7 @@ def test_a_row_stays_on_one_line_even_if_escaping_is_disabled():
 
 
 def test_the_output_of_one_job_can_be_used_as_the_input_of_another(tmp_path):
-    """The first job's output has empty parts, and special characters in its fields and path."""
+    """The first job writes some empty part files. Its fields and path have special characters."""
     pairs = [["C:\new", "a\tb"], ["C:\\new", "end\r"], ["\ufeff", ""]]
     first = f"{FROM_JSON}def reduce(key, values): yield tuple(values)"
     run(tmp_path, first, "--reduces", "5", text="\n".join(map(json.dumps, pairs)), output="[1]")
@@ -101,7 +101,7 @@ def test_the_fields_reader_accepts_output_from_older_versions(tmp_path, key, war
     assert run(tmp_path, FIELDS, input="old", warns=warns) == "3\t1\n"
 
 
-def test_named_tuples_keep_their_class_from_map_to_reduce(tmp_path):
+def test_named_tuples_keep_their_class_between_the_map_and_reduce_phases(tmp_path):
     source = """
 import collections, typing
 Place = collections.namedtuple("OtherName", "city")

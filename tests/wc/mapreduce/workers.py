@@ -16,7 +16,8 @@ from tests.netns import CHECKOUT, poll
 from tests.wc.mapreduce import project
 from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
 
-#: An app that counts words and describes its own process. It converts each word with helper.py.
+#: An app that converts words with helper.py and counts them. Each output row also describes the
+#: process that wrote it.
 APP = """\
 import os, sys
 import helper
@@ -52,7 +53,10 @@ def convert(word):
 
 
 def create_venv(path: Path) -> Path:
-    """Create a venv with our dependencies and a broken `wc`. Return its site-packages."""
+    """Create a venv with faultline's dependencies, and return its site-packages directory.
+
+    The venv has a decoy `wc` module, which exits if a task imports it.
+    """
     venv.create(path, symlinks=True)
     (packages,) = path.glob("lib/*/site-packages")
     for package in Path(sysconfig.get_path("purelib")).iterdir():
@@ -77,7 +81,11 @@ def run_app(directory: Path, convert: str, text: str, *options: str, code: int =
 
 
 def expected_output(counts: dict[str, int], worker_venv: Path) -> str:
-    """Return APP's expected output, given hash seed 0 and the worker's venv and home directory."""
+    """Return the output that APP should produce on a worker.
+
+    Each row shows that the task used hash seed 0, ran in ``worker_venv``, and loaded the app from
+    the worker's home directory.
+    """
     process = f"{hash_with_seed_zero('a')}\t{worker_venv}\t1"
     return "".join(f"{word}!\t{count}\t{process}\n" for word, count in counts.items())
 

@@ -16,5 +16,5 @@ def job(stepped, tmp_path):
 
 @pytest.fixture(autouse=True)
 def _no_wait_for_commits(monkeypatch):
-    """Read repair normally waits for commits in flight, which would only slow these tests down."""
+    """Speed up these tests by skipping read repair's wait for commits that are in flight."""
     monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)

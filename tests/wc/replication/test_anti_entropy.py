@@ -156,7 +156,7 @@ def test_an_unresponsive_peer_does_not_delay_shutdown(job):
 
     cluster.network.partition("h2")
     daemon = cluster.call("h3", serve)
-    daemon.run()  # runs until the daemon is waiting for h2
+    daemon.run()  # returns once the daemon is waiting for h2
     services[0].stop()
     cluster.run(1)
     assert daemon.returncode == 0

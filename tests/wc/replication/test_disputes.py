@@ -1,4 +1,4 @@
-"""Replicas list the same splits, but the counts for those splits differ or are missing."""
+"""The replicas agree on which splits they have, but their counts differ or are missing."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_background_repair_reopens_a_finished_job_to_recount_a_disputed_split(st
     assert stepped.counts(JOB) == [expected] * 3
 
 
-def test_a_dispute_about_compacted_splits_is_reported_with_advice(job):
+def test_the_report_explains_how_to_resolve_a_dispute_about_compacted_splits(job):
     store_first_split(job.cluster, h1={"a": 1}, h2={"a": 2}, h3={"a": 2})
     for host in ("h2", "h3"):
         assert job.store(host).rebase("h1", delta.pack({"a": 2}), 1, b"", "0" * 40)
@@ -72,7 +72,7 @@ def test_a_dispute_about_compacted_splits_is_reported_with_advice(job):
     assert repair(job, check=True)[0]["disputed_bases"] == []
 
 
-def test_unapplying_a_split_restores_the_previous_status(job):
+def test_removing_a_split_for_a_recount_restores_the_previous_status(job):
     store = job.store("h1")
     job.apply([1, 2])
     job.retract([2])
@@ -84,7 +84,7 @@ def test_unapplying_a_split_restores_the_previous_status(job):
     assert store.status(["h1"]).stats == before.stats | {"recounted": 1}
 
 
-def test_unapplying_does_not_undo_retractions_or_compaction(job):
+def test_removing_a_split_for_a_recount_does_not_undo_retractions_or_compaction(job):
     store = job.store("h1")
     job.apply([1, 2])
     job.retract([2])
@@ -107,7 +107,7 @@ def deltas_key(job):
     return job.store("h1").keys.deltas("h1")
 
 
-def test_repair_restores_counts_that_one_replica_has_lost(job, deltas_key):
+def test_missing_counts_are_restored_if_only_one_replica_has_lost_them(job, deltas_key):
     job.cluster.client("h2").unlink(deltas_key)
     report, text = repair(job, check=True)
     assert not report["converged"]
@@ -119,7 +119,7 @@ def test_repair_restores_counts_that_one_replica_has_lost(job, deltas_key):
     assert "10 missing, copied 10" in text
 
 
-def test_repair_reports_the_loss_if_counts_are_missing_from_every_replica(job, deltas_key):
+def test_missing_counts_are_reported_if_every_replica_has_lost_them(job, deltas_key):
     for host in HOSTS:
         job.cluster.client(host).hdel(deltas_key, "3", "4")
     for check in (True, False):
@@ -128,7 +128,7 @@ def test_repair_reports_the_loss_if_counts_are_missing_from_every_replica(job, d
         assert "No reachable replica has the counts for 2 splits" in text
 
 
-def test_a_key_of_the_wrong_type_is_reported_with_advice(job, deltas_key):
+def test_the_report_explains_how_to_fix_a_redis_key_of_the_wrong_type(job, deltas_key):
     job.cluster.client("h3").unlink(deltas_key)
     job.cluster.client("h3").sadd(deltas_key, "member")
     report, text = repair(job)

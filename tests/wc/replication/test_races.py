@@ -93,7 +93,7 @@ def test_concurrent_repairs_do_not_mix_up_different_bases(job: Lockstep) -> None
     job.twins["h3"].wipe()
     one, two = job.driver("h1"), job.driver("h2")
 
-    # Just before h1 installs its base on h3, h2 uploads a base with more splits and crashes.
+    # Just before h1 installs its base on h3, h2 uploads a larger base and then crashes.
     def second() -> None:
         with two.steps.interrupted(0, two.steps.die, "wc_rebase") as steps:
             job.try_repair("h2", ["h2"], ["h3"])

@@ -1,4 +1,4 @@
-"""Read repair copies the splits that a replica is missing, and nothing else."""
+"""During read repair, a replica receives the splits that it is missing, and nothing else."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_repair_reports_an_unreachable_replica(job):
     report = repair_jobs(job.replicas, JOB)
     assert (report["copied"], report["unreachable"], report["converged"]) == (10, ["h3"], False)
 
-    # The unreachable replica might have a job that the other two have never seen.
+    # Even an unknown job is not reported as converged, because h3 might have it.
     report = repair_jobs(job.replicas, "unknown-job")
     assert (report["jobs"], report["unreachable"], report["converged"]) == ([], ["h3"], False)
 

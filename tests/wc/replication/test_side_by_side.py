@@ -24,14 +24,15 @@ from wc.replication.repair_jobs import repair_jobs
 pytestmark = pytest.mark.cluster
 
 HOSTS = ("h1", "h2", "h3")
-#: How often "the" occurs in each split. Dividing its total by this gives the number of splits.
+#: How often "the" occurs in each split. The tests use it to check a word count against the number
+#: of splits.
 PER_SPLIT = 7
 SPLIT = delta.pack({"the": PER_SPLIT, "end": 1})
 _numbers = itertools.count()
 
 
 class Job:
-    """A job whose splits are committed by the test. ``replicas`` holds connections from h1."""
+    """A job whose splits are committed by the test. ``replicas`` is h1's set of connections."""
 
     def __init__(self, servers, commit="delta"):
         name = f"side-{next(_numbers)}"
@@ -81,7 +82,7 @@ def rows(answer, moment):
 
 
 @pytest.mark.parametrize("check", [False, True])
-def test_the_word_count_matches_the_number_of_splits_in_each_row_of_the_report(make_job, check):
+def test_each_row_of_the_report_has_a_word_count_that_matches_its_splits(make_job, check):
     job = make_job()
     job.commit("h3", ["h3"])
     job.keep_committing()
@@ -103,7 +104,7 @@ def test_replicas_are_reported_as_identical_despite_constant_commits(make_job, c
         assert answer["missing"] == 0
 
 
-def test_new_commits_do_not_hide_a_split_that_is_still_missing(make_job):
+def test_new_commits_do_not_hide_a_missing_split(make_job):
     job = make_job()
     job.commit("h3", ["h1", "h2"])
     job.keep_committing()
@@ -138,7 +139,7 @@ def test_an_inconsistent_repair_report_is_attributed_to_an_older_version(make_jo
 
 
 @pytest.mark.parametrize("commit", ["delta", "fcall"])
-def test_the_top_and_count_commands_report_how_many_splits_they_added_up(make_job, commit):
+def test_word_queries_report_how_many_splits_their_results_cover(make_job, commit):
     job = make_job(commit=commit)
     job.keep_committing()
     state, _, groups = top_groups(job.store, job.spec, 1)
@@ -147,7 +148,7 @@ def test_the_top_and_count_commands_report_how_many_splits_they_added_up(make_jo
         assert answer["words"] == [("the", PER_SPLIT * answer["applied"])]
 
 
-def test_the_top_and_count_commands_fail_if_the_replica_has_lost_counts(make_job, servers):
+def test_word_queries_fail_if_counts_are_missing_from_the_replica(make_job, servers):
     job = make_job()
     job.commit("h1")
     servers.client("h1").hdel(job.store.keys.deltas("h1"), "1")
@@ -157,7 +158,7 @@ def test_the_top_and_count_commands_fail_if_the_replica_has_lost_counts(make_job
         count(job.store, job.spec, ["the"])
 
 
-def test_an_earlier_state_can_be_summed_until_later_splits_are_compacted(make_job):
+def test_a_view_can_show_an_earlier_state_unless_later_splits_have_been_compacted(make_job):
     job = make_job()
     job.commit("h1")
     dots = job.store.read(HOSTS).dots

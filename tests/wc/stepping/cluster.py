@@ -67,7 +67,7 @@ class Worker(Process):
 
 class Driver(Process):
     def turn(self, times: int = 1) -> None:
-        """Run one iteration of the job loop, including the driver's other periodic work."""
+        """Run ``times`` iterations of the job loop, including the driver's other periodic work."""
         for _ in range(times):
             self.run_to("before-turn")
             self.run()
@@ -83,7 +83,7 @@ class Hold:
     processes: list[Process] = field(default_factory=list)
 
     def wait(self, processes: int = 1) -> list[Process]:
-        """Run the cluster until this many processes have reached the point, and return them."""
+        """Run the cluster until this many processes are at the hold point, and return them."""
         self.cluster.wait_until(
             lambda: len(self.processes) >= processes, f"{self.point} is reached"
         )
@@ -156,7 +156,7 @@ class SteppedCluster(Cluster):
     def load(self, node: Node) -> None:
         self.library.load(self.client(node.name))
 
-    # Starting processes.
+    # These methods start processes.
 
     def worker(self, host: str, index: int = 0) -> Worker:
         return self._start(Worker, host, f"worker-{index}", lambda c: worker.Worker(c, index).run())
@@ -179,7 +179,7 @@ class SteppedCluster(Cluster):
             self.workers(index)
 
     def call(self, host: str, work: Callable[[config.Config], int | None]) -> Process:
-        """Create a process that calls ``work`` with the host's configuration, and then exits."""
+        """Create a process whose only task is to call ``work`` with the host's configuration."""
         return self._start(Process, host, "command", work)
 
     def _start(self, kind: type[Process], host: str, name: str, work: Callable[..., Any]) -> Any:
@@ -209,7 +209,7 @@ class SteppedCluster(Cluster):
             words, command.returncode, out.getvalue(), err.getvalue()
         )
 
-    # Running everything.
+    # These methods run the whole cluster.
 
     def now(self) -> float:
         return self.clock.time()

@@ -25,7 +25,10 @@ def input_files(shapes: list[tuple[int, bool]], numbers: count[int]) -> list[Inp
 
 
 def covered(files: Manifest, seqs: range | list[int]) -> Counter[tuple[str, int]]:
-    """Count the splits that cover each (path, offset). Offset -1 makes empty files appear too."""
+    """Return the number of splits that cover each (path, offset) pair.
+
+    Every file also has an entry at offset -1, so that empty files appear in the result.
+    """
     found: Counter[tuple[str, int]] = Counter()
     for seq in seqs:
         split = files.split(seq)
@@ -144,7 +147,7 @@ def test_version_1_manifests_can_be_read_and_written(tmp_path: Path) -> None:
     assert (found.total, found.retracted(), found.revision) == (5, [1, 2, 3], 2)
     assert [f.path for f in found.live] == ["/b.gz", "/\udc80"]
 
-    # Version 1 is written whenever possible, so that hosts that have not been upgraded can read it.
+    # Version 1 is written whenever possible, so that older hosts can read the manifest.
     manifest_file.write(path, found)
     assert path.read_bytes() == OLD
 

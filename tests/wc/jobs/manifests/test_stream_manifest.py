@@ -34,7 +34,7 @@ def test_each_file_is_sent_once_unless_the_stream_loops() -> None:
     assert looped.total_bytes == 2500
 
 
-def test_a_host_without_files_sends_nothing() -> None:
+def test_a_host_sends_nothing_if_it_has_no_files() -> None:
     manifest = StreamManifest(Schedule(0, 5, 5, loop=True), (), 1, 3)
     assert (manifest.total, manifest.files) == (0, 0)
 

@@ -1,4 +1,4 @@
-"""Compaction replaces deltas with their sum, the base, without changing any counts or digests."""
+"""Compaction replaces deltas with their sum (the base). No counts or digests change."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from wc.replication.merged_view import View
 pytestmark = pytest.mark.cluster
 
 
-def test_compaction_removes_deltas_but_keeps_counts_and_digests(job) -> None:
+def test_compaction_removes_deltas_without_changing_any_counts_or_digests(job) -> None:
     job.apply(range(1, 41))
     job.apply(range(1, 11), origin="h2")
     before = job.digests()
@@ -175,7 +175,7 @@ def test_retracting_a_compacted_split_requires_its_counts(job) -> None:
     assert job.store("h1").retract("h1", [(4, b"")]) == [-1]
     assert job.counts("h1") == total(range(1, 11))
 
-    # The retraction succeeds with the counts from the archive, and repair copies it to h2 and h3.
+    # Given the archived counts, h1 accepts the retraction. Repair then copies it to h2 and h3.
     assert job.store("h1").retract("h1", job.archives["h1"].get("h1", [4]).items()) == [1]
     assert job.repair() == 2
     assert job.all_counts() == [total(range(1, 11), [4])] * 3

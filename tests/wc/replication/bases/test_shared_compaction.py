@@ -26,7 +26,7 @@ OTHER = delta.pack({"another": 1, "result": 1})
 
 
 class Drivers(ReplicatedJob):
-    """Two drivers that compact h1's splits. h2 is the keeper."""
+    """The drivers of h1 and h2. h1 compacts its own splits, and h2 archives them as the keeper."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
@@ -40,7 +40,7 @@ class Drivers(ReplicatedJob):
         return self.h1.fold()
 
     def stored(self) -> list[tuple[int, list[int]]]:
-        """For each replica, return the last split in its base and the splits that have deltas."""
+        """Return one pair per replica: the last split in its base, and the splits with deltas."""
         stores = map(self.store, HOSTS)
         return [(store.dot_sets("h1").through, store.delta_seqs("h1")) for store in stores]
 
@@ -122,7 +122,7 @@ def test_replicas_receive_the_base_again_after_a_rollback(drivers: Drivers) -> N
 
 
 def test_a_host_can_recover_a_lost_retraction_even_if_it_has_no_archive(drivers: Drivers) -> None:
-    """h3 rolls back to a base that includes a retracted split. No replica has that delta."""
+    """h3 rolls back to a base that includes a retracted split, whose delta is on no replica."""
     drivers.fold()
     before, base = drivers.store("h3").base("h1")
     drivers.retract([4])
@@ -134,7 +134,7 @@ def test_a_host_can_recover_a_lost_retraction_even_if_it_has_no_archive(drivers:
     assert len(drivers.digests()) == 1
 
 
-def test_a_compressed_job_is_compacted_and_archived_on_two_hosts(make_stepped, tmp_path):
+def test_compaction_archives_compressed_deltas_on_two_hosts(make_stepped, tmp_path):
     cluster, expected = make_stepped(compact_after_seconds=0.0), Counter()
     for number in range(6):
         words = [f"word-{number % 4}-{n:0100}" for n in range(500)]  # these compress well
@@ -161,7 +161,7 @@ def test_a_compressed_job_is_compacted_and_archived_on_two_hosts(make_stepped, t
 
 @pytest.mark.parametrize("offset", [0, 3, 4, 19, 20, 27, 28, -1])
 def test_a_flipped_bit_in_a_compressed_delta_is_detected(offset: int) -> None:
-    """The offsets are the first and last bytes of each field."""
+    """The offsets select the first and last byte of each field in a compressed delta."""
     original = delta.pack({f"word-{n:020}": n for n in range(1, 1000)})
     stored = bytearray(compressed.compress(original))
     assert len(stored) < len(original) / 2
