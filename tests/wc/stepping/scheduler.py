@@ -117,13 +117,14 @@ class Process:
         self.resources = ExitStack()
         self._main = Task(self, main)
         self.tasks = [self._main]
-        self._round_trips = 0  # how many more the process may make before it stops
+        self._round_trips = 0  # the number of round trips left before the process stops
         self._at_breakpoint = False
 
     def run(self, round_trips: int = LIVELOCK) -> bool:
         """Run until every thread is waiting, without advancing the clock.
 
-        Returns True if the process stopped early, at its target or after ``round_trips``.
+        Returns True if the process stopped early, because it reached its target hold point or
+        used up its ``round_trips``.
         """
         self._round_trips, self._at_breakpoint = round_trips, False
         while (
@@ -199,7 +200,7 @@ class Process:
 
 
 class Lock:
-    """A replacement for `threading.Lock` that lets other stepped threads run while one waits."""
+    """A replacement for `threading.Lock` that suspends only the stepped thread that is waiting."""
 
     locked = False
 

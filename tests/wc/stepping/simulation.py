@@ -80,7 +80,7 @@ class Simulation:
         first = [dot for name in NAMES for dot in dots(name, range(1, FILES + 1))]
         for dot in first:
             self._write(dot)
-        #: The files that each revision has added (positive) and retracted (negative) so far.
+        #: For each revision, all the files added (positive) and retracted (negative) up to then.
         self.revisions = [PNCounter({dot: counts(dot) for dot in first})]
         self.twins = {name: Server(self, name) for name in NAMES}
         self.processes: dict[tuple[str, str], Process] = {}
@@ -121,7 +121,7 @@ class Simulation:
     # Commands that a user runs.
 
     def revise(self, retracted: Iterable[Dot], added_to: Iterable[str]) -> None:
-        """Retract files and add one to each host in ``added_to``, like `start-job --update`."""
+        """Start a revision that retracts files and adds one file on each host in ``added_to``."""
         files, revision = self.revisions[-1], len(self.revisions)
         retracted = {dot for dot in retracted if dot in files.positive} - files.negative
         added = [Dot(host, 1 + sum(d.origin == host for d in files.positive)) for host in added_to]
@@ -177,7 +177,7 @@ class Simulation:
             assert self._is_complete(published), f"{twin.name} published {published}"
 
     def _is_complete(self, published: dict[str, int]) -> bool:
-        """Return True if ``published`` includes one whole revision of each host's files."""
+        """Return True if each host's share of ``published`` matches one complete revision."""
         total: Counter[str] = Counter()
         for host in NAMES:
             found = {word for word in published if word.startswith(f"{host}-")}
@@ -201,7 +201,7 @@ class Simulation:
         return all({s.published} == {s.digest} == states for s in self.cluster.statuses(JOB))
 
     def finish(self) -> None:
-        """Heal everything. The job must then finish, with exact counts on every replica."""
+        """Heal all faults, and check that the job finishes with exact counts on every replica."""
         self.heal()
 
         def is_finished() -> bool:

@@ -68,7 +68,7 @@ def test_a_failing_schedule_is_shrunk_to_a_short_regression_test(stepped, monkey
     printed["test_regression"](stepped)
 
 
-def test_a_job_finishes_if_a_split_in_the_running_sum_is_retracted_and_then_lost(stepped):
+def test_a_job_finishes_even_if_a_counted_split_is_retracted_and_then_lost(stepped):
     """h1's driver has split h2/3 in its running sum, but every replica has lost that split."""
     state = Schedules(stepped)
     state.start(head_start=1, speculate=False, batch=2, compact_bytes=1 << 40)

@@ -10,7 +10,8 @@ from wc.worker.crash_points import INCREMENTS
 
 pytestmark = pytest.mark.cluster
 
-#: The hold points that are skipped here. Reaching them takes a non-atomic commit or a real process.
+#: The hold points that are skipped here, because only non-atomic commits or real processes
+#: reach them.
 NOT_REACHED = (*INCREMENTS, "before-exit")
 
 

@@ -155,12 +155,12 @@ def test_a_file_is_counted_once_if_it_arrives_as_a_link(
             source.write_text(text)
             (folder / name).hardlink_to(source)
             source.unlink()
-        assert (folder / "mail").read_text() == "word"  # reading must not mark the file as open
+        assert (folder / "mail").read_text() == "word"  # a reader must not look like a writer
         source.write_text("one")
         (folder / "symbolic").symlink_to(source)
         await_live(watched, manifest, "empty mail symbolic")
 
-        # Rename a file by linking and unlinking it, and then change the symbolic link's target.
+        # Rename a file by linking and unlinking it. Then edit the file behind the symbolic link.
         monkeypatch.setattr(pending_files, "LINK_SECONDS", 600.0)
         (folder / "read").hardlink_to(folder / "mail")
         (folder / "mail").unlink()
@@ -230,7 +230,7 @@ def test_a_rotated_and_compressed_log_is_counted_once(tmp_path: Path) -> None:
 
 
 def test_a_host_accepts_no_more_files_after_losing_its_arrivals_log(tmp_path: Path) -> None:
-    """A split on the replicas is missing from the log, so a new file might reuse its number."""
+    """The replicas have a split that is not in the log, so a new file might reuse its number."""
     (tmp_path / "in").mkdir()
     watched, manifest = Arrivals(str(tmp_path / "in"), 0.0, tmp_path), watched_manifest()
     watched.begin(manifest, 1)

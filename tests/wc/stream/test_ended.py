@@ -29,7 +29,7 @@ def finished_job(path: Path, spec: JobSpec, manifest: StreamManifest) -> JobFold
 
 
 def test_splits_keep_their_numbers_when_a_stream_is_made_revisable(tmp_path: Path) -> None:
-    # The small files share splits. The large file and the compressed file get one split each.
+    # Small files are grouped into splits. The large file and the gzip file each get their own.
     inputs = [FileSplit(f"/in/{name}", 0, 100, 100, 7, "none") for name in range(20)]
     inputs[3] = FileSplit("/in/large", 0, 1 << 20, 1 << 20, 7, "none")
     inputs[15] = FileSplit("/in/packed", 0, 100, 100, 7, "gzip")

@@ -20,7 +20,7 @@ FILE = FileSplit("/in/a.txt", 0, 5, 5, 7, "none")
 
 
 def start_injector(cluster, stream):
-    """Send FILE repeatedly from h1, which has no workers. Return the process and its injector."""
+    """Start an injector for FILE on h1, with no workers. Return the process and the injector."""
     injectors = []
 
     def inject(config):
@@ -40,7 +40,7 @@ def start_injector(cluster, stream):
     return process, injectors[0]
 
 
-def test_a_dropped_file_is_reported_once_if_the_reply_is_lost(stepped):
+def test_a_dropped_file_is_reported_once_even_if_a_redis_reply_is_lost(stepped):
     schedule = Schedule(stepped.now(), seconds=1, rate=10, loop=True)
     process, injector = start_injector(stepped, Stream(schedule, "shed", most_inputs=1))
     stepped.wait_until(lambda: injector.shed, "a file is dropped")

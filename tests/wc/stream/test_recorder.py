@@ -9,7 +9,7 @@ from wc.stream.recorder import halve
 
 
 def test_halving_a_recording_keeps_the_last_sample_and_all_latencies(tmp_path: Path) -> None:
-    """The file ends with a sample that has no latencies, followed by a partial line."""
+    """The last sample has no latencies, and is followed by a partly written line."""
     path = tmp_path / "samples.jsonl"
     rows = [{"at": at, "latency": {"total": {"250": 2, str(at): 1}}} for at in range(6)]
     path.write_text("".join(json.dumps(row) + "\n" for row in [*rows, {"at": 6}]) + '{"at')

@@ -59,7 +59,7 @@ def expected_counts(files, inputs_per_host):
 
 
 def count_words(repetitions):
-    """Count the words in a mapping of {file: how many times it was sent}."""
+    """Return the total word counts, given a mapping of {path: number of times it was sent}."""
     counts = Counter()
     for path, times in repetitions.items():
         counts.update({word: times * n for word, n in Counter(path.read_text().split()).items()})
@@ -185,9 +185,7 @@ def test_a_stream_pauses_before_redis_runs_out_of_memory(stepped, maxmemory, tmp
     assert max(used) < maxmemory
 
 
-def test_a_stream_counts_exactly_the_inputs_that_it_sent_if_it_is_ended_early(
-    stepped, files, tmp_path
-):
+def test_counts_match_the_sent_inputs_if_a_stream_is_ended_early(stepped, files, tmp_path):
     stepped.start()
     start_stream(stepped, files, seconds=20, rate=12, window=0.5)
     stepped.run(2.2)
@@ -210,8 +208,8 @@ def test_a_stream_counts_exactly_the_inputs_that_it_sent_if_it_is_ended_early(
     assert recounted == counts
 
 
-def test_ending_a_stream_keeps_inputs_sent_on_behalf_of_an_unreachable_host(stepped, files):
-    """h1 sends h3's inputs during a partition. h3's final manifest must include them."""
+def test_a_stream_keeps_the_inputs_that_were_sent_on_behalf_of_an_unreachable_host(stepped, files):
+    """h1 sends h3's inputs during a partition. They must appear in h3's final manifest."""
     client, manifests = stepped.client("h1"), JobKeys(JOB).manifest
     *_, driver = stepped.drivers()
     stepped.worker("h1")
@@ -232,9 +230,7 @@ def test_ending_a_stream_keeps_inputs_sent_on_behalf_of_an_unreachable_host(step
     assert stepped.counts(JOB) == [expected_counts(files, sent)] * HOSTS
 
 
-def test_streaming_tweets_in_batches_gives_the_same_counts_as_reading_the_whole_file(
-    stepped, tmp_path
-):
+def test_a_csv_file_gives_the_same_counts_whether_it_is_streamed_or_read_whole(stepped, tmp_path):
     tweets = [f'{n},"w{n % 5} ""a""\nb, c",x\n' for n in range(30)]  # each has a quoted newline
     (tmp_path / "tweets.csv").write_text("id,text,more\n" + "".join(tweets))
     pattern, stream = f"{tmp_path}/*.csv", Stream(Schedule(stepped.now(), seconds=0, rate=50))
@@ -280,7 +276,7 @@ def folder(stepped, tmp_path, monkeypatch):
 
 # The job's name determines which driver leads, and these three names select different drivers.
 @pytest.mark.parametrize("job", ["windows0", "windows1", "windows2"])
-def test_time_windows_close_while_a_folder_is_being_watched(stepped, folder, job):
+def test_time_windows_are_closed_while_a_folder_is_being_watched(stepped, folder, job):
     stepped.drivers()
     stepped.worker("h1")
     folder.submit_stream(job, window=0.5)

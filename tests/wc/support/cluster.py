@@ -285,7 +285,7 @@ class Cluster:
         )
 
     def members(self) -> dict[str, Any]:
-        """Return the settings in wc.json that list the replicas and the hosts with a driver."""
+        """Return the wc.json settings that list the replicas and the origins."""
         return {"replicas": self.addresses(), "origins": [node.name for node in self.origins]}
 
     @property
@@ -360,7 +360,7 @@ class Cluster:
         log = node.folder / f"{module}-{len(node.processes)}.log"
         arguments = ["--config", str(node.config_path), *options]
         process: Process
-        # A worker reads its environment at import time, so changing it needs a new interpreter.
+        # Workers read environment variables at import time, so a forked one would miss changes.
         if self.environment and module == "worker":
             with log.open("wb") as output:
                 process = subprocess.Popen(

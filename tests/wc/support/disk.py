@@ -23,7 +23,7 @@ def no_room(beyond: int = 0) -> Iterator[None]:
 
 
 def record_syncs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Record syncs and renames in the returned list, as `name` and `old -> new` respectively."""
+    """Return a list that records each fsync as "name" and each rename as "old -> new"."""
     seen: list[str] = []
     fsync, replace = os.fsync, Path.replace
 

@@ -91,7 +91,7 @@ class Lockstep:
             twin.model = twin.model.join(join(apply(d, counts(d)) for d in found))
 
     def retract(self, names: Iterable[str], found: list[Dot], with_counts: Iterable[Dot]) -> None:
-        """Retract splits. Only those in ``with_counts`` are sent together with their counts."""
+        """Retract splits, sending the counts only for the splits in ``with_counts``."""
         with_counts, origin = set(with_counts), found[0].origin
         pairs = [(dot.seq, packed(dot) if dot in with_counts else b"") for dot in found]
         for twin in self.of(names):
@@ -119,7 +119,7 @@ class Lockstep:
     def give_up(
         self, names: Iterable[str], dot: Dot, act: Callable[[WorkQueue, Claim], object]
     ) -> None:
-        """Claim a split, apply it on these replicas, and then let ``act`` fail it permanently.
+        """Claim a split, apply it on these replicas, and then call ``act`` to mark it as failed.
 
         A split that is already settled cannot be queued, so it is claimed as a speculative copy.
         """
@@ -147,7 +147,7 @@ class Lockstep:
         return max(model.attempts[origin] for model in self.models())
 
     def mark_dead(self, names: Iterable[str], found: list[Dot], *, late: bool) -> None:
-        """Report failures from the latest attempt or, if ``late``, from the first attempt."""
+        """Mark splits as failed in the latest attempt, or in the first one if ``late`` is set."""
         origin = found[0].origin
         attempt = 0 if late else self._attempt(origin)
         error = {"attempt": attempt} if attempt else {}
@@ -276,7 +276,7 @@ class Lockstep:
         ).run()
 
     def absorb(self, offered: PNCounter, among: Iterable[str] = NAMES) -> None:
-        """Update the models from the replicas, which may only have gained splits in ``offered``.
+        """Update the models from the replicas, and check that every new split is in ``offered``.
 
         Replicas that are not listed in ``among`` must not have gained any splits.
         """
@@ -338,7 +338,8 @@ class Lockstep:
         """Repair the replicas, and check that they end up with all splits and equal digests."""
         self._compare_digests()
         everything = join(m.counts for m in self.models())
-        for host in NAMES * 2:  # each host has its own archive
+        # A split may survive in only one host's archive, so every host takes a turn at repairing.
+        for host in NAMES * 2:
             if any(m.counts != everything for m in self.models()):
                 self.repair(host)
         assert [m.counts for m in self.models()] == [everything] * len(NAMES)
@@ -387,14 +388,16 @@ class SharingLockstep(Lockstep):
         return None
 
     def compact(self, host: str) -> int:
-        for name in (NAMES[(NAMES.index(host) + 1) % len(NAMES)], host):  # the keeper goes first
+        # The next host is the keeper, which must archive the splits before they are compacted.
+        for name in (NAMES[(NAMES.index(host) + 1) % len(NAMES)], host):
             self.try_compact(name)
         self.absorb(join([]))
         return 0
 
     def compact_all(self) -> None:
         self._least = itertools.cycle([None])
-        for host in NAMES:  # the first attempt may only discard an outdated sum
+        # Compact one extra time, because the first attempt might just discard an outdated sum.
+        for host in NAMES:
             self.compact(host)
         super().compact_all()
 

@@ -138,7 +138,7 @@ class Machine(RuleBasedStateMachine):
 
     @rule(name=one, checkpoint=st.booleans())
     def crash(self, name: str, checkpoint: bool) -> None:
-        """Roll a replica back to its last checkpoint, or wipe it."""
+        """Roll a replica back to its last checkpoint if ``checkpoint`` is set, or else wipe it."""
         twin = self.all.twins[name]
         if checkpoint:
             twin.crash()
@@ -172,7 +172,7 @@ class Schedules(Machine):
 
     @rule(round_trips=st.integers(1, 16))
     def run_all(self, round_trips: int) -> None:
-        """Give every process a short turn, which stops most of them partway through a task."""
+        """Run every process briefly, so that most of them stop partway through a task."""
         for process in self.cluster.processes:
             if not process.paused:
                 process.run(round_trips if "worker" in process.name else 6 * round_trips)
@@ -181,7 +181,7 @@ class Schedules(Machine):
 
     @rule()
     def settle(self) -> None:
-        """Run until the job finishes, or long enough for calls to time out."""
+        """Run until the job finishes, or until any blocked calls have had time to expire."""
         for _ in range(6):
             self.cluster.run(1, tick=1)
             self.all.check()
@@ -247,7 +247,7 @@ class Schedules(Machine):
 
     @rule(host=one)
     def replace_host(self, host: str) -> None:
-        # Replace at most one host, because each compacted split is archived on only two.
+        # Replace at most one host, because each compacted split is archived on only two hosts.
         if not self.all.has_replaced_a_host and self.all.is_finished():
             self.all.replace_host(host)
             self.all.check()
@@ -460,7 +460,7 @@ class Histories(Machine):
             twin.reset_view()
         before = twin.model.counts
         self._interrupt(twin.steps, at, event, lambda: twin.view.refresh(twin.store))
-        # The view may include splits from before and after the interruption.
+        # The running sum may mix splits that were read before and after the interruption.
         twin.seen = join([twin.seen, before, twin.model.counts])
         twin.watch()
 

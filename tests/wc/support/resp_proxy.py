@@ -8,13 +8,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import BinaryIO, cast
 
-#: A function that receives a request's words, with the command in upper case. It returns a fake
-#: reply, None to forward the request, or b"" to close the connection without forwarding it.
+#: A function that decides how to handle a request. It receives the command (in upper case) and
+#: its arguments. It returns a fake reply, None to forward the request, or b"" to close the
+#: connection without forwarding the request.
 Rule = Callable[[list[bytes]], bytes | None]
 
 
 class RespProxy:
-    """Listens on ``port``, and handles each request as ``rule`` says.
+    """A proxy that listens on ``port`` and calls ``rule`` to decide how to handle each request.
 
     To lose a reply after Redis has carried out the request, make ``lost`` return "breaks" (close
     the connection) or "silent" (keep it open).

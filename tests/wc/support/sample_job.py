@@ -159,6 +159,6 @@ class SampleJob:
 
 
 def change(*, retract=(), add=(), **options):
-    """Describe the files that a revision retracts from one host, and the files that it adds."""
+    """Build one host's part of a revision, which lists the files to retract and to add."""
     rows = [[str(p), p.stat().st_size, p.stat().st_mtime_ns, "none", False] for p in add]
     return {"retracted": list(map(str, retract)), "files": rows, **options}

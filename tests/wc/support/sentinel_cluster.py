@@ -177,7 +177,7 @@ class SentinelCluster(Cluster):
         return [primary, *replicas] if is_healthy else []
 
     def fail_over(self) -> Node:
-        """Let h1's Sentinel replace the dead primary, and return the new one.
+        """Let h1's Sentinel replace the dead primary, and return the new primary.
 
         The other Sentinels only vote, so the election cannot end in a tie.
         """

@@ -30,7 +30,7 @@ class Died(Unavailable):
 
 
 class Steps:
-    """Counts round trips, and calls a function just before a chosen one."""
+    """A counter that calls a function just before a chosen round trip."""
 
     def __init__(self) -> None:
         self._left = 0
@@ -42,7 +42,10 @@ class Steps:
     def interrupted(
         self, at: int, event: Callable[[], None], command: str | None = None
     ) -> Iterator[Steps]:
-        """Run ``event`` after ``at`` round trips, or after ``at`` calls of ``command`` if given."""
+        """Run ``event`` once the block has made ``at`` round trips.
+
+        If ``command`` is given, only the round trips that contain this command are counted.
+        """
         self._left, self._event, self._command, self.happened = at, event, command, False
         try:
             yield self
@@ -79,7 +82,7 @@ class SteppedPipeline(GuardedPipeline):
 
 
 class SteppedRedis(GuardedRedis):
-    """A client that reports each round trip before making it."""
+    """A client that notifies ``steps`` before each round trip."""
 
     pipelines = SteppedPipeline
     steps: Steps

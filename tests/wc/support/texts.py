@@ -9,7 +9,7 @@ TEXT = "In the beginning God created the heaven and the earth. And the earth was
 
 
 def write_files(folder: Path, files: int, repeat: int) -> Counter[str]:
-    """Write ``files`` files that each repeat TEXT and add one unique word. Return the counts."""
+    """Write files that contain copies of TEXT plus one unique word, and return the word counts."""
     folder.mkdir()
     for i in range(files):
         (folder / f"{i:05}.txt").write_text(TEXT * repeat + f"file{i}")

@@ -93,7 +93,7 @@ class Memory:
 
 
 def unsettled(deaths: Iterable[Death], known: PNCounter) -> frozenset[Death]:
-    """Return the failures of splits that are neither applied nor retracted."""
+    """Return the failures, leaving out any whose split has been applied or retracted."""
     return frozenset(
         d for d in deaths if d.dot not in known.positive and d.dot not in known.negative
     )
@@ -108,7 +108,7 @@ class Reading(NamedTuple):
 
 
 def sealed_as(origin: str, revision: int) -> tuple[int, int]:
-    """Return arbitrary but repeatable totals of splits and retractions for a revision."""
+    """Return a revision's split count and retraction count, which are arbitrary but repeatable."""
     return 10 * revision + len(origin), revision
 
 
@@ -197,7 +197,7 @@ class Twin:
         return sealed_as(origin, revision)
 
     def check(self, reading: Reading | None = None) -> None:
-        """Assert that the replica matches the model. Pass a current ``reading`` to save time."""
+        """Assert that the replica matches the model. The state is read unless it is passed in."""
         model, reading = self.model, reading or self.read()
         assert reading.memory == model, self.name
         for origin in self.origins:

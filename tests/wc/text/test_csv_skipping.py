@@ -100,7 +100,7 @@ def test_a_record_is_counted_even_if_it_resembles_a_title_or_an_empty_row(
     ],
 )
 @pytest.mark.parametrize(("separator", "ending"), [(",", "\n"), (";", "\r\n")])
-def test_a_record_is_not_mistaken_for_the_header_if_it_contains_the_column_name(
+def test_a_record_is_not_mistaken_for_the_header_even_if_it_contains_the_column_name(
     table: str, expected: str, separator: str, ending: str
 ) -> None:
     text = table.replace(",", separator).replace("\n", ending)

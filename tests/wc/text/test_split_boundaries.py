@@ -32,7 +32,7 @@ def test_the_whitespace_regex_agrees_with_str_split():
     assert found == strategies.SPACES
 
 
-def test_the_regex_for_one_character_agrees_with_pythons_utf8_decoder():
+def test_the_single_character_regex_agrees_with_the_utf8_decoder():
     """Try every lead byte, followed by bytes from the edges of the valid continuation ranges."""
     edges = [b"", *(bytes([b]) for b in (0x41, 0x7F, 0x80, 0x8F, 0x90, 0x9F, 0xA0, 0xBF, 0xC2))]
     for lead in range(256):
@@ -81,7 +81,7 @@ def test_a_multibyte_space_is_found_even_if_it_spans_two_blocks():
         assert boundary(data, 1) == end
 
 
-def test_a_word_belongs_to_the_first_split_if_it_spans_several():
+def test_a_long_word_belongs_to_the_first_split_that_it_overlaps():
     data = b"x" * 1_000_000
     assert regions(data, 500_000) == [(0, len(data)), (len(data), len(data))]
 

@@ -108,7 +108,7 @@ def test_words_do_not_depend_on_the_python_version():
     assert words(f"whitespace-{WORD_RULES}", " ".join(unchanged), 2) == unchanged
 
 
-def test_unicode_14_characters_have_not_changed_in_this_python():
+def test_the_current_python_agrees_with_unicode_14_on_existing_characters():
     """If this fails, Unicode has changed an old character. Add a rule for it to the tokenizers."""
     known = later_character().sub(
         "", "".join(map(chr, [*range(0x40000), *range(0xE0000, 0xE1000)]))
@@ -121,7 +121,7 @@ def test_unicode_14_characters_have_not_changed_in_this_python():
 
 @pytest.mark.parametrize("name", TOKENIZERS)
 def test_a_long_word_is_tokenized_in_linear_time(name):
-    """Copying this 4 MB word for each of its 40,000 pieces would mean copying 80 GB."""
+    """The 4 MB word arrives in 40,000 pieces, so a quadratic algorithm would copy 80 GB."""
     state = tokenizer(name).start()
     start = time.process_time()  # CPU time, so a busy machine makes no difference
     found = state.feed("text\n" if name.startswith("tweets") else "")

@@ -252,7 +252,7 @@ def test_an_invalid_record_is_rejected(tmp_path: Path, case: str) -> None:
         list(read(tmp_path / "state"))
 
 
-def test_a_value_too_large_for_redis_is_rejected(
+def test_a_value_is_rejected_if_it_is_too_large_for_redis(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "state"

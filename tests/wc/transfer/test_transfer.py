@@ -92,7 +92,7 @@ def fill(job, case: str) -> None:
         store.keep_manifest("h1", 1, MANIFEST)
 
 
-def test_a_replica_cannot_be_exported_if_it_has_lost_counts(job) -> None:
+def test_a_replica_cannot_be_exported_if_its_counts_are_missing(job) -> None:
     fill(job, "deltas")
     path = job.export("h2")
     job.cluster.client("h3").unlink(job.store("h3").keys.deltas("h1"))
@@ -136,7 +136,7 @@ def test_merging_two_partial_replicas_gives_their_union(job) -> None:
         assert job.merge(job.export(name), "h3")["h3"]["left"] == 0
     assert job.counts("h3") == total(range(1, 32), [5, 25])
 
-    # Repair can merge the same two replicas without a file, and leaves the sources unchanged.
+    # The repair command can also merge h1 and h2 into h3, without changing either source.
     job.wipe("h3")
     options = ("--source", "h1", "--source", "h2", "--target", "h3")
     report = job.cluster.ask(job.cluster.node("h2"), "repair", *options)
@@ -189,7 +189,7 @@ def test_an_imported_retraction_applies_even_if_the_target_has_compacted_the_spl
     assert job.counts("h3") == total(range(1, 11), [4])
 
 
-def test_importing_retractions_needs_the_archive_if_the_file_lacks_their_counts(job):
+def test_the_archive_is_needed_to_import_retractions_that_have_no_counts(job):
     job.apply(range(1, 11))
     job.compact()
     dots, base = job.store("h3").base("h1")
@@ -211,7 +211,7 @@ def test_importing_retractions_needs_the_archive_if_the_file_lacks_their_counts(
     assert len(job.digests()) == 1
 
 
-def test_importing_a_base_needs_the_archive_if_the_target_retracted_one_of_its_splits(job) -> None:
+def test_the_archive_is_needed_to_import_a_base_that_contains_a_retracted_split(job) -> None:
     job.apply(range(1, 11))
     job.compact("h1")
     path = job.export("h1")
@@ -338,7 +338,7 @@ def test_export_and_import_can_select_a_single_job(job) -> None:
     assert [spec.name for spec in JobRegistry(job.cluster.client("h2")).jobs()] == [JOB]
 
 
-def test_a_new_cluster_publishes_an_imported_job_without_counting_it(make_stepped, tmp_path):
+def test_a_new_cluster_publishes_an_imported_job_without_any_workers(make_stepped, tmp_path):
     expected = write_files(tmp_path / "in", files=3, repeat=3)
     path = str(tmp_path / "state.sqlite")
     old = make_stepped(compact_after_seconds=0.0)

@@ -27,7 +27,7 @@ def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
 
 
 def test_a_parallel_recount_is_exact_for_both_plain_and_compressed_files(tmp_path):
-    """With 7,000 distinct words, a helper process must send its counts in several lines."""
+    """The text has 7,000 distinct words, so a helper's counts span several lines of output."""
     text = " ".join(f"\xe9{number % 7000}" for number in range(20_000))
     contents = [text.encode(), gzip.compress(text.encode()), b"", b'"\\ \0']
     progress = []

@@ -65,7 +65,7 @@ def test_the_compare_command_accepts_expected_counts_as_a_table_or_a_json_object
     assert merged == [[word, change[word], WORDS[word]] for word in sorted(change)]
 
 
-def test_the_compare_command_detects_a_wrongly_broken_tie_in_the_published_words(counted, tmp_path):
+def test_the_compare_command_detects_a_wrong_tie_break_in_the_top_words(counted, tmp_path):
     """The words "c" and "d" have the same count, but only "d" belongs in the top three."""
     store = ResultStore(counted.client("h3"), "top")
     swap = counted.client("h3").pipeline()

@@ -33,7 +33,7 @@ def test_the_recount_shares_no_code_with_the_workers():
         assert "wc" not in " ".join(imported)
 
 
-def test_the_re_module_and_str_split_agree_on_which_characters_are_whitespace():
+def test_regular_expressions_and_str_split_agree_on_what_is_whitespace():
     text = "".join(map(chr, range(0x110000)))
     assert re.findall(r"\S+", text) == text.split()
 
@@ -181,7 +181,7 @@ def test_a_byte_order_mark_overrides_the_specified_encoding(tmp_path, codec, pac
     assert serial_count.count_parts(parts, "whitespace-3", "strict") == {"€": 2, "é": 1}
 
 
-def test_a_zstd_file_with_a_2_gib_window_is_read(tmp_path):
+def test_a_zstd_file_can_be_read_even_if_it_declares_a_2_gib_window(tmp_path):
     """`zstd --long=31` declares a 2 GiB window. The test file has a single uncompressed block."""
     path = tmp_path / "input"
     path.write_bytes(b"\x28\xb5\x2f\xfd\x00\xa8\x29\x00\x00a b a")

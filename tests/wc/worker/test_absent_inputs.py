@@ -7,7 +7,7 @@ from tests.wc.support.sample_job import submit_job
 pytestmark = pytest.mark.cluster
 
 
-def test_a_split_does_not_use_up_its_deliveries_if_only_one_host_lacks_the_file(make_stepped):
+def test_a_split_does_not_hit_the_delivery_limit_if_only_one_host_lacks_the_file(make_stepped):
     cluster = make_stepped(max_deliveries=1)
     job = submit_job(cluster)
     job.enqueue()

@@ -33,7 +33,7 @@ def test_other_workers_take_over_a_restricted_job_if_the_chosen_host_is_down(mak
 
 
 @pytest.mark.cluster
-def test_a_worker_exits_after_counting_the_only_job_that_it_was_given(make_stepped):
+def test_a_single_job_worker_exits_after_counting_its_job(make_stepped):
     cluster = make_stepped(nodes=1)
     chosen, other = submit_job(cluster, "chosen"), submit_job(cluster, "other")
     cluster.driver("h1").run()

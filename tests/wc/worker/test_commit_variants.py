@@ -1,4 +1,4 @@
-"""After a crash, atomic commit variants give exact counts, but the others can count twice."""
+"""After a crash, atomic commit variants stay exact, but non-atomic ones can double-count words."""
 
 import json
 from collections import Counter
@@ -54,8 +54,8 @@ def finish_with_another_worker(job):
     job.wait()
 
 
-def test_only_a_non_default_variant_is_written_to_the_specification():
-    """Older versions refuse unknown fields, so omitting the default lets them run the job."""
+def test_the_job_specification_omits_the_default_commit_variant():
+    """Older releases reject unknown fields, so they can run a job only if this field is absent."""
     assert '"commit"' not in SPEC.to_json()
     other = replace(SPEC, commit="fcall")
     assert JobSpec.from_json(other.to_json()) == other
@@ -169,7 +169,7 @@ def test_the_compare_command_detects_double_counting(single, tmp_path, commit, m
         ("fcall", "before-commit", Counter()),
         ("pipeline", "after-increments", WORDS),  # the worker resends the whole pipeline
         ("per-word", "before-commit", Counter()),  # the worker only resends the final call
-        ("per-word", "between-increments", Counter(one=1)),  # the split starts over
+        ("per-word", "between-increments", Counter(one=1)),  # all the words are sent again
     ],
 )
 def test_increments_are_applied_twice_if_they_are_resent_after_a_redis_crash(
@@ -208,7 +208,7 @@ def test_every_variant_stays_exact_when_redis_rolls_back(single, commit):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("commit", COMMITS)
-def test_the_top_and_count_commands_work_with_every_variant(single, commit, monkeypatch):
+def test_word_counts_can_be_queried_with_every_commit_variant(single, commit, monkeypatch):
     monkeypatch.setattr(top_groups, "PAGE_WORDS", 2)
     job = enqueue_job(single, commit, splits=2)
     worker = single.worker("h1")

@@ -33,7 +33,9 @@ for thread in threads:
 """
 
 
-def test_the_crash_is_logged_even_if_two_threads_reach_the_point_at_once(tmp_path: Path) -> None:
+def test_a_crash_is_logged_even_if_two_threads_reach_the_crash_point_at_once(
+    tmp_path: Path,
+) -> None:
     settings = tmp_path / "settings.json"
     settings.write_text('{"at": "after-first-ack"}')
     worker = subprocess.run(

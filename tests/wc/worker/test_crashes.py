@@ -127,7 +127,7 @@ def test_a_slow_worker_keeps_its_split_by_renewing_the_lease(make_stepped):
     assert job.stat("takeovers") == 0
 
 
-def test_retrying_dead_splits_completes_a_job_after_the_missing_file_is_restored(stepped):
+def test_a_dead_split_succeeds_on_retry_after_its_missing_file_is_restored(stepped):
     job = submit_job(stepped)
     hidden = job.paths[1].rename(stepped.folder / "hidden")
     stepped.start()
@@ -138,7 +138,7 @@ def test_retrying_dead_splits_completes_a_job_after_the_missing_file_is_restored
     job.wait_and_verify()
 
 
-def test_only_the_repair_command_copies_splits_if_repair_is_manual(make_stepped):
+def test_splits_are_not_repaired_automatically_in_manual_repair_mode(make_stepped):
     cluster = make_stepped(nodes=2)
     job = submit_job(cluster, files=1, manual_repair=True)
     job.enqueue()

@@ -9,7 +9,7 @@ from wc.jobs.stream import Stream
 pytestmark = pytest.mark.cluster
 
 
-def test_an_expired_lease_is_taken_over_even_if_every_wake_up_brings_a_new_split(make_stepped):
+def test_an_expired_lease_is_taken_over_even_if_new_splits_keep_arriving(make_stepped):
     cluster = make_stepped(nodes=1, lease_seconds=1.0)
     schedule = Schedule(begins=cluster.now(), seconds=10.0, rate=4.0, loop=True)
     job = submit_job(cluster, stream=Stream(schedule=schedule), speculate=False)
