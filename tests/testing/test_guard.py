@@ -1,4 +1,4 @@
-"""The guard against sending packets to a host's address from outside the cluster."""
+"""The guard stops code outside the cluster from sending packets to a host's address."""
 
 from __future__ import annotations
 
@@ -59,6 +59,6 @@ ALLOWED = ["socket().connect(('127.0.0.2', 7000))", "socket(AF_UNIX).connect('/n
 def test_the_guard_blocks_every_way_of_sending_to_a_guarded_address() -> None:
     # The network namespace is empty, so no packet can leave even if the guard is broken.
     command = ["unshare", "--net", sys.executable, "-c", PROGRAM, *BLOCKED, *ALLOWED]
-    # The program prints each call that was blocked, and finally the error message of one call.
+    # The program prints each blocked call. Its last line is the error message of a blocked send.
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
     assert printed.splitlines() == [*BLOCKED, "blocked"]

@@ -144,7 +144,7 @@ def test_a_failure_report_lists_only_the_faults_of_the_failed_test(report):
     assert "SIGSTOP" not in report
 
 
-def test_a_fault_after_the_last_operation_makes_the_verdict_unknown(output):
+def test_the_verdict_is_unknown_if_the_first_fault_starts_after_the_last_operation(output):
     assert re.search("late fault: .*unknown: the first fault started after the last", output)
 
 
@@ -152,7 +152,7 @@ def test_connecting_from_outside_the_cluster_makes_the_verdict_unknown(output):
     assert re.search(r"outside the cluster: .*unknown: h2 \(198.18.0.2\) is only reachable", output)
 
 
-def test_the_plugin_warns_about_a_program_exit_only_if_no_fault_caused_it(output):
+def test_the_plugin_warns_that_a_program_exited_only_if_no_fault_caused_the_exit(output):
     assert output.count("A program ended unexpectedly") == 1
     assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", output)
 

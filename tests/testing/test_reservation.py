@@ -1,4 +1,4 @@
-"""Concurrent pytest processes never share a cluster, and clean up no matter how they exit."""
+"""Concurrent pytest processes never share a cluster, and each one cleans up however it exits."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def project(directory: Path, program: dict[str, str], **settings: Any) -> TestCl
 
 @contextmanager
 def started(cluster: TestCluster, tests: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Run pytest in the background, next to the cluster's inventory."""
+    """Run pytest in the background, in the directory that holds the cluster's inventory."""
     cluster.path.with_name("test_it.py").write_text(tests)
     with (
         cluster.path.with_name("output").open("w") as log,
@@ -126,7 +126,9 @@ def test_each_xdist_worker_gets_its_own_cluster(provisioned: TestCluster) -> Non
 
 
 @pytest.mark.parametrize("line", ["kill --worker 1", "crash-worker --at after-claim"])
-def test_a_user_program_is_not_mistaken_for_a_worker_because_of_its_name(provisioned, line) -> None:
+def test_a_user_program_is_not_treated_as_a_worker_even_if_it_is_named_like_one(
+    provisioned, line
+) -> None:
     assert "counting = false" in run(provisioned, line, code=2)["error"]["message"]
 
 
@@ -239,7 +241,7 @@ def test_ssh_hosts_are_destroyed_after_the_session_if_they_started_empty(ssh: Te
 
 
 @pytest.mark.parametrize("is_reachable", [True, False], ids=["reachable", "unreachable"])
-def test_ssh_hosts_are_not_destroyed_unless_they_were_known_to_be_empty(
+def test_ssh_hosts_are_kept_if_they_may_have_had_data_before_the_session(
     ssh: TestCluster, is_reachable: bool
 ) -> None:
     data, known_hosts = leave_data(ssh, "h2"), ssh.path.with_name("known_hosts")

@@ -1,4 +1,4 @@
-"""Fixtures for standalone Redis servers that all the tests in a module share."""
+"""Fixtures for standalone Redis servers. All the tests in a module share the same servers."""
 
 from __future__ import annotations
 

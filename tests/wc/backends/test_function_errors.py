@@ -101,7 +101,7 @@ def expected(client: redis.Redis) -> dict[str, Any]:
     return run_scenario(client, "undisturbed", lambda act: act())
 
 
-def test_the_undisturbed_scenario_applies_and_retracts_the_expected_splits(
+def test_the_scenario_gives_the_expected_result_if_no_call_fails(
     expected: dict[str, Any],
 ) -> None:
     assert expected["applied"] == [1, 2, 3, 4, 7, 8]
@@ -114,7 +114,7 @@ def test_the_undisturbed_scenario_applies_and_retracts_the_expected_splits(
 def test_calls_can_be_retried_after_a_wrong_type_error(
     client: redis.Redis, expected: dict[str, Any], name: str
 ) -> None:
-    """Before each call, the key is temporarily replaced with a set. No job key has that type."""
+    """Before each call, one of the job's keys is temporarily given the wrong type (a set)."""
     job = f"wrong-{name.replace(':', '-')}"
     key, backup = f"{{{job}}}:{name}", f"{{{job}}}:backup"
 

@@ -39,8 +39,8 @@ def test_a_worker_sees_each_wake_up_once_even_if_it_was_not_waiting(replica: Rep
 def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> None:
     client = one_host.client("h1")
     registry, keys = JobRegistry(client), JobKeys("full")
-    # Fill 10 MB with SETRANGE. SET would need a large input buffer, and Redis could drop back
-    # below the memory limit at any moment by freeing that buffer.
+    # Use SETRANGE to create a 10 MB value. SET would need a large input buffer, and Redis could
+    # drop back below the memory limit at any moment by freeing that buffer.
     client.setrange(keys.base("h1"), 10_000_000, "x")
     client.config_set("maxmemory", client.info("memory")["used_memory"] - 1_000_000)
     try:
@@ -53,7 +53,7 @@ def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> 
     finally:
         client.config_set("maxmemory", 0)
 
-    # Purging removes keys that were written after the deletion.
+    # A purge removes any keys that were written after the job was deleted.
     registry.purge({"full": ["h1"]})
     assert not [*client.scan_iter(match="{full}*")]
 

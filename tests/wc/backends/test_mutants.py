@@ -1,6 +1,6 @@
 """Random histories must catch the deliberate bugs in tests/wc/support/mutants.py.
 
-CI tests only a fifth of the bugs. If you change how histories are generated, set
+Only a fifth of the bugs are tested in CI. If you change how histories are generated, set
 FAULTLINE_LARGE=1 to test them all.
 """
 

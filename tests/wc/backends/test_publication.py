@@ -58,7 +58,7 @@ def test_publishing_overwrites_the_sorted_set_with_the_most_frequent_words(
     assert commands == -(-len(expected) // SLICE)
 
 
-def test_the_store_returns_the_requested_words_and_the_publication_extent(
+def test_a_read_returns_the_requested_words_and_says_how_many_words_are_published(
     backend: Cluster, replica: Replica
 ) -> None:
     store = replica.job("some")
@@ -72,6 +72,7 @@ def test_the_store_returns_the_requested_words_and_the_publication_extent(
     assert store.read(["h1"], top=1).published == {"": 3}
     assert store.extent() == extent
 
-    # Older versions publish without recording an extent, which makes the stored extent invalid.
+    # Simulate an older version, which publishes without updating the extent. The stored extent is
+    # then out of date, so it must be ignored.
     backend.client("h1").set(JobKeys("some").published, "later")
     assert store.extent() is None

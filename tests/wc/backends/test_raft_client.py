@@ -48,7 +48,7 @@ def pair(server: PlainRaft, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
 
 
 def always(answer: bytes) -> Callable[[list[bytes]], bytes | None]:
-    """Return a proxy rule that sends ``answer`` to all commands except the connection handshake."""
+    """Return a proxy rule that replies with ``answer``, except during the connection handshake."""
     return lambda words: None if words[0] in (b"HELLO", b"AUTH", b"CLIENT", b"PING") else answer
 
 
@@ -109,7 +109,7 @@ def test_a_commit_is_applied_once_if_the_connection_breaks(pair: Pair) -> None:
 
 
 def test_a_commit_is_applied_once_if_the_reply_times_out(pair: Pair) -> None:
-    # Shorten the timeout only on a connection that has logged in, so that no login times out.
+    # Connect first and then shorten the timeout, so that the login cannot time out.
     pool = pair.replica.nodes.leader.connection_pool
     connection = pool.get_connection()
     connection.update_current_socket_timeout(0.05)

@@ -11,7 +11,7 @@ from wc.backends.redis.functions import SORTED_SETS, STREAMS, Library
 
 pytestmark = pytest.mark.cluster
 
-#: Commands that RedisRaft rejects, in addition to those that Redis marks as nondeterministic.
+#: Commands that RedisRaft rejects. It also rejects any that Redis marks as nondeterministic.
 UNSUPPORTED = {"SELECT", "SAVE", "BGSAVE", "TIME", "WATCH", "SYNC", "PSYNC", "REPLICAOF", "DEBUG"}
 
 
@@ -20,7 +20,8 @@ def calls(library: Library) -> set[str]:
     found = set(re.findall(r"redis\.p?call\('(\w+)'", library.source))
     found |= set(re.findall(r"with_all\('(\w+)'", library.source))
 
-    # The patterns above miss command names held in variables, so only with_all may use a variable.
+    # The patterns above find only literal command names. Check that with_all is the only function
+    # that takes a command name from a variable.
     assert re.findall(r"redis\.p?call\(([^'].*)", library.source) == [
         "command, key, unpack(batch))"
     ]

@@ -24,7 +24,8 @@ Words = tuple[str, dict[str, int]]
 @pytest.fixture(scope="module")
 def raft(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RaftCluster]:
     with RaftCluster(tmp_path_factory.mktemp("raft")) as cluster:
-        cluster.environment["FAULTLINE_KERNEL"] = "python"  # slow enough to crash nodes mid-job
+        # Use the slow Python kernel, so that the tests have time to kill nodes during a job.
+        cluster.environment["FAULTLINE_KERNEL"] = "python"
         cluster.start()
         yield cluster
 

@@ -23,7 +23,7 @@ def test_a_driver_waits_longer_for_a_replica_after_measuring_its_latency(stepped
 
     def ping_twice(config):
         replicas = ReplicaSet(config, "driver")
-        replicas.watch("driver")  # this measures the round-trip times
+        replicas.watch("driver")  # starts measuring each replica's round-trip time
         for _ in range(2):
             responders.append(sorted(replicas.ask_all(lambda replica: replica.client.ping())))
             time.sleep(5 * WATCH_SECONDS)

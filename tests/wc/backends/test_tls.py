@@ -41,7 +41,7 @@ FILES = {
 
 @pytest.fixture
 def cluster(one_host: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """A host with valid certificates. The system trust store holds an unrelated authority."""
+    """A host with valid certificates. The system trust store contains an unrelated CA."""
     folder, path = one_host.folder, one_host.nodes[0].config_path
     for name, content in FILES.items():
         (folder / name).write_bytes(content)

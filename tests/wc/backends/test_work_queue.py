@@ -122,7 +122,7 @@ def test_a_commit_ends_the_lease_even_after_a_takeover(
     assert store.commit("h1", commits, settle=True) == [True] * 3
     assert queue.backlog("h1") == 2
 
-    # The worker that took over has lost its leases, and its commit is a duplicate.
+    # The second worker has now lost the leases that it took over, and its commit is a duplicate.
     assert queue.renew(OTHER, "h1", [claim.entry for claim in taken]) == [False] * 3
     assert store.commit("h1", commits[:1], settle=True) == [False]
     assert store.status(["h1"]).stats["duplicates"] == 1
@@ -143,7 +143,7 @@ def test_a_split_fails_after_too_many_takeovers(
     assert queue.backlog("h1") == 4
 
 
-def test_only_a_final_failure_marks_a_split_as_dead(
+def test_a_split_is_marked_as_dead_only_if_its_failure_is_final(
     replica: Replica, job: str, queue: WorkQueue
 ) -> None:
     first, second = queue.claim(ME, 2, ["h1"])

@@ -23,8 +23,9 @@ def host(make_stepped):
 
 @pytest.fixture
 def folder(host, monkeypatch):
-    """The directory of a job that has been submitted to a host without a driver or worker."""
-    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)  # a slow test must not make files stale
+    """The directory of a submitted job. Its host is running neither a driver nor a worker."""
+    # Keep the progress file from going stale if the test runs slowly.
+    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)
     return submit_job(host).folder("h1")
 
 

@@ -23,7 +23,7 @@ from wc.jobs.spec import JobSpec
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory):
-    """A directory with the same layout as a provisioned host's, and a running Redis server."""
+    """A directory that is laid out like a provisioned host. Its Redis server is running."""
     folder = tmp_path_factory.mktemp("host")
     with Cluster(tmp_path_factory.mktemp("redis"), nodes=1) as cluster:
         settings = json.loads(cluster.node("h1").config_path.read_text())
@@ -40,7 +40,7 @@ def _shared_server(host):
 
 @pytest.fixture
 def server(_shared_server):
-    """The host's fork server process, once the commands from earlier tests have exited."""
+    """The host's fork server process. The fixture waits for earlier tests' commands to exit."""
     _shared_server.start()
     eventually(lambda: not children(_shared_server.process.pid), "earlier commands have exited")
     return _shared_server.process
@@ -121,7 +121,7 @@ def test_a_command_keeps_running_after_the_fork_server_stops(host, server):
 
 @pytest.fixture
 def fake_server(tmp_path):
-    """A socket that listens at the address of the fork server for tmp_path/etc/wc.json."""
+    """A listening socket that poses as the fork server. Clients must use tmp_path/etc/wc.json."""
     (tmp_path / "jobs").mkdir()
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         listener.bind(fork_client.socket_path(f"{tmp_path}/etc/wc.json"))

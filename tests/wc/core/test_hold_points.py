@@ -25,7 +25,8 @@ def test_a_hold_file_is_ignored_if_it_is_no_longer_locked(tmp_path, monkeypatch)
     file = hold_points.path(tmp_path / "jobs", "before-publish")
     file.parent.mkdir()
     file.touch()
-    monkeypatch.setattr(hold_points, "_prefix", "")  # so that teardown undoes enable()
+    # enable() changes _prefix. Patch it first, so that it is restored after the test.
+    monkeypatch.setattr(hold_points, "_prefix", "")
     hold_points.enable(tmp_path / "jobs")
     hold_points.at("before-publish")
     assert file.read_text() == ""

@@ -22,7 +22,7 @@ def test_a_repeated_warning_is_dropped_until_the_quiet_period_is_over(monkeypatc
     assert is_logged("out of memory")
 
 
-def test_repeated_warnings_are_filtered_once_logging_is_set_up(monkeypatch):
+def test_setting_up_logging_installs_the_filter_for_repeated_warnings(monkeypatch):
     root = logging.RootLogger(logging.WARNING)
     with monkeypatch.context() as patch:
         patch.setattr(logging, "root", root)

@@ -58,9 +58,7 @@ def bad_offsets(data):
 
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
-def test_splitting_a_file_does_not_change_the_counts_of_the_whitespace_tokenizer(
-    data, split, piece
-):
+def test_the_whitespace_tokenizer_gives_the_same_counts_after_a_file_is_split(data, split, piece):
     tally = counting.new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, errors="replace"))
@@ -70,7 +68,7 @@ def test_splitting_a_file_does_not_change_the_counts_of_the_whitespace_tokenizer
 
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
-def test_splitting_a_file_does_not_change_the_counts_of_the_letters_tokenizer(data, split, piece):
+def test_the_letters_tokenizer_gives_the_same_counts_after_a_file_is_split(data, split, piece):
     tally = counting.new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, "letters", "replace"))

@@ -18,7 +18,10 @@ from wc.text.word_limit import LONGEST_WORD
 
 
 def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> dict[str, int] | str:
-    """Return the counts or the error, and check that both kernels agree for both chunk sizes."""
+    """Return the counts or the error message for ``data``.
+
+    Both kernels must give the same result, whether they read the data whole or in chunks.
+    """
     results = set()
     for kernel in (python_kernel, compiled):
         for pieces in ([data], cut(data, size)):
@@ -32,7 +35,7 @@ def outcome(compiled: ModuleType, data: bytes, size: int, *options: object) -> d
 
 @st.composite
 def csv_bytes(draw: st.DrawFn) -> bytes:
-    """Generate a file in any dialect, which may be malformed or contain invalid UTF-8."""
+    """Generate a CSV file in any dialect. The file may be malformed or contain invalid UTF-8."""
     title = draw(st.sampled_from(["", "", "", "Report\n", "Text\r\n"]))
     header = draw(csv_truth.headers | csv_truth.other_headers)
     separator = next((sign for sign in ";\t|" if sign in header), ",")

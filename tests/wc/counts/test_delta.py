@@ -56,7 +56,7 @@ def test_different_counts_have_different_encodings(a, b):
 
 
 @pytest.mark.parametrize("count", [1, 255, 256, 65535, 65536, 2**32 - 1, 2**32, 2**64 - 1])
-def test_the_count_field_is_wide_enough_for_any_64_bit_count(count):
+def test_a_delta_can_store_any_64_bit_count(count):
     packed = delta.pack({"w": count})
     assert 256 ** delta.header(packed).count_width > count
     assert delta.unpack(packed) == {"w": count}

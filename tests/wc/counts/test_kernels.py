@@ -148,7 +148,7 @@ def test_the_c_hash_table_rejects_invalid_arguments(compiled: ModuleType) -> Non
 def test_the_kernels_reject_the_same_corrupt_deltas(
     compiled: ModuleType, counts: dict[str, int], data: st.DataObject
 ) -> None:
-    """Change a few bytes, and sometimes also change the length or recompute the checksum."""
+    """Each delta has a few bytes changed, and may have a new length or a recomputed checksum."""
     packed = bytearray(delta.pack(counts))
     places = st.integers(0, len(packed) - 1)
     for place, value in data.draw(st.lists(st.tuples(places, st.integers(0, 255)), max_size=3)):
@@ -217,14 +217,13 @@ def disorder(tally: Any) -> float:
 
 
 @pytest.mark.parametrize("suffix", ["", "-with-a-long-suffix-too"])
-def test_a_hash_collision_attack_causes_neither_wrong_counts_nor_excessive_memory_use(
-    compiled: ModuleType, suffix: str
-) -> None:
+def test_the_c_kernel_withstands_a_hash_collision_attack(compiled: ModuleType, suffix: str) -> None:
+    """The counts must stay correct, and memory use must stay bounded."""
     words = [f"{n}{suffix}" for n in range(100_000)]
     packed = compiled.count([" ".join(words).encode()], "whitespace")
     everything = compiled.Tally()
     everything.add(packed)
-    # These words' hashes all fall in the first 1/32 of the table.
+    # Choose words that all hash to the first 1/32 of the table.
     crafted = [word for word, _ in islice(everything.items(), len(words) // 32)]
     halves = crafted[::2], crafted[1::2]
     deltas = [delta.pack(dict.fromkeys(half, 1)) for half in halves]

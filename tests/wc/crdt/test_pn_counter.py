@@ -132,7 +132,7 @@ def merge_into(store: ResultStore, state: PNCounter) -> None:
 
 @on_servers
 @given(a=states, b=states, c=states)
-def test_redis_merges_states_like_the_model(
+def test_redis_merges_states_as_the_model_does(
     new_job: Any, a: PNCounter, b: PNCounter, c: PNCounter
 ) -> None:
     job = new_job()
@@ -154,7 +154,7 @@ def test_redis_merges_states_like_the_model(
 
 @on_servers
 @given(a=states, b=states, c=states)
-def test_repair_gives_the_same_result_as_a_merge_in_the_model(
+def test_repairing_a_replica_matches_the_models_merge(
     new_job: Any, a: PNCounter, b: PNCounter, c: PNCounter
 ) -> None:
     # Repair h1 from h2, and then from h3.

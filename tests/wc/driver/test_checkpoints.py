@@ -17,7 +17,7 @@ def history(cluster):
     return checkpoints.history(cluster.node("h1").folder / "jobs")
 
 
-# Scheduling.
+# These tests cover when checkpoints are taken.
 
 
 def start_loop(cluster, is_publishing=lambda: False):
@@ -28,7 +28,7 @@ def start_loop(cluster, is_publishing=lambda: False):
 
 
 def run_for(cluster, loop, seconds):
-    """Run the checkpoint loop. Saving takes real time, so the clock stops while Redis saves."""
+    """Run the checkpoint loop. The simulated clock is paused while Redis is saving."""
     client = cluster.client("h1")
     for _ in range(seconds * 10):
         loop.run()
@@ -74,7 +74,8 @@ def test_a_large_checkpoint_is_postponed_only_if_cost_based_scheduling_is_enable
 ):
     cluster = make_stepped(nodes=1, checkpoint_seconds=1.0, checkpoint_by_cost=by_cost)
     client, loop = cluster.client("h1"), start_loop(cluster)
-    client.setrange("{job}:large", MEASURED_BYTES, "x")  # delays the save by about 6 s if by_cost
+    # With cost-based scheduling, this much data postpones the checkpoint by about 6 s.
+    client.setrange("{job}:large", MEASURED_BYTES, "x")
     run_for(cluster, loop, seconds=3)
     assert len(history(cluster)) == taken
 
@@ -83,7 +84,7 @@ def test_a_large_checkpoint_is_postponed_only_if_cost_based_scheduling_is_enable
     assert len(history(cluster)) == taken + 1
 
 
-# Recording the result.
+# These tests cover how the result of a checkpoint is recorded.
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""If this version cannot run a job, the driver reports it, skips it and keeps its files."""
+"""The driver reports and skips any job that this version cannot run, and keeps the job's files."""
 
 import json
 import re
@@ -38,7 +38,7 @@ def assert_driver_refuses(job, message):
     files = {path: path.read_bytes() for path in folder.iterdir()}
     host.start()
     submit_job(host, "other").wait_and_verify()
-    host.run(2)  # includes the driver's periodic audit
+    host.run(2)  # long enough for the driver's periodic audit
     assert re.search(re.escape(str(folder)) + message, host.node("h1").log())
     assert {path: path.read_bytes() for path in files} == files
 
@@ -85,7 +85,7 @@ def test_corrupt_specifications_in_redis_are_reported_and_skipped(host):
     for name, spec in corrupt.items():
         register(host, name, spec)
     host.start()
-    host.run(2)  # includes the driver's periodic audit
+    host.run(2)  # long enough for the driver's periodic audit
 
     job.wait_and_verify()
     unreadable = host.ask(host.node("h1"), "state")["unreadable"]

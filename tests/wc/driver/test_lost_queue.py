@@ -29,7 +29,7 @@ DAMAGES = {
 }
 
 
-def test_drivers_recreate_a_deleted_queue_or_consumer_group_or_job_registry(stepped):
+def test_drivers_recreate_deleted_queues_consumer_groups_and_job_registries(stepped):
     job = submit_job(stepped)
     job.enqueue()
     assert stepped.client("h1").xgroup_destroy(job.keys.tasks("h1"), GROUP) == 1

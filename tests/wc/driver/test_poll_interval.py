@@ -20,7 +20,7 @@ def test_the_interval_grows_while_there_is_no_progress() -> None:
     assert pauses[-1] == LONGEST
 
 
-def test_the_interval_is_shortest_while_summing_lags_behind_the_workers() -> None:
+def test_the_interval_is_shortest_if_the_last_update_of_the_sum_was_slow() -> None:
     interval = PollInterval(0.0)
     interval.update(status(1, 1000), SLOW_FOLD, 10.0)
     assert interval.seconds == SHORTEST

@@ -1,4 +1,4 @@
-"""If a replica rejects writes, the job reports the error and repairs the replica later."""
+"""If a replica rejects writes, the error is reported and the replica is repaired later."""
 
 import random
 import re
@@ -165,10 +165,10 @@ def test_a_worker_reports_that_it_is_waiting_for_a_write_quorum(make_stepped):
     job.wait_and_verify()
 
 
-def test_a_rejection_by_one_replica_does_not_hide_the_other_answers(cluster, monkeypatch):
+def test_a_call_returns_the_remaining_answers_if_one_replica_rejects_it(cluster, monkeypatch):
     monkeypatch.setattr("wc.backends.redis.replica.REFUSAL_SECONDS", 3600)
     with closing(cluster.replicas()) as replicas:
-        replicas.by_name["h2"].job("job").seal("h1", 0, 5, 0)  # h2 will now reject any total but 5
+        replicas.by_name["h2"].job("job").seal("h1", 0, 5, 0)  # h2 now accepts only a total of 5
         answers = replicas.ask_all(lambda replica: replica.job("job").seal("h1", 0, 4, 0))
         assert sorted(answers) == ["h1", "h3"]
         assert re.search(r"SEALED .*h1 .* 5, not 4", replicas.failure_reasons()["h2"])

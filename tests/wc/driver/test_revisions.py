@@ -111,7 +111,9 @@ def test_an_unknown_file_or_revision_is_refused(make_stepped):
         job.ask("h1", "activate", "--revision", "7")
 
 
-def test_a_revision_can_move_the_vocabulary_size_across_the_publication_limit(make_stepped):
+def test_published_counts_stay_correct_if_the_vocabulary_crosses_the_publication_limit(
+    make_stepped,
+):
     text = b"one two two three three three"
     job = finished_job(make_stepped(nodes=2), files={"a.txt": text}, publish=3)
 
@@ -138,7 +140,7 @@ def test_a_revision_can_move_the_vocabulary_size_across_the_publication_limit(ma
     assert_published({"three": 3, "two": 2, "one": 1}, distinct=3)
 
 
-def test_word_lookup_excludes_a_file_that_was_retracted_after_compaction(make_stepped):
+def test_a_word_lookup_excludes_a_file_that_was_retracted_after_compaction(make_stepped):
     job = compacted_job(make_stepped, files=4, publish=1)
     job.paths[0].unlink()
     job.revise(h1=change(retract=[job.paths[0]]))

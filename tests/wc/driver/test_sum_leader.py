@@ -40,7 +40,7 @@ def leadership(replicas, job=JOB):
 @pytest.fixture
 def replica_sets(servers, monkeypatch):
     """Each host's connections to three empty replicas."""
-    monkeypatch.setattr(sum_offer, "PIECE_BYTES", 1000)  # so that WORDS needs several chunks
+    monkeypatch.setattr(sum_offer, "PIECE_BYTES", 1000)  # divides the sum into several chunks
     with ExitStack() as stack:
         for host in HOSTS:
             servers.client(host).flushall()
@@ -86,7 +86,7 @@ def test_the_leaders_shared_sum_expires(servers, leader):
     assert 0 < servers.client("h1").ttl(JobKeys(JOB).sum) <= sum_offer.KEPT_SECONDS
 
 
-def test_a_new_shared_sum_completely_replaces_a_larger_one(leader, follower):
+def test_a_new_shared_sum_replaces_the_old_one_even_if_the_old_one_is_larger(leader, follower):
     leader.offer(DIGEST, tally(WORDS))
     leader.offer("next", tally({"one": 1}))
     assert dict(follower.take("next").tally.items()) == {"one": 1}
@@ -153,7 +153,7 @@ def test_a_follower_waits_only_while_the_leader_is_working(servers, leader, foll
     clock.now += timeout
     assert follower.is_late(DIGEST)
 
-    # The follower's timeout restarts after a heartbeat from the leader, or after a new digest.
+    # The follower's timeout restarts when the leader sends a heartbeat or the digest changes.
     with leader.summing():
         eventually(ResultStore(client, JOB).summing_beats, "the leader sends a heartbeat")
     clock.now += timeout

@@ -1,4 +1,4 @@
-"""Planning reads the start of each file, and explains why it rejects one that is not UTF-8."""
+"""The planner reads the start of each file. If a file is not UTF-8 text, the error says why."""
 
 from __future__ import annotations
 
@@ -63,7 +63,8 @@ def rejection(path: Path, errors: str) -> str:
         (b"\0" * 9000, "is not a text file. It starts with mostly null bytes"),
         (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\2\xd0", "is not"),
     ],
-    ids=lambda value: value if isinstance(value, str) else "file",  # gzip data has a timestamp
+    # Keep the contents out of the test IDs, because gzip's timestamp changes from run to run.
+    ids=lambda value: value if isinstance(value, str) else "file",
 )
 @pytest.mark.parametrize("errors", ["strict", "replace"])
 def test_planning_explains_why_a_file_cannot_be_read_as_text(
@@ -173,6 +174,6 @@ def test_the_error_gives_the_line_number_even_if_the_invalid_byte_is_late_in_the
         "--encoding cp1252",
     ):
         assert fact in message
-    # If the file also has valid UTF-8 accents, the advice is to replace the one invalid byte.
+    # If the file also has valid non-ASCII UTF-8, the error suggests replacing the invalid byte.
     path.write_bytes(pack("é ".encode() + before + b"caf\xe9"))
     assert "--encoding-errors replace" in explain(str(path), len(before) + 6)

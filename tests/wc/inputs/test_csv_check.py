@@ -20,7 +20,7 @@ from wc.jobs.reading import Reading
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 @pytest.mark.parametrize("codec", ["cp1252", "utf-16", "utf-8-sig"])
 @pytest.mark.parametrize("rows", [1, 3000])
-def test_planning_reports_how_many_title_rows_and_empty_rows_are_skipped(
+def test_the_planner_reports_how_many_title_rows_and_empty_rows_are_skipped(
     tmp_path: Path, pack: Callable[[bytes], bytes], codec: str, rows: int
 ) -> None:
     """With 3,000 rows, neither the title nor the empty rows fit in the planner's first read."""
@@ -38,7 +38,7 @@ def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
     return input_notes.report(findings, listener)
 
 
-def test_planning_lists_the_files_that_it_could_not_check_for_empty_rows(tmp_path: Path) -> None:
+def test_the_planner_lists_the_files_that_it_could_not_check_for_empty_rows(tmp_path: Path) -> None:
     """The planner reaches its decompression limit after checking one of the two files."""
     text = b"id,text\n" + b"1,hello\n" * (UNPACKED_BYTES // 12) + b",\n,\n"
     for name in "ab":
@@ -48,7 +48,7 @@ def test_planning_lists_the_files_that_it_could_not_check_for_empty_rows(tmp_pat
     assert len({*notes["skipped_rows"], *notes["unchecked_ends"]}) == 2
 
 
-def test_planning_warns_if_two_lines_could_each_be_the_header(tmp_path: Path) -> None:
+def test_the_planner_warns_if_two_lines_could_each_be_the_header(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("Export,text,all\n\nid,user,text\n1,ann,hi there\n")
     notes = notes_on(f"{tmp_path}/a", listener := Listener())
     assert notes == {"unclear_headers": {f"{tmp_path}/a": (1, 3)}}

@@ -53,7 +53,7 @@ def commit(replica, job, *seqs):
 
 
 def applied(cluster, job, *nodes):
-    """Return how many of a job's splits each of these servers has."""
+    """Return the number of splits that each of ``nodes`` has applied for ``job``."""
     return [cluster.client(node.name).bitcount(JobKeys(job).applied("h1")) for node in nodes]
 
 
@@ -162,7 +162,7 @@ def test_a_replica_keeps_its_offset_when_it_is_made_eligible_for_failover_again(
 
 
 def test_a_replica_can_replace_a_wiped_primary_even_after_a_long_disconnection(cluster):
-    """Sentinel will not promote such a replica until the notification script resets its link."""
+    """Sentinel skips long-disconnected replicas, so the notification script resets their links."""
     primary, *replicas = cluster.wait_until_healthy()
     with connect(cluster) as replica:
         commit(replica, "stale", 1)

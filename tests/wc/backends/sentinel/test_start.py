@@ -89,7 +89,7 @@ def test_only_a_replica_is_configured_with_replicaof() -> None:
         (False, {"h2": 0}, 0, True),
         # A wiped server must not become the primary, or its replicas would discard their data.
         (False, {"h2": 0, "h3": 5}, 9, False),
-        # After a crash, the Sentinels get time to promote a server that may have more data.
+        # After a crash, the server waits in case the Sentinels promote one that has more data.
         (True, {"h2": 5}, 0.9, False),
         (True, {"h2": 5}, 1.1, True),
         # There is no need to wait if no other reachable server has data.
@@ -111,7 +111,7 @@ def test_a_server_resumes_as_the_primary_only_when_that_is_safe(
         (False, True, False, {}, 0, False),
         (False, True, True, {"h2": 5}, 0, True),
         (False, True, False, {"h3": 0}, 2.1, True),  # no reachable server has data
-        (False, True, False, {"h3": 5}, 9, False),  # only h3 has data, so it must be promoted
+        (False, True, False, {"h3": 5}, 9, False),  # h3 has data, so wait for its promotion
     ],
 )
 def test_an_empty_replica_waits_for_a_primary_before_it_starts(

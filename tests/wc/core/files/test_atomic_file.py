@@ -25,7 +25,7 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.mark.parametrize("content", ["é", "é".encode()])
-def test_a_file_is_synced_before_the_rename_and_its_folder_is_synced_afterwards(
+def test_a_write_syncs_the_file_then_renames_it_then_syncs_the_folder(
     tmp_path: Path, synced: list[str], content: str | bytes
 ) -> None:
     atomic_file.write(tmp_path / "a.json", content)

@@ -16,7 +16,7 @@ def _no_timeout_scale(monkeypatch):
 
 
 def clock(durations):
-    """Return a fake clock that makes each timed operation take the next of ``durations``."""
+    """Return a fake clock on which successive operations seem to take the given ``durations``."""
     return chain.from_iterable((0.0, seconds) for seconds in durations).__next__
 
 
@@ -32,7 +32,7 @@ def clock(durations):
 def test_poll_intervals_and_timeouts_are_longer_on_a_slow_host(milliseconds, factor, monkeypatch):
     thread_time = clock(sample / 1000 for sample in milliseconds)
     monkeypatch.setattr(host_speed, "time", SimpleNamespace(thread_time=thread_time))
-    measured = host_speed.slowdown.__wrapped__()  # bypass the cache of the real measurement
+    measured = host_speed.slowdown.__wrapped__()  # bypass the cached result for this machine
     monkeypatch.setattr(host_speed, "slowdown", lambda: measured)
     assert pacing.interval(1.0, replicas=3) == pytest.approx(factor)
     assert options("worker", "password", 4.0)["socket_timeout"] == pytest.approx(4 * factor)

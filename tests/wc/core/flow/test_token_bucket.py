@@ -1,4 +1,4 @@
-"""The token bucket, and batches of deltas that stay within its budget."""
+"""The token bucket, and how it limits the rate at which deltas are fetched."""
 
 from __future__ import annotations
 

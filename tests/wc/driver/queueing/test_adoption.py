@@ -20,7 +20,7 @@ def test_a_job_finishes_even_if_a_host_dies(make_stepped):
     outcomes = job.wait_and_verify("h1", "h3")
     assert [outcome["away"] for outcome in outcomes] == [["h2"], ["h2"]]
 
-    # Replace the dead host. With no workers left, the new host has to copy the counts.
+    # Replace the dead host. No workers are left to recount, so the new host must copy the counts.
     worker.kill()
     cluster.replace_host("h2")
     cluster.driver("h2")
@@ -79,7 +79,7 @@ def test_a_driver_repairs_the_metadata_on_its_own_replica(stepped):
     client.hdel(job.keys.manifest, "h1", "h1/revision", "h1/retracted")
     client.hdel(job.keys.files, "h1", "h1/revision")
 
-    job.folder("h3").reopen()  # only the driver on h3 looks at the job again
+    job.folder("h3").reopen()  # reopen the job on h3 only
 
     job.wait_and_verify()
     assert client.hget(job.keys.files, "h1/revision") == b"0"

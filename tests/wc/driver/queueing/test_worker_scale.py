@@ -1,4 +1,4 @@
-"""How a stream decides on the number of workers, and requests them from the scaler."""
+"""How a stream decides how many workers it needs, and requests them from the scaler."""
 
 from types import SimpleNamespace
 
@@ -66,7 +66,9 @@ def test_the_number_of_workers_settles_within_five_minutes_if_the_load_is_consta
     assert counts[-1] >= min(rate, 6)
 
 
-def test_an_unchanged_worker_request_is_sent_once_per_repeat_interval(tmp_path, capfd, monkeypatch):
+def test_a_request_for_workers_is_repeated_once_per_interval_if_it_has_not_changed(
+    tmp_path, capfd, monkeypatch
+):
     now = 100.0
     monkeypatch.setattr(worker_scale, "time", SimpleNamespace(monotonic=lambda: now))
     scale = WorkerScale(load_config(tmp_path, workers_per_host=2, workers_most=4))
