@@ -1,7 +1,7 @@
 """Give a test cluster a ready-made Python environment.
 
 Unpacking and compiling the hosts' packages takes about two seconds of CPU time, which is half the
-cost of provisioning a host. Each test process therefore does it once, and clusters get a copy.
+cost of provisioning a host. It is therefore done once per test run, and clusters get a copy.
 """
 
 import atexit
@@ -50,9 +50,13 @@ def preinstall(cluster):
 
 @cache
 def _installed_environment():
-    folder = Path(tempfile.mkdtemp(prefix="faultline-environment-"))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    # scripts/test provides a directory that all processes share. Without it, make a private one.
+    if not (folder := os.environ.get("FAULTLINE_TEST_CACHE")):
+        folder = tempfile.mkdtemp(prefix="faultline-environment-")
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)
     built = bundle(Platform(sys.version_info[:3], platform.machine()))
-    (folder / "bundle.pyz").write_bytes(built.content)
-    subprocess.run([PYTHON, "-I", folder / "bundle.pyz", folder / built.name], check=True)
-    return folder / built.name
+    target = Path(folder, built.name)
+    with tempfile.NamedTemporaryFile(suffix=".pyz") as installer:
+        Path(installer.name).write_bytes(built.content)
+        subprocess.run(["flock", folder, PYTHON, "-I", installer.name, target], check=True)
+    return target

@@ -1,4 +1,7 @@
-"""Run the tests in examples/ with pytest, and check that each example shows what it promises."""
+"""Run the tests in examples/ with pytest, and check that each example shows what it promises.
+
+The PostgreSQL example runs in test_without_root.py.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from tests.machine import require_disks, require_root
 from tests.netns import CHECKOUT, unique_name
 from tests.testing.user_pytest import PYTEST_COMMAND
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server", "postgresql")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
 #: The commit of a release that predates `cluster.clients()`. Users have copied its examples.
 RELEASED = "0c88351"
 #: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second.
@@ -87,10 +90,6 @@ def test_the_current_and_released_kv_examples_both_lose_writes(released_examples
         "faults during the test",
     ]
     assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", report)
-
-
-def test_a_postgres_standby_serves_stale_reads(tmp_path):
-    assert " operations on x are not linearizable\n" in run_example("postgres", tmp_path)
 
 
 def test_a_sentinel_failover_loses_writes(tmp_path):

@@ -12,7 +12,7 @@ from provision.reporting.exit_codes import handle_interruptions
 from tests import random_examples
 from tests.soak.options import options
 from tests.wc.stepping.cluster import stepped_cluster
-from tests.wc.support.machine import Schedules, simulate
+from tests.wc.stepping.schedules import Schedules, simulate
 
 #: The number of schedules for each seed. The time limit is checked after each seed.
 RUNS = 100

@@ -2,8 +2,25 @@
 
 import sys
 
-#: A pytest command that loads only faultline's plugin, because other plugins slow down startup.
+import faultline
+from tests.environments import preinstall
+from tests.netns import TestCluster
+
+#: A pytest command that loads only faultline's plugin and this module. Other plugins would slow
+#: down startup.
 PYTEST_COMMAND = (
     *("env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1"),
-    *(sys.executable, "-m", "pytest", "-p", "faultline.pytest_plugin"),
+    *(sys.executable, "-m", "pytest", "-p", "faultline.pytest_plugin", "-p", __name__),
 )
+
+
+def pytest_configure():
+    """Give the user's clusters a ready-made Python environment, like all other test clusters."""
+    provision = faultline.Cluster.provision
+
+    def preinstall_and_provision(self):
+        if (cluster := TestCluster(self._path)).inventory.cluster.connection == "netns":
+            preinstall(cluster)
+        return provision(self)
+
+    faultline.Cluster.provision = preinstall_and_provision

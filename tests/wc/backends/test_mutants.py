@@ -10,8 +10,9 @@ import pytest
 
 from tests.large import each
 from tests.wc.support import mutants
+from tests.wc.support.histories import Histories
 from tests.wc.support.lockstep import Lockstep
-from tests.wc.support.machine import Histories, run
+from tests.wc.support.machine import run
 
 pytestmark = pytest.mark.cluster
 

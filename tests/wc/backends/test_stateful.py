@@ -13,8 +13,9 @@ import secrets
 import pytest
 
 from tests.wc.support.cluster import Cluster
+from tests.wc.support.histories import Histories
 from tests.wc.support.lockstep import Lockstep, SharingLockstep
-from tests.wc.support.machine import Histories, run
+from tests.wc.support.machine import run
 from tests.wc.support.raft_cluster import SortedSets
 
 pytestmark = pytest.mark.cluster

@@ -82,7 +82,8 @@ def test_a_wrong_combiner_is_detected_even_if_only_part_of_the_input_is_sampled(
 
 def test_a_wrong_combiner_is_detected_even_if_keys_rarely_repeat(tmp_path):
     text = "".join(f"k{number % 2000} {number**2}\n" for number in range(6000))
-    run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
+    message = run(tmp_path, app("x", "yield statistics.mean(v)", ""), text=text, code=1)
+    assert "combine() changes the result" in message
 
 
 @pytest.mark.parametrize("engine", ["sequential", "processes"])

@@ -12,9 +12,10 @@ import sys
 import pytest
 
 from tests.large import each
+from tests.wc.stepping.schedules import Schedules, simulate
 from tests.wc.support import mutants
 from tests.wc.support.cluster import REPOSITORY
-from tests.wc.support.machine import Schedules, run, simulate
+from tests.wc.support.machine import run
 
 pytestmark = pytest.mark.cluster
 
@@ -22,7 +23,8 @@ pytestmark = pytest.mark.cluster
 TRACE = """
 from tests import random_examples
 from tests.wc.stepping.cluster import stepped_cluster
-from tests.wc.support.machine import Schedules, run
+from tests.wc.stepping.schedules import Schedules
+from tests.wc.support.machine import run
 
 random_examples.configure()
 with stepped_cluster() as cluster:

@@ -497,8 +497,3 @@ class Cluster:
         key = JobKeys(job).counts
         rows = [self.client(name).zrange(key, 0, -1, withscores=True) for name in names]
         return [{word.decode(): int(n) for word, n in found} for found in rows]
-
-
-def kill(process: Process) -> None:
-    os.kill(process.pid, signal.SIGKILL)
-    process.wait()

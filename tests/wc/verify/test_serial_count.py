@@ -8,7 +8,6 @@ import io
 import lzma
 import re
 from collections import Counter
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -125,9 +124,11 @@ def test_the_recount_agrees_with_pandas_on_malformed_csv(tmp_path, header, text)
 def test_the_recount_agrees_with_the_kernel_on_nonstandard_csv_dialects(tmp_path, header, text):
     """pandas cannot detect these dialects, so the kernel is the only available reference."""
     data = (header + text).encode()
-    with suppress(ValueError):
+    try:
         expected = delta.unpack(kernel.count([data], "tweets-csv-2"))
-        assert tweets(tmp_path / "input", data) == expected
+    except ValueError:
+        expected = None
+    assert tweets(tmp_path / "input", data) == expected
 
 
 @on_disk
