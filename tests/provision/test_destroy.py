@@ -73,8 +73,8 @@ def test_fab_destroy_can_be_rerun_after_failing_on_a_mount_point(cluster):
     wait_for_programs(cluster)
     folder, user = cluster.folder("h1"), cluster.inventory.worker_user
 
-    # `fab destroy` kills a `python -m wc` command, but reports a mount point and leaves it intact.
-    # Pause the fork server first, so that the command has to run in its own process.
+    # Leave a running `python -m wc` process and a mount point in the host's directory. Pausing the
+    # fork server keeps that process from handing its work to the server.
     os.kill(cluster.programs("h1")["commands"], signal.SIGSTOP)
     reads_stdin = [folder / "env/bin/python", "-P", "-m", "wc", "plan", "--input", "-"]
     reads_stdin += ["--config", folder / "etc/wc.json"]

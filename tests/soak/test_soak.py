@@ -1,4 +1,4 @@
-"""The leftover check and the time limit of scripts/soak."""
+"""scripts/soak reports anything that a scenario leaves behind, and stops at its time limit."""
 
 from __future__ import annotations
 

@@ -13,12 +13,13 @@ from datetime import timedelta
 
 import pytest
 
+from cgroups import processes
 from provision.agent.faults.tc import LIMIT
 from provision.agent.records.records import Records
 from provision.doctor.trials import NETEM
 from tests.faults.commands import errors_of, run
 from tests.faults.network.wires import PORT, all_rules, heal, partition, udp_link
-from tests.faults.worker import records, timers
+from tests.faults.worker import records
 from tests.netns import CHECKOUT, SECONDS, TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
@@ -116,7 +117,7 @@ def test_the_queue_process_exits_at_its_deadline_without_a_timer(cluster: TestCl
     python = cluster.folder("h2") / "env/bin/python"
     done = cluster.connector("h2").run(f"{python} -I -m faults.host.delay partition-0 0.1 30 0")
     pid, _ = map(int, done.stdout.split())
-    poll(lambda: pid not in timers(cluster.name))
+    poll(lambda: not processes.look(pid).is_alive)
 
 
 def test_the_partition_command_fails_if_the_delay_has_no_effect(without_netem: TestCluster) -> None:

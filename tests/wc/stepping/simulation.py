@@ -2,7 +2,7 @@
 
 Each input file is one split, and has the words that the reference model expects for that split
 (tests/wc/support/twin.py). The model can therefore check a replica's counts and digests after any
-step. The rules that choose the steps are in tests/wc/support/machine.py.
+step. The rules that choose the steps are in schedules.py.
 """
 
 from __future__ import annotations
