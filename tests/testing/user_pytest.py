@@ -1,10 +1,10 @@
 """The command that runs a user's example tests in a separate pytest process."""
 
 import sys
+from types import SimpleNamespace
 
 import faultline
 from tests.environments import preinstall
-from tests.netns import TestCluster
 
 #: A pytest command that loads only faultline's plugin and this module. Other plugins would slow
 #: down startup.
@@ -19,8 +19,9 @@ def pytest_configure():
     provision = faultline.Cluster.provision
 
     def preinstall_and_provision(self):
-        if (cluster := TestCluster(self._path)).inventory.cluster.connection == "netns":
-            preinstall(cluster)
+        inventory = self._inventory
+        if inventory.cluster.connection == "netns":
+            preinstall(SimpleNamespace(inventory=inventory))
         return provision(self)
 
     faultline.Cluster.provision = preinstall_and_provision
