@@ -25,6 +25,8 @@ FIRST = (
     "tests/experiments",
     "tests/faults",
     "tests/grader",
+    "tests/wc/mapreduce/test_spark",
+    "tests/wc/stepping/test_simulation",
 )
 
 

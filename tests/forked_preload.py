@@ -2,10 +2,17 @@
 
 import gc
 import sysconfig
+from contextlib import suppress
 from importlib import import_module
+
+from jinja2 import UndefinedError
 
 from faultline import program
 from faultline.dispatch.command_server import OPERATIONS
+from provision.agent.faults.engine import ListFaults
+from provision.build.cache import DATA
+from provision.connect import agent
+from provision.host import templates
 
 MODULES = (
     *(f"faultline.{operation}" for operation in OPERATIONS),
@@ -19,5 +26,9 @@ MODULES = (
 for module in MODULES:
     import_module(module)
 program.commands()  # cache each command's parameters before forking
+for template in (DATA / "supervisor").glob("*.j2"):
+    with suppress(UndefinedError):  # the template is compiled and cached before rendering fails
+        templates.render(template.stem, {})
+agent.with_own_copy("python", "folder", ListFaults())  # caches the agent's compressed source
 sysconfig.get_config_vars()
 gc.freeze()  # otherwise, a child's first full collection would copy all the server's memory

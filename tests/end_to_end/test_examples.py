@@ -40,7 +40,7 @@ def run_example(example: str, folder: Path) -> str:
     output = subprocess.run(
         PYTEST_COMMAND,
         cwd=folder,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "6"},
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "4"},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

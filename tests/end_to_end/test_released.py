@@ -15,6 +15,7 @@ import pytest
 import fabfile
 import faultline
 from faultline import results
+from tests.environments import preinstall
 from tests.fab_server import forking_fab
 from tests.netns import CHECKOUT, netns_cluster
 
@@ -91,6 +92,7 @@ def test_released_commands_keep_their_exit_codes_and_json_keys(
 ) -> None:
     write_files(folder)
     with netns_cluster(tmp_path, **TABLES) as hosts, forking_fab(CHECKOUT, fork_agents=True) as fab:
+        preinstall(hosts)
         cluster = replace(hosts, program=(str(fab),))
         for line, code, expected in rows("$ "):
             words = shlex.split(line.replace("DIR", str(folder)))

@@ -88,14 +88,15 @@ class Student:
 
 
 def copy_caches(home):
-    """Give the user our wheels and bytecode, which are slow to download and compile."""
+    """Give the user our wheels, C extension and bytecode, which are slow to download or build."""
 
     def copy(source, target):
         target.parent.mkdir(parents=True, exist_ok=True)
         # Other tests may be writing to the cache, so ignore temporary files that disappear.
         subprocess.run(["cp", "-rT", source, target], check=False, capture_output=True)
 
-    for path in cache().glob("wheels/" + "[0-9a-f]" * 16):  # skips unfinished downloads
+    name = "[0-9a-f]" * 16  # skips unfinished downloads
+    for path in (*cache().glob(f"wheels/{name}"), *cache().glob(f"kernel/{name}")):
         copy(path, home / ".cache/faultline" / path.relative_to(cache()))
     if sys.pycache_prefix:
         for library in (sysconfig.get_path("stdlib"), sys.prefix):

@@ -12,6 +12,7 @@ import pytest
 
 from tests.machine import require_root
 from tests.netns import CHECKOUT, unique_name
+from tests.testing import user_pytest
 
 pytestmark = pytest.mark.cluster
 
@@ -110,7 +111,7 @@ def session(tmp_path_factory: pytest.TempPathFactory, name: str) -> subprocess.C
     (folder / "tests").mkdir()
     (folder / "tests/test_store.py").write_text(TESTS)
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--strict-markers", "-rP"],
+        [sys.executable, "-m", "pytest", "--strict-markers", "-rP", "-p", user_pytest.__name__],
         cwd=folder,
         env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
         stdout=subprocess.PIPE,

@@ -24,6 +24,7 @@ from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
 from provision.reporting.exit_codes import CommandError
 from tests import forked
+from tests.environments import preinstall
 from tests.faults.commands import run
 from tests.machine import require_root
 from tests.netns import (
@@ -110,6 +111,7 @@ def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluste
     (folder / "run.sh").write_text("exec sleep 900")
     cluster = project(folder, {"name": "worker-1", "command": "sh run.sh"})
     try:
+        preinstall(cluster)
         run(cluster, "provision")
         yield cluster
     finally:

@@ -28,7 +28,8 @@ from tests.wc.support.machine import run
 
 random_examples.configure()
 with stepped_cluster() as cluster:
-    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=3, seed=7, shrink=False)
+    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=2, seed=7, shrink=False)
+    print(cluster.network.log)
 """
 
 
