@@ -89,3 +89,11 @@ def test_a_failed_step_is_listed_with_its_error(cluster, nemesis):
     assert (result["verdict"], result["faults"]) == ("unknown", {})
     assert "worker-1 is not running" in result["failed"][0]
     assert "kill-worker --host h2 --worker 1" in "\n".join(lines(result))
+
+
+def test_a_step_is_recorded_as_failed_if_the_run_ends_before_it_is_due():
+    history, over = History(), threading.Event()
+    history.begin()
+    over.set()
+    Nemesis(None, None, history, over, print).take(scenario.Step(at=600, run="partition --for 1"))
+    assert "the run ended before this step" in history.lines()

@@ -193,3 +193,8 @@ def test_the_grader_describes_how_a_tokenizer_differs_from_the_expected_one(
     expected = Counter(word for text in texts for word in text.split(" "))
     found = Counter(word for text in texts for word in split(text))
     assert describe_tokenizer(expected, found) == description
+
+
+def test_a_submission_is_not_blamed_if_the_grader_itself_fails() -> None:
+    judged = verdict(TWICE_B, "The sandbox crashed.", grader_failed=True)
+    assert (judged.result, judged.cause) == ("unknown", "The sandbox crashed.")

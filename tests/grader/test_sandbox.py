@@ -157,3 +157,11 @@ def test_a_process_is_considered_stuck_only_if_it_uses_no_cpu_time(
             assert (monitor.at_work, is_stuck) == (is_counting, not is_counting)
         finally:
             child.kill()
+
+
+def test_the_outcome_blames_the_grader_if_the_sandbox_crashes(run, monkeypatch):
+    crash = ["sh", "-c", "echo started; echo out of memory >&2"]
+    monkeypatch.setattr(subprocess, "run", lambda _, real=subprocess.run, **kw: real(crash, **kw))
+    outcome = run()
+    assert outcome.grader_failed
+    assert outcome.ended == "The sandbox exited unexpectedly: out of memory"

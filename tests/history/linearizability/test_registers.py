@@ -106,7 +106,7 @@ def test_the_zone_and_search_algorithms_agree() -> None:
 def test_a_stale_read_has_a_small_witness_even_in_a_long_history(
     clients: int, unanswered: int, values: int
 ) -> None:
-    operations = simulated.history(1000, clients, unanswered, values)
+    operations = simulated.history(1000 if unanswered else 3000, clients, unanswered, values)
     assert check_register("x", operations, math.inf) is None
     early = sequential(*[("write", "old")] * (2 if values else 1), ("write", None))
     late = simulated.make_stale(operations)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 from collections import Counter
 from itertools import groupby, islice, product
 from operator import gt
@@ -309,3 +312,9 @@ def test_a_word_may_reach_the_length_limit_but_not_exceed_it(
         for text in (word + character.encode(), word + character.encode() + b" b"):
             with pytest.raises(WordTooLong):
                 kernel.count(strategies.cut(b"a " + text, 65_536), tokenizer)
+
+
+def test_an_environment_variable_selects_the_python_kernel() -> None:
+    command = [sys.executable, "-c", "from wc.counts import kernel; print(kernel.KERNEL)"]
+    environment = os.environ | {"FAULTLINE_KERNEL": "python"}
+    assert subprocess.check_output(command, env=environment, text=True) == "python\n"

@@ -94,3 +94,10 @@ def test_the_name_of_a_deleted_job_cannot_be_reused(make_stepped):
     delete(job, "h1")
     with pytest.raises(SpecError, match="cannot be reused"):
         job.folder("h1").prepare(job.spec, Manifest(1, []))
+
+
+def test_a_job_can_be_deleted_after_an_earlier_deletion_was_interrupted(make_stepped):
+    job = submit_job(make_stepped(nodes=1))
+    job.folder("h1").path.with_name(f".deleted-{job.name}").joinpath("rest").mkdir(parents=True)
+    delete(job, "h1")
+    assert leftovers(job, "h1") == []

@@ -193,3 +193,17 @@ def test_tasks_stay_complete_if_redis_loses_them_after_cleanup(real_host, tasks)
 
     eventually(lambda: job.folder("h1").earlier_outcome(0), "the driver reopens the job")
     assert real_host.wait(job.name)[0]["complete"]
+
+
+@pytest.mark.cluster
+def test_a_driver_retries_compaction_if_it_cannot_write_the_archive(make_stepped):
+    cluster = make_stepped(nodes=1, compact_after_seconds=0.0)
+    job = submit_job(cluster)
+    (obstacle := job.folder("h1").path / delta_archive.NAME).mkdir()
+    job.start()
+    job.wait_until(lambda: "compaction failed" in cluster.node("h1").log(), "compaction fails")
+    assert not cluster.is_compacted(job.name)
+
+    obstacle.rmdir()
+    job.wait_until_compacted()
+    job.wait_and_verify()

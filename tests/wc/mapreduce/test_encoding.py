@@ -6,7 +6,7 @@ import math
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from wc.mapreduce.encoding import NotEncodable, decode, encode
@@ -19,6 +19,7 @@ VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner, max_size=4).map(tup
 
 
 @given(VALUES)
+@example(("a\0b", b"\0\0"))
 def test_decoding_returns_the_original_value(value: Any) -> None:
     found = decode(encode(value))
     assert repr(found) == repr(value)

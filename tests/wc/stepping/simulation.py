@@ -202,6 +202,8 @@ class Simulation:
 
     def finish(self) -> None:
         """Heal all faults, and check that the job finishes with exact counts on every replica."""
+        # Many schedules end in the middle of a split. Abandon h1's, so that it must be taken over.
+        self.restart("h1", "worker")
         self.heal()
 
         def is_finished() -> bool:

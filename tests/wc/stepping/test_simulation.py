@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from tests.large import each
+from tests.large import large
 from tests.wc.stepping.schedules import Schedules, simulate
 from tests.wc.support import mutants
 from tests.wc.support.cluster import REPOSITORY
@@ -49,7 +49,10 @@ def test_a_seed_always_produces_the_same_sequence_of_redis_calls():
     assert first.split() == second.split()
 
 
-@pytest.mark.parametrize("bug", each(2, mutants.PROCESSES), ids=lambda bug: bug.name)
+@pytest.mark.parametrize(
+    "bug",
+    [pytest.param(b, id=b.name, marks=large if b.is_elusive else ()) for b in mutants.PROCESSES],
+)
 def test_the_simulation_catches_a_deliberate_bug(stepped, monkeypatch, bug):
     bug.plant(monkeypatch)
     with pytest.raises(bug.raises):

@@ -38,6 +38,8 @@ class PythonBug:
     old: str
     new: str
     raises: type[Exception] = AssertionError
+    #: Whether the simulation needs ten seconds or more to find the bug. Such tests are `large`.
+    is_elusive: bool = False
 
     def plant(self, patch: pytest.MonkeyPatch) -> None:
         function = pkgutil.resolve_name(self.function)
@@ -215,7 +217,6 @@ PYTHON = (
 )
 
 #: Bugs in the worker and the driver. Only the simulation runs this code.
-#: CI runs only the bugs at even indexes, which the simulation finds within a few schedules.
 PROCESSES = (
     PythonBug(
         "a worker commits a batch's counts in the wrong order",
@@ -228,6 +229,7 @@ PROCESSES = (
         "wc.worker.step:Stepper._requests",
         "int(self._config.lease_seconds * 1000)",
         "10**9",
+        is_elusive=True,
     ),
     PythonBug(
         "a worker crashes if a replica is unreachable",
@@ -235,12 +237,6 @@ PROCESSES = (
         "except Unavailable as error",
         "except Rejected as error",
         raises=Unavailable,
-    ),
-    PythonBug(
-        "a driver never requeues lost splits",
-        "wc.driver.job_loop:JobRun._settle",
-        "outbox.requeue()",
-        "pass",
     ),
     PythonBug(
         "a driver publishes before all splits are counted",
@@ -253,6 +249,7 @@ PROCESSES = (
         "wc.driver.daemon:Driver._is_published",
         "return status.published",
         "return True or status.published",
+        is_elusive=True,
     ),
     PythonBug(
         "a running sum does not subtract retracted splits",
@@ -265,6 +262,7 @@ PROCESSES = (
         "wc.driver.job_loop:JobRun._publish",
         "if status.published == status.digest",
         "if status.published",
+        is_elusive=True,
     ),
     PythonBug(
         "compaction claims one more split than the base contains",

@@ -61,6 +61,7 @@ def test_the_letters_tokenizer_agrees_with_the_kernel(tmp_path, data):
 @example("e\u0301 \ufeffa\u200d\ufeff \u0301b\u0301\u200c", "whitespace-2")
 @example("\u03a3 A\u03a3 A\u03a3\u0301 \u0130\u03a3A a\U00031350b", "letters-3")
 @example("a\U00010efd\u0301 e\u0301\U00010efde\u0301", "whitespace-3")
+@example("It's 2 o'Clock", "letters-2")
 def test_newer_tokenizer_versions_agree_with_the_kernel(tmp_path, text, tokenizer):
     path = tmp_path / "input"
     path.write_bytes(text.encode())
