@@ -6,6 +6,7 @@ The same seed always gives the same steps and the same round trips.
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Callable
 from typing import Any
 
@@ -32,11 +33,11 @@ def simulate(new: Callable[[], Schedules], runs: int, seed: int) -> None:
     Hypothesis needs minutes to shrink a schedule, so this function just tries omitting each step.
     """
 
-    def fails(steps: list[str]) -> bool:
+    def fails_like(original: Exception, steps: list[str]) -> bool:
         try:
             exec("\n".join(steps), {"state": new()})
-        except Exception:
-            return True
+        except Exception as error:
+            return _origin(error) == _origin(original)
         return False
 
     try:
@@ -44,13 +45,19 @@ def simulate(new: Callable[[], Schedules], runs: int, seed: int) -> None:
     except Exception as error:
         steps = [note for note in getattr(error, "__notes__", []) if note.startswith("state.")]
         for index in reversed(range(1, len(steps) - 1)):  # keep the start and the teardown
-            if fails(shorter := steps[:index] + steps[index + 1 :]):
+            if fails_like(error, shorter := steps[:index] + steps[index + 1 :]):
                 steps = shorter
         test = "\n    ".join(
             ["def test_regression(stepped):", "state = Schedules(stepped)", *steps]
         )
         error.__notes__ = [f"Seed {seed} failed. To reproduce it:\n\n{test}\n"]
         raise
+
+
+def _origin(error: Exception) -> tuple[type[Exception], str, int | None]:
+    """Return an error's type and the line that raised it, which tell one bug from another."""
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    return type(error), frame.filename, frame.lineno
 
 
 class Schedules(Machine):

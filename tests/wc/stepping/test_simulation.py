@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 import pytest
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from tests.large import large
 from tests.wc.stepping.schedules import Schedules, simulate
@@ -72,6 +73,29 @@ def test_a_failing_schedule_is_shrunk_to_a_short_regression_test(stepped, monkey
         printed["test_regression"](stepped)
     monkeypatch.undo()
     printed["test_regression"](stepped)
+
+
+def test_shrinking_does_not_turn_one_bug_into_another():
+    class TwoBugs(RuleBasedStateMachine):
+        is_open = False
+
+        @initialize()
+        def start(self):
+            pass
+
+        @rule()
+        def open(self):
+            self.is_open = True
+
+        @precondition(lambda self: self.is_open)
+        @rule()
+        def close(self):
+            assert self.is_open, "only a shrunken schedule can get here"
+            raise AssertionError("the original bug")
+
+    with pytest.raises(AssertionError, match="the original bug") as caught:
+        simulate(TwoBugs, runs=10, seed=1)
+    assert "state.open()" in caught.value.__notes__[0]
 
 
 def test_a_job_finishes_even_if_a_counted_split_is_retracted_and_then_lost(stepped):
