@@ -27,14 +27,14 @@ mkdir -p {cluster}/env && touch {cluster}/{mark}
 """
 
 
-def preinstall(cluster):
+def preinstall(inventory):
     """Copy the environment into a netns or SSH cluster, so that provisioning finds it installed.
 
     This does nothing if the cluster's directory exists. If the hosts need a different environment,
     provisioning installs that one as usual.
     """
-    host = cluster.inventory.hosts[0]
-    folder = Path(cluster.inventory.cluster_folder(host))
+    host = inventory.hosts[0]
+    folder = Path(inventory.cluster_folder(host))
     # Hosts run the system's Python, so they cannot use an environment built for another Python.
     if folder.exists() or not PYTHON.startswith("/usr/bin/"):
         return

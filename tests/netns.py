@@ -100,7 +100,7 @@ class TestCluster:
         command = self.command(*arguments)
         if (self.checkout, self.program) == (CHECKOUT, (str(FAB),)):
             if arguments == ("provision",) and self.inventory.cluster.connection == "netns":
-                preinstall(self)
+                preinstall(self.inventory)
             done = forked.run(command, CHECKOUT, FAB_SECONDS)
         else:
             done = subprocess.run(

@@ -53,7 +53,7 @@ def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Test
     # Compaction is postponed, because some tests inspect the counts of individual splits.
     redis = {"compact_after": 3600}
     with netns_cluster(tmp_path_factory.mktemp("e2e"), workers=WORKERS, redis=redis) as cluster:
-        preinstall(cluster)
+        preinstall(cluster.inventory)
         output = on_terminal(cluster, "provision")
         wait_until_ready(cluster)
         yield cluster, output

@@ -92,7 +92,7 @@ def test_released_commands_keep_their_exit_codes_and_json_keys(
 ) -> None:
     write_files(folder)
     with netns_cluster(tmp_path, **TABLES) as hosts, forking_fab(CHECKOUT, fork_agents=True) as fab:
-        preinstall(hosts)
+        preinstall(hosts.inventory)
         cluster = replace(hosts, program=(str(fab),))
         for line, code, expected in rows("$ "):
             words = shlex.split(line.replace("DIR", str(folder)))

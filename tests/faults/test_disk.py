@@ -46,7 +46,7 @@ def provisioned(empty: AbstractContextManager[TestCluster]) -> Iterator[TestClus
         cluster.edit(lambda document: document.update(programs=[NODE]))
         cluster.edit(lambda document: document["cluster"].update(counting=False))
         give_disks(cluster, "64MiB")
-        preinstall(cluster)
+        preinstall(cluster.inventory)
         run(cluster, "provision")
         yield cluster
     assert not devices(cluster)

@@ -80,7 +80,7 @@ def cluster(request, tmp_path_factory) -> Iterator[TestCluster]:
     with controller(cluster, hide_cgroups=request.param == "loopback") as cluster.run:
         try:
             if request.param == "netns":
-                preinstall(cluster)
+                preinstall(cluster.inventory)
             cluster.run("provision")
             yield cluster
             processes = wait_until_running(cluster)

@@ -31,7 +31,7 @@ def provision(cluster, *, limit=(), check=False, diff=False, failing=()):
 
     Provisioning runs in the test's own process, which is much cheaper than `fab provision`.
     """
-    preinstall(cluster)
+    preinstall(cluster.inventory)
     inventory, output = cluster.inventory, io.StringIO()
     hosts = [host for host in inventory.hosts if not limit or host.name in limit]
     reporter = Reporter([host.name for host in hosts], output)

@@ -38,7 +38,7 @@ def test_programs_and_commands_do_not_inherit_ignored_or_blocked_signals(tmp_pat
     program = {"name": "masks", "command": f"sh -c '{MASKS} >masks; exec sleep 600'"}
     with netns_cluster(tmp_path, hosts=1) as cluster:
         run_only(cluster, program)
-        preinstall(cluster)
+        preinstall(cluster.inventory)
 
         def run(*words: str | Path, code: int = 0) -> str:
             done = subprocess.run(

@@ -111,7 +111,7 @@ def provisioned(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluste
     (folder / "run.sh").write_text("exec sleep 900")
     cluster = project(folder, {"name": "worker-1", "command": "sh run.sh"})
     try:
-        preinstall(cluster)
+        preinstall(cluster.inventory)
         run(cluster, "provision")
         yield cluster
     finally:

@@ -1,7 +1,6 @@
 """The command that runs a user's example tests in a separate pytest process."""
 
 import sys
-from types import SimpleNamespace
 
 import faultline
 from tests.environments import preinstall
@@ -19,9 +18,8 @@ def pytest_configure():
     provision = faultline.Cluster.provision
 
     def preinstall_and_provision(self):
-        inventory = self._inventory
-        if inventory.cluster.connection == "netns":
-            preinstall(SimpleNamespace(inventory=inventory))
+        if self._inventory.cluster.connection == "netns":
+            preinstall(self._inventory)
         return provision(self)
 
     faultline.Cluster.provision = preinstall_and_provision

@@ -99,7 +99,7 @@ def test_the_installed_package_can_run_a_job_with_the_c_kernel(site: Path, tmp_p
     program = (str(site.parents[2] / "bin/faultline"),)
     with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as cluster:
         installed = replace(cluster, checkout=tmp_path, program=program)
-        preinstall(installed)
+        preinstall(installed.inventory)
         installed.fab("provision")
         result = installed.json("start-job", "--input", "/usr/share/common-licenses/GPL-3")
         assert result["complete"]

@@ -118,7 +118,7 @@ def test_the_error_suggests_nopasswd_if_sudo_needs_a_password(sudo_hosts: TestCl
 @pytest.fixture(scope="module")
 def provisioned(sudo_hosts: TestCluster) -> TestCluster:
     """The `sudo_hosts` cluster, provisioned from a controller that does not run Linux."""
-    preinstall(sudo_hosts)
+    preinstall(sudo_hosts.inventory)
     without_linux(sudo_hosts).fab("provision")
     wait_for_programs(sudo_hosts)
     return sudo_hosts
