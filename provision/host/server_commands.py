@@ -37,7 +37,8 @@ def server(inventory: Inventory) -> str:
         return "''"
     is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
     more = system_programs.own_servers(one_user) if is_local else ()
-    return named_server(inventory) or system_programs.redis_word(more)
+    # The search runs each candidate, so remember its result for the rest of the script.
+    return named_server(inventory) or f'"${{faultline_server:={system_programs.redis_word(more)}}}"'
 
 
 def python(inventory: Inventory) -> str:
