@@ -25,9 +25,16 @@ FIRST = (
     "tests/experiments",
     "tests/faults",
     "tests/grader",
-    "tests/wc/mapreduce/test_spark",
-    "tests/wc/stepping/test_simulation",
+    "tests/provision",
+    "tests/testing",
+    "tests/wc/backends",
+    "tests/wc/mapreduce",
+    "tests/wc/stepping",
+    "tests/wc/stream",
 )
+#: The groups that share clusters across the end-to-end tests. An idle cluster uses CPU time until
+#: its pytest process leaves the package, so these groups run after the package's other tests.
+SHARING = ("three hosts", "one host")
 
 
 def pytest_configure() -> None:
@@ -59,7 +66,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         marks = {mark.name for mark in item.iter_markers()}
         if marks & {"cluster", "needs"} and "main" not in marks:
             item.add_marker(pytest.mark.slow)
-    items.sort(key=lambda item: not item.nodeid.startswith(FIRST))
+    items.sort(key=_position)
+
+
+def _position(item: pytest.Item) -> tuple[bool, list[str], bool]:
+    group = item.get_closest_marker("xdist_group").args[0]
+    return not item.nodeid.startswith(FIRST), item.nodeid.split("/")[:2], group in SHARING
 
 
 class FailureReporter:
