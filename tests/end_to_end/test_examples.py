@@ -28,13 +28,17 @@ import functools, faultline
 
 faultline.Cluster.clients = functools.partialmethod(faultline.Cluster.clients, rate=10)
 """
+#: An addition to CONFTEST that skips drawing the timeline, which takes over a second for each test.
+NO_TIMELINE = """
+faultline.Cluster.timeline = lambda self, run: {"html": f"runs/{run}/timeline.html"}
+"""
 
 
-def run_example(example: str, folder: Path) -> str:
+def run_example(example: str, folder: Path, *, timeline: bool = False) -> str:
     """Copy an example to ``folder``, give its cluster a unique name, and return pytest's output."""
     require_root()
     shutil.copytree(CHECKOUT / "examples" / example, folder, dirs_exist_ok=True)
-    (folder / "conftest.py").write_text(CONFTEST)
+    (folder / "conftest.py").write_text(CONFTEST if timeline else CONFTEST + NO_TIMELINE)
     inventory = folder / f"{example}.toml"
     inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
     output = subprocess.run(
@@ -48,7 +52,7 @@ def run_example(example: str, folder: Path) -> str:
     ).stdout
     print(output)
     assert "ended unexpectedly" not in output
-    assert list(folder.glob("runs/test_*/timeline.png"))
+    assert list(folder.glob("runs/test_*/history.jsonl"))
     return output
 
 
@@ -114,10 +118,11 @@ def test_only_the_unsafe_variant_of_an_example_fails(example, unsafe_test, findi
 
 def test_only_a_power_cut_reveals_a_missing_fsync(tmp_path):
     require_disks()
-    output = run_example("fsync", tmp_path)
+    output = run_example("fsync", tmp_path, timeline=True)
     assert "FAILED test_fsync.py::test_power_cut_without_fsync" in output
     assert "= 1 failed, 2 passed" in output
     assert re.search(r"\ninvalid: s lost .*\n.* s  h1  add s 'h1-\d+'\n", output)
     assert "bytes of 'programs/store/log'" in output.partition("faults during the test")[2]
     (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
     assert "without power" in timeline.read_text()
+    assert timeline.with_suffix(".png").exists()
