@@ -65,16 +65,16 @@ def hold_everywhere(cluster, point):
         yield [stack.enter_context(cluster.hold(host, point)) for host in HOSTS]
 
 
-def cut_power(cluster, hosts):
+def cut_power(cluster):
     """Cut the power, and wait until the hosts' Redis servers are back."""
 
     def is_back():
         try:
-            return all(admin(cluster, host).ping() for host in hosts)
+            return all(admin(cluster, host).ping() for host in HOSTS)
         except RedisError:
             return False
 
-    cluster.fab("power-cut", "--host", ",".join(hosts))
+    cluster.fab("power-cut", "--host", ",".join(HOSTS))
     poll(is_back)
 
 
@@ -90,10 +90,12 @@ def assert_exact(cluster, job, files):
     assert same(count_of(cluster.json("top", "--job", job, "--limit", "0")), words_of(files))
 
 
-@pytest.mark.parametrize("hosts", [("h1",), HOSTS], ids=["one host", "all hosts"])
-def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts):
-    """Two jobs run side by side, so that each power cut interrupts two different phases."""
-    old, new = f"old-{len(hosts)}", f"new-{len(hosts)}"
+def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files):
+    """Two jobs run side by side, so that each power cut interrupts two different phases.
+
+    All hosts lose power, so that none of them can make up for what another failed to save.
+    """
+    old, new = "old", "new"
 
     with ThreadPoolExecutor(1) as pool, ExitStack() as holds:
         # First cut: the old job is half compacted, and the drivers have yet to start the new one.
@@ -106,7 +108,7 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts)
             counting = holds.enter_context(cluster.hold("h1", "after-commit"))
             holds.enter_context(cluster.hold("h2", "after-claim"))
             cluster.fab(*start_job(new, files), "--no-wait")
-            cut_power(cluster, hosts)
+            cut_power(cluster)
 
         # Second cut: the new job is half counted, and the old job is retracting a file.
         watching = pool.submit(run, cluster, "start-job", "--name", new)
@@ -115,7 +117,7 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files, hosts)
         cluster.fab("retract", "--job", old, "--input", str(files[0]), "--no-wait")
         retracting[0].wait()
         assert not job_files(cluster, new, "outcome.json")
-        cut_power(cluster, hosts)
+        cut_power(cluster)
     watching.result()
 
     cluster.fab("start-job", "--name", new)
