@@ -6,6 +6,8 @@ import json
 import random
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from dataclasses import replace
 
@@ -16,7 +18,7 @@ from faultline.chaos.work import Work
 from faultline.faults.network import topology
 from faultline.jobs.planning import specifying, submission
 from faultline.wc_client.hosts import JobHosts
-from tests.end_to_end.support import admin, applied
+from tests.end_to_end.support import admin, applied, holding
 from tests.faults.commands import run
 from tests.faults.network.wires import heal, partition, rules
 from tests.netns import CHECKOUT, poll
@@ -99,10 +101,24 @@ def test_a_job_keeps_counting_correctly_during_every_kind_of_partition(cluster, 
 def test_the_cut_sets_script_runs_a_trial_on_an_existing_cluster(cluster, tmp_path):
     options = ["--links", "h2:h3", "--inventory", cluster.path, "--report", tmp_path / "cuts.md"]
     command = [sys.executable, "scripts/cut_sets", *options, "--json"]
-    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+    began = time.time()
+
+    def has_recorded_progress_since_the_partition():
+        faults = run(cluster, "faults --last 1h")["faults"]
+        cuts = [f["began"] for f in faults if f["fault"] == "partition" and f["began"] > began]
+        files = cluster.folder("h1").glob("jobs/chaos-*/samples.jsonl")
+        return cuts and any(file.stat().st_mtime > max(cuts) + 1 for file in files)
+
+    # Let each worker commit only one batch, so that the job cannot finish before the partition.
+    with ThreadPoolExecutor(1) as background, holding(cluster, "after-commit"):
+        script = background.submit(
+            subprocess.run, command, cwd=CHECKOUT, capture_output=True, text=True, check=False
+        )
+        poll(lambda: script.done() or has_recorded_progress_since_the_partition())
+    done = script.result()
     assert done.returncode == 0, done.stderr
     answer = json.loads(done.stdout)
-    assert (answer["sets"], answer["run"], answer["exact"]) == (1, 1, 1)
+    assert (answer["sets"], answer["run"], answer["exact"], answer["retried"]) == (1, 1, 1, 0)
     assert "1 exact, 0 not exact, 0 unknown" in (tmp_path / "cuts.md").read_text()
 
 
