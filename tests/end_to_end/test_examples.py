@@ -22,6 +22,9 @@ from tests.testing.user_pytest import PYTEST_COMMAND
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
 #: The commit of a release that predates `cluster.clients()`. Users have copied its examples.
 RELEASED = "0c88351"
+#: How long the released etcd example runs. It injects at most one fault per second, and the fourth
+#: kills the leader. If the clients stop just after that, the verdict is rightly "unknown".
+SECONDS = "3"
 #: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second.
 CONFTEST = """
 import functools, faultline
@@ -44,7 +47,7 @@ def run_example(example: str, folder: Path, *, timeline: bool = False) -> str:
     output = subprocess.run(
         PYTEST_COMMAND,
         cwd=folder,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "4"},
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": SECONDS},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
