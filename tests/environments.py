@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 
 from provision.build.wheels import Platform, bundle
-from provision.connect.placement import MARK
+from provision.connect.placement import LOOPBACK, MARK
 from provision.host.operations import MACHINE_LOCK
 
 PYTHON = os.path.realpath(sys._base_executable)
@@ -23,23 +23,24 @@ PYTHON = os.path.realpath(sys._base_executable)
 #: cluster's `fab destroy` cannot remove the base directory in the meantime.
 CREATE_FOLDER = """
 [ -d {base} ] || {{ mkdir -p {base} && touch {base}/{mark}; }}
-mkdir -p {cluster}/env && touch {cluster}/{mark}
+mkdir -p {cluster}/env && printf %s '{kind}' >{cluster}/{mark}
 """
 
 
 def preinstall(inventory):
-    """Copy the environment into a netns or SSH cluster, so that provisioning finds it installed.
+    """Copy the environment into a new cluster, so that provisioning finds it installed.
 
-    This does nothing if the cluster's directory exists. If the hosts need a different environment,
-    provisioning installs that one as usual.
+    This does nothing without root, because only root can write to the hosts' directories. If the
+    hosts need a different environment, provisioning installs that one as usual.
     """
     host = inventory.hosts[0]
     folder = Path(inventory.cluster_folder(host))
     # Hosts run the system's Python, so they cannot use an environment built for another Python.
-    if folder.exists() or not PYTHON.startswith("/usr/bin/"):
+    if os.geteuid() != 0 or folder.exists() or not PYTHON.startswith("/usr/bin/"):
         return
     original = _installed_environment()
-    script = CREATE_FOLDER.format(base=host.data, cluster=folder, mark=MARK)
+    kind = LOOPBACK if inventory.cluster.connection == LOOPBACK else ""
+    script = CREATE_FOLDER.format(base=host.data, cluster=folder, mark=MARK, kind=kind)
     subprocess.run([*MACHINE_LOCK.split(), "sh", "-ec", script], check=True, umask=0o022)
     copy = folder / "env" / original.name
     subprocess.run(["cp", "-a", original, copy], check=True)

@@ -22,6 +22,7 @@ from typing import Any
 import toml
 
 import faultline
+from provision import own_namespaces
 from provision.agent.programs import supervisord
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
@@ -93,13 +94,18 @@ class TestCluster:
         return connect(self.inventory, self.inventory.host(host))
 
     def folder(self, host: str) -> Path:
-        return Path(self.inventory.folder(self.inventory.host(host)))
+        """Return a host's directory, at a path that this process can open."""
+        path = Path(self.inventory.folder(self.inventory.host(host)))
+        if os.geteuid() != 0 and self.inventory.cluster.connection == "netns":
+            # Without root, the hosts' /var/lib is a directory that belongs to the user.
+            return own_namespaces.folder() / path.relative_to("/var")
+        return path
 
     def fab(self, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
         """Run `fab`, and fail the test unless it exits with ``code``."""
         command = self.command(*arguments)
         if (self.checkout, self.program) == (CHECKOUT, (str(FAB),)):
-            if arguments == ("provision",) and self.inventory.cluster.connection == "netns":
+            if arguments == ("provision",) and self.inventory.cluster.connection != "ssh":
                 preinstall(self.inventory)
             done = forked.run(command, CHECKOUT, FAB_SECONDS)
         else:

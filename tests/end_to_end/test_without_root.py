@@ -60,6 +60,16 @@ command = '''sh -c 'echo $(id -u; id -g; id -un; hostname; getent -s files hosts
 init = "sh -c 'test $(id -u) != 0'"
 ready = "run:sh -c 'test $(id -u) != 0 && bash -c \\": </dev/tcp/$(hostname)/80\\"'"
 """
+#: A script that uses the helpers of test_main_job.py, which any user must be able to run.
+USE_TEST_HELPERS = """
+from pathlib import Path
+from tests.environments import preinstall
+from tests.netns import TestCluster
+
+cluster = TestCluster(Path("who.toml"))
+preinstall(cluster.inventory)
+assert (cluster.folder("h2") / "log").is_dir()
+"""
 
 
 @dataclass
@@ -176,6 +186,7 @@ def test_a_program_runs_as_the_user_and_sees_its_own_host_name(student):
         printed = student.run(f"{fab} provision logs --host h2 --process who")
         assert f"{user.pw_uid} {user.pw_gid} {student.name} h2 198.18.0.1 h1" in printed
         assert student.run(f"{fab} exec --host h2 hostname") == "h2\n"
+        student.run(f".venv/bin/python -c '{USE_TEST_HELPERS}'")
     finally:
         student.run(f"{fab} destroy --yes")
 

@@ -28,6 +28,7 @@ from faultline.history.recording import History
 from provision.reporting.result import Listener
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.end_to_end.support import holding
+from tests.environments import preinstall
 from tests.machine import require_root
 from tests.netns import SECONDS, TestCluster, poll, unique_name, write_inventory
 from wc.core.worker_files import live_workers
@@ -89,6 +90,7 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         address = browser.current_url
 
         # Provisioning should wait for the workers, and the page should then show the new hosts.
+        preinstall(cluster.inventory)
         provisioned(lab)
         assert all(live_workers(cluster.folder(host) / "jobs") for host in HOSTS)
         poll(lambda: "all replicas are identical" in text("state"))

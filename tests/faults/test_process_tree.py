@@ -79,8 +79,7 @@ def cluster(request, tmp_path_factory) -> Iterator[TestCluster]:
     cluster = write_inventory(folder / "inventory.toml", document)
     with controller(cluster, hide_cgroups=request.param == "loopback") as cluster.run:
         try:
-            if request.param == "netns":
-                preinstall(cluster.inventory)
+            preinstall(cluster.inventory)
             cluster.run("provision")
             yield cluster
             processes = wait_until_running(cluster)

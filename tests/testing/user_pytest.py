@@ -18,8 +18,7 @@ def pytest_configure():
     provision = faultline.Cluster.provision
 
     def preinstall_and_provision(self):
-        if self._inventory.cluster.connection == "netns":
-            preinstall(self._inventory)
+        preinstall(self._inventory)
         return provision(self)
 
     faultline.Cluster.provision = preinstall_and_provision

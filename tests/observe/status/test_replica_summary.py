@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import time
 import zlib
+from dataclasses import replace
 from io import StringIO
 from types import SimpleNamespace
 
@@ -87,7 +88,8 @@ def test_the_dashboard_does_not_show_a_replica_as_behind_just_because_its_snapsh
     monkeypatch.setattr(Collector, "_follow", lambda *_: None)
     monkeypatch.setattr(time, "monotonic", lambda: clock)
     clock = 100.0
-    collector = Collector(INVENTORY)
+    without_namespaces = replace(INVENTORY.cluster, connection="loopback")  # needs no root
+    collector = Collector(replace(INVENTORY, cluster=without_namespaces))
     for host, splits in (("h1", 10), ("h2", 10), ("h3", 4)):
         collector.receive(host, snapshot(splits))
     clock += 1
