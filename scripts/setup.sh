@@ -114,6 +114,8 @@ make_environment() {
     if [ ! -x .venv/bin/python ]; then
         python=$(find_python)
         "$python" -P -m venv --clear .venv
+        # A recent pip installs the packages in half the time that Debian 12's pip needs.
+        .venv/bin/python -P -m pip install -qqq --upgrade pip || true
     fi
     stamp="$(.venv/bin/python --version) $(cd .venv && pwd -P) $(cat pyproject.toml "$pinned" | cksum)"
     [ -x .venv/bin/fab ] || missing=yes # `uv sync` removes extras that were not requested.
