@@ -10,12 +10,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.end_to_end.support import admin, applied, ended, host_names, jobs_on_disk, start, until
+from tests.end_to_end.support import (
+    admin,
+    applied,
+    ended,
+    host_names,
+    jobs_on_disk,
+    shares_cluster,
+    start,
+    until,
+)
 from tests.end_to_end.test_map_reduce import options, parts
 from tests.netns import TestCluster
 from tests.wc.mapreduce import project
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
+pytestmark = [pytest.mark.cluster, shares_cluster]
 
 #: An app whose tasks can be paused. If the file hold-map or hold-reduce exists, a task of that
 #: phase appends its worker's PID to the file, and waits until the file is deleted.
