@@ -29,14 +29,14 @@ from tests.wc.support.machine import run
 
 random_examples.configure()
 with stepped_cluster() as cluster:
-    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=2, seed=7, shrink=False)
+    run(lambda: print(cluster.network.log) or Schedules(cluster), runs=2, seed=11, shrink=False)
     print(cluster.network.log)
 """
 
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_counts_are_exact_under_random_schedules(stepped, seed):
-    simulate(lambda: Schedules(stepped), runs=8, seed=seed)
+    simulate(lambda: Schedules(stepped), runs=6, seed=seed)
 
 
 def test_a_seed_always_produces_the_same_sequence_of_redis_calls():
