@@ -125,12 +125,14 @@ class SteppedCluster(Cluster):
         redirect(patch, hold_points, "is_set", self._is_set)
         redirect(patch, atomic_file, "rename", self._rename)
         self._logs.install()
+        gc.callbacks.append(scheduler.track_garbage_collection)
         return self
 
     def __exit__(self, *_: object) -> None:
         try:
             super().__exit__()
         finally:
+            gc.callbacks.remove(scheduler.track_garbage_collection)
             self._logs.uninstall()
             self._patch.undo()
 

@@ -62,6 +62,8 @@ class Clock:
 class Task(greenlet):
     """One thread of a stepped process."""
 
+    is_collecting_garbage = False
+
     def __init__(self, process: Process, work: Callable[[], object]) -> None:
         super().__init__(work, process.test)
         self.process = process
@@ -94,9 +96,15 @@ class Task(greenlet):
 
 
 def current() -> Task | None:
-    """Return the current stepped thread, or None if the caller is the test."""
+    """Return the current stepped thread, or None if the caller is the test or a finalizer."""
     task = getcurrent()
-    return task if isinstance(task, Task) else None
+    return task if isinstance(task, Task) and not task.is_collecting_garbage else None
+
+
+def track_garbage_collection(phase: str, _: Any) -> None:
+    """Let finalizers use the real clock and threads, because they may belong to another test."""
+    if isinstance(task := getcurrent(), Task):
+        task.is_collecting_garbage = phase == "start"
 
 
 class Process:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import gc
+import time
+
 import pytest
 
 from tests.holding import POINTS
@@ -37,6 +40,24 @@ def test_redis_follows_the_simulated_clock(stepped):
     client.set("key", "value", ex=60)
     stepped.clock.advance(59.5)
     assert client.pttl("key") == 500
+
+
+def test_a_finalizer_cannot_suspend_a_stepped_process(stepped):
+    """Garbage from an earlier test, such as a Dask client, may be collected in any thread."""
+
+    class SlowToClose:
+        def __del__(self):
+            time.sleep(0.001)
+
+    def collect_garbage(_):
+        garbage = SlowToClose()
+        garbage.cycle = garbage
+        del garbage
+        gc.collect()
+
+    process = stepped.call("h1", collect_garbage)
+    process.run()
+    assert process.returncode == 0
 
 
 def test_a_partition_makes_the_hosts_on_the_other_side_unreachable(stepped, tmp_path):
