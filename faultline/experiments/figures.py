@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, fields
 from math import ceil, comb, inf
 from typing import Any, Literal, NamedTuple, Self, TypedDict
 
+from faultline.experiments.divergence import Divergence
 from faultline.experiments.labels import UNITS, arm_name
 from provision.reporting.formats import format_list, plural, sentence
 
@@ -54,6 +55,7 @@ class Result:
     - ``estimated``: whether that load was only estimated from idle time.
     - ``repeated``: how many runs were repeated because of background load.
     - ``why``, ``expected``: the theory, and its prediction for each arm.
+    - ``divergence``: how the replicas drifted apart in the last run that recorded it, for each arm.
     """
 
     name: str
@@ -80,6 +82,7 @@ class Result:
     why: str = ""
     expected: dict[str, Expected] = field(default_factory=dict)
     estimated: bool = False
+    divergence: dict[str, Divergence] = field(default_factory=dict)
 
     @property
     def complete(self) -> bool:

@@ -9,15 +9,17 @@ import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
 from faultline.experiments.bed import POLL_SECONDS, SLOW, STARTUP_SECONDS, Bed
+from faultline.experiments.divergence import Divergence, of_timeline
 from faultline.experiments.effects import Fault, effect
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.theory import Expectations
+from faultline.observe.timeline import reading
 from faultline.runs.folder import RunFolders
 from faultline.wc_client.hosts import Answer
 from provision.build.cache import DATA, PACKAGES
@@ -41,6 +43,7 @@ class LabCluster(Bed):
     - ``wrong``: the problems that make the run invalid.
     - ``effects``: how each fault affected the run.
     - ``timeline``: a PNG of the timeline, if the run was a stream.
+    - ``divergence``: how the replicas drifted apart, if `plot_divergence` was called.
     - ``compared``: whether the counts were checked against a serial count.
 
     ``why`` and ``expected`` are set by `explain`.
@@ -52,6 +55,7 @@ class LabCluster(Bed):
         self.effects: list[str] = []
         self.compared = False
         self.timeline = b""
+        self.divergence: Divergence | None = None
         self.why = ""
         self.expected: Expectations = {}
         self._faults: list[Fault] = []
@@ -64,6 +68,7 @@ class LabCluster(Bed):
         self.effects.clear()
         self._faults.clear()
         self.timeline = b""
+        self.divergence = None
         super().reset()
 
     def explain(self, why: str, expected: Expectations | None = None) -> None:
@@ -74,14 +79,14 @@ class LabCluster(Bed):
         """
         self.why, self.expected = why, expected or {}
 
-    def missed(self, fault: str) -> None:
+    def missed(self, fault: str, reason: str = "") -> None:
         """Handle a fault that was injected too late to affect the job.
 
         Normally, this raises FaultMissed to restart the experiment with more input. The run is
         marked as inconclusive instead if the input is already at its maximum size, or if a restart
-        would hide a wrong count.
+        would hide a wrong count. ``reason`` replaces the default explanation.
         """
-        reason = f"The job finished before `fab {fault}` could affect it."
+        reason = reason or f"The job finished before `fab {fault}` could affect it."
         if self.scale < MAX_SCALE and not self.wrong:
             raise FaultMissed(reason)
         self.wrong.append(f"{UNKNOWN}: {reason}")
@@ -197,12 +202,20 @@ class LabCluster(Bed):
             self.inject_during(name, faults)
             answer = running.result()
         with self.meter.paused():
-            from faultline.observe.timeline import png, reading  # noqa: PLC0415 - slow to import
+            from faultline.observe.timeline import png  # noqa: PLC0415 - slow to import
 
             runs = RunFolders(Path(answer["run"]).parent)
             self.timeline = png.draw(reading.read(runs.find(answer["run"])))
         self.end(name)
         return answer
+
+    def plot_divergence(self, name: str, isolated: Sequence[str]) -> None:
+        """Add a chart of the splits that each replica was missing during a finished job.
+
+        ``isolated`` lists the hosts that were isolated during the job, in order.
+        """
+        if run := RunFolders(self.folder / "runs").latest_of(self.name, name.__eq__):
+            self.divergence = of_timeline(reading.read(run), isolated)
 
     def new_name(self) -> str:
         self._jobs += 1
@@ -210,18 +223,23 @@ class LabCluster(Bed):
 
     def await_counts(self, name: str) -> None:
         """Wait up to STARTUP_SECONDS for a job to commit its first split."""
-        self._await(name, "applied")
+        self.await_status(name, lambda status: status["job"]["applied"])
 
     def await_end(self, name: str) -> None:
         """Wait up to STARTUP_SECONDS for a job to be complete on the reachable replicas."""
-        self._await(name, "complete")
+        self.await_status(name, lambda status: status["job"]["complete"])
 
-    def _await(self, name: str, figure: str) -> None:
+    def await_status(self, name: str, condition: Callable[[Answer], object]) -> Answer | None:
+        """Wait for the output of `fab status` for a job to meet a condition, and return it.
+
+        Return None if that does not happen within STARTUP_SECONDS.
+        """
         until = time.monotonic() + STARTUP_SECONDS
         while time.monotonic() < until:
-            job = self.fab("status", "--job", name, codes=(0, 1, 2)).get("job")
-            if job and job[figure]:
-                break
+            status = self.fab("status", "--job", name, codes=(0, 1, 2))
+            if status.get("job") and condition(status):
+                return status
+        return None
 
     def script(self, name: str, pattern: str, *arguments: str) -> float:
         """Run a script from labs/ and return its duration in seconds.

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import statistics
+from itertools import cycle
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from faultline.experiments.divergence import Divergence
 from faultline.experiments.figures import Result, Verdicts, verdicts_by_arm
+from faultline.observe.timeline import chart
 
 if TYPE_CHECKING:
+    from matplotlib.artist import Artist
     from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
+    from matplotlib.figure import Figure, SubFigure
 
 BLUE, DARK, GREY = "#4878a8", "#1f2d3d", "#8a949e"
 #: The colors for correct, wrong and inconclusive runs.
 VERDICT_COLORS = ("#a8d8b0", "#f09890", "#d0d5da")
 FORMATS = ("png", "svg")
+#: The style and width of each replica's line. Replicas on the same side of a partition have the
+#: same values, so each line must leave the earlier ones visible.
+REPLICA_LINES = (("-", 4.0), ("-", 1.8), ("--", 1.8))
 
 
 def draw(result: Result, folder: Path) -> None:
@@ -23,16 +30,66 @@ def draw(result: Result, folder: Path) -> None:
     from matplotlib import rc_context  # noqa: PLC0415 - slow to import
 
     with rc_context({"text.parse_math": False}):  # a user's label may contain $
-        figure = _speed_up(result) if result.speed_up else _bars(result)
+        figure = _speed_up(result) if result.speed_up else _comparison(result)
         for suffix in FORMATS:
             figure.savefig(folder / f"{result.name}.{suffix}")
 
 
-def _bars(result: Result) -> Figure:
+def _comparison(result: Result) -> Figure:
+    """Draw a bar for each arm, below the replicas' divergence if that was recorded."""
     from matplotlib.figure import Figure  # noqa: PLC0415 - slow to import
 
+    heights = [0.8 + 0.38 * len(result.figures)]
+    if result.divergence:
+        heights.insert(0, 1.1 + 1.7 * len(result.divergence))
+    figure = Figure(figsize=(8, sum(heights)), dpi=110, layout="constrained")
+    parts = figure.subfigures(len(heights), squeeze=False, height_ratios=heights)[:, 0]
+    if result.divergence:
+        _divergence(parts[0], result)
+    _bars(parts[-1], result)
+    return figure
+
+
+def _divergence(figure: SubFigure, result: Result) -> None:
+    """Draw a panel for each arm, all on the same scale and with one legend."""
+    labels = [label for label in result.figures if label in result.divergence]
+    panels = figure.subplots(len(labels), sharex=True, sharey=True, squeeze=False)[:, 0]
+    legend: dict[str, Artist] = {}
+    for axes, label in zip(panels, labels, strict=True):
+        _missing_splits(axes, result.divergence[label])
+        axes.set_title(result.arm_name(label), loc="left", fontsize="medium")
+        handles, names = axes.get_legend_handles_labels()
+        legend |= dict(zip(names, handles, strict=True))
+    panels[-1].set(xlabel="seconds since the job started", xlim=(0, None))
+    figure.supylabel("splits missing from each replica", fontsize="medium")
+    figure.legend(legend.values(), legend, loc="outside upper center", ncols=3, frameon=False)
+
+
+def _missing_splits(axes: Axes, run: Divergence) -> None:
+    """Plot each replica's missing splits over time, with the events that explain them."""
+    styles = zip(run["missing"].items(), cycle(chart.HOSTS), cycle(REPLICA_LINES))
+    for (host, missing), color, (style, width) in styles:
+        values = [chart.NAN if value is None else value for value in missing]
+        axes.plot([0, *run["seconds"]], [0, *values], style, color=color, lw=width, label=host)
+    top = axes.get_xaxis_transform()  # x is in seconds, and y is a fraction of the height
+    for cut in run["partitions"]:
+        axes.axvspan(cut["at"], cut["until"], color=GREY, alpha=0.2, lw=0, label="partition")
+        axes.text(cut["at"], 0.92, f" {cut['host']} isolated", va="center", transform=top)
+        if cut["healed"]:
+            axes.axvline(cut["until"], ymax=0.85, color=DARK, ls=":", label="partition healed")
+    for label, marker, times in (
+        ("repair after healing", "^", run["repairs"]),
+        ("a host adopts the other side's splits", "s", run["adoptions"]),
+    ):
+        if times:
+            axes.plot(times, [0.05] * len(times), marker, color=DARK, transform=top, label=label)
+    axes.locator_params(nbins=5, axis="y", integer=True)
+    axes.margins(y=0.2)
+    axes.spines[["top", "right"]].set_visible(False)
+
+
+def _bars(figure: SubFigure, result: Result) -> None:
     labels = list(result.figures)[::-1]
-    figure = Figure(figsize=(8, 0.8 + 0.38 * len(labels)), dpi=110, layout="constrained")
     if verdicts := verdicts_by_arm(result):
         left, axes = figure.subplots(1, 2, sharey=True)
         _verdict_bars(left, [verdicts[label] for label in labels])
@@ -45,7 +102,6 @@ def _bars(result: Result) -> Figure:
     axes.set_yticks(range(len(labels)), [result.arm_name(label) for label in labels])
     axes.set_xlabel(result.unit_name)
     axes.spines[["top", "right"]].set_visible(False)
-    return figure
 
 
 def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:

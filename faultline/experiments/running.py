@@ -209,6 +209,9 @@ def _measure(
             (folder / picture).write_bytes(lab.timeline)
             result.timelines[label] = picture
             lab.timeline = b""
+        if lab.divergence:
+            result.divergence[label] = lab.divergence
+            lab.divergence = None
         if result.complete:
             _add_theory(result, lab)
         save(folder, result)

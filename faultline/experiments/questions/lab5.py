@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import cache, lru_cache, partial
 from itertools import count as numbers
@@ -13,6 +14,7 @@ from faultline.experiments.figures import UNKNOWN, WORDS_COUNTED
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
+from faultline.wc_client.hosts import Answer
 from provision.reporting.formats import format_size, plural
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
@@ -22,6 +24,9 @@ from wc.transfer.records import Dots, read
 MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}
 #: Disable checkpoints and compaction.
 IN_MEMORY: dict[str, Any] = {"durability": "none", "compact_after": 86400}
+#: How many seconds to leave the network intact after a partition. This is long enough for the
+#: hosts to reconnect, and for the chart, which has one sample per second, to show the recovery.
+SETTLE_SECONDS = 2.0
 #: Different ways to merge the states of h1, h2 and h3. The last four must give the same result.
 MERGES: dict[str, Callable[[PNCounter, PNCounter, PNCounter], PNCounter]] = {
     "h1 alone": lambda h1, _, __: h1,
@@ -50,6 +55,56 @@ def state(lab: LabCluster, host: str, job: str) -> PNCounter:
             for seq, packed in record.deltas
         }
     )
+
+
+def partitioned_job(lab: LabCluster, text: str, hosts: Sequence[str], duration: str) -> float:
+    """Run a job while isolating each host in turn, and return the job's duration in seconds.
+
+    Each partition lasts for ``duration``, or until the job ends, and the replicas are repaired
+    before the next one starts. Correct counts prove nothing unless the replicas diverged, so the
+    run is valid only if every isolated replica fell behind.
+
+    Raises FaultMissed if the experiment should be repeated with more input.
+    """
+    name, unaffected = lab.new_name(), []
+    lab.fab("start-job", "--input", text, "--name", name, "--no-wait")
+    lab.await_counts(name)
+    for number, host in enumerate(hosts):
+        if number:
+            lab.await_status(name, _is_repaired)
+            time.sleep(SETTLE_SECONDS)
+        lab.inject(f"partition --isolate {host} --for {duration}")
+        if not _falls_behind(lab, name, host):
+            unaffected.append(host)
+    answer = lab.fab("start-job", "--name", name, "--top", "0")
+    if hosts:
+        lab.fab("heal")
+        time.sleep(SETTLE_SECONDS)
+    lab.await_end(name)
+    lab.end(name)
+    if unaffected:
+        lab.missed("partition", f"The replicas did not diverge while {unaffected[0]} was isolated.")
+    else:
+        lab.plot_divergence(name, hosts)
+    return float(answer["seconds"])
+
+
+def _is_partitioned(status: Answer) -> bool:
+    return any(fault["fault"] == "partition" for fault in status["faults"])
+
+
+def _is_repaired(status: Answer) -> bool:
+    return not _is_partitioned(status) and not any(status["job"]["missing"].values())
+
+
+def _falls_behind(lab: LabCluster, job: str, host: str) -> bool:
+    """Return True once an isolated replica is missing splits, or False if it heals before that."""
+
+    def is_behind(status: Answer) -> bool:
+        return bool(status["job"]["missing"].get(host))
+
+    status = lab.await_status(job, lambda status: is_behind(status) or not _is_partitioned(status))
+    return status is not None and is_behind(status)
 
 
 @experiment("Lab 5")
@@ -171,7 +226,7 @@ def repair(lab: LabCluster) -> Arms:
 @experiment("Lab 5", yes="right")
 def partitions(lab: LabCluster) -> Arms:
     """Are the counts correct if the network is repeatedly partitioned and healed?"""
-    text = lab.long_text()
+    text = lab.text(lab.pick(180, 360), (1,) * int(lab.pick(1200, 2400)))
     lab.explain(
         "During a partition, workers commit to the replicas they can reach, and repair copies "
         "the missing splits afterwards. A replica applies each split only once, even if both "
@@ -179,11 +234,10 @@ def partitions(lab: LabCluster) -> Arms:
     )
 
     def count(times: float) -> float:
-        # Use few workers, so that the job outlasts three partitions.
-        lab.cluster(slow=True, workers={"per_host": 1})
+        # Use few workers and frequent repairs, so that the job outlasts three partitions.
+        lab.cluster(slow=True, workers={"per_host": 1}, repair={"interval_seconds": 2})
         hosts = [f"h{1 + number % 3}" for number in range(int(times))]
-        faults = [word for host in hosts for word in (f"partition --isolate {host}", "heal")]
-        return lab.seconds(text, faults=faults)
+        return partitioned_job(lab, text, hosts, "3s")
 
     cuts = lab.choose((0, 2), (0, 1, 3))
     return {plural(int(number), "cut"): partial(count, number) for number in cuts}
@@ -235,12 +289,12 @@ def sides(lab: LabCluster) -> Arms:
         "wherever it is processed, so nothing is added twice when the partition heals."
     )
 
-    def count(*faults: str) -> float:
+    def count(duration: str = "") -> float:
         lab.cluster(slow=True)
-        return lab.seconds(text, faults=faults, heal="heal")
+        return partitioned_job(lab, text, ["h3"] if duration else [], duration)
 
     return {
         "no cut": count,
-        "one host cut off for 5 s": partial(count, "partition --isolate h3 --for 5"),
-        "one cut off until the end": partial(count, "partition --isolate h3 --for 10m"),
+        "one host cut off for 5 s": partial(count, "5s"),
+        "one cut off until the end": partial(count, "10m"),
     }
