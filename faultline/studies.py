@@ -182,9 +182,9 @@ class StudyCommands(Commands):
         data: Annotated[
             File, Value("GLOB"), "Files to count, as a quoted glob (default: generated tweets)."
         ] = None,
-        runs: Annotated[Number, "Number of runs per fault (default: 10)."] = 10,
+        runs: Annotated[Number, "Number of runs per fault (default: 10, or 3 for lab 5)."] = None,
         all_runs: Annotated[bool, "Finish all runs for a fault, even if one fails."] = False,
-        lab: Annotated[Number, "Test the requirements of lab 1, 2, 3 or 4."] = None,
+        lab: Annotated[Number, "Test the requirements of lab 1, 2, 3, 4 or 5."] = None,
         faults: Annotated[Names, "Faults to test (default: none,crash,slow,redis)."] = None,
         points: Annotated[
             File, "TOML file that assigns points to each fault, such as crash = 5."
@@ -205,6 +205,9 @@ class StudyCommands(Commands):
         ] = None,
         output: Annotated[File, "Directory for grades and feedback (default: grades)."] = "grades",
         csv: Annotated[bool, "Print CSV, with one line per run."] = False,
+        trusted: Annotated[
+            bool, "Grade several submissions without root, although the sandbox is then weaker."
+        ] = False,
     ) -> "Result[Grades]":
         """Grade lab solutions under faults and explain any failures.
 
@@ -214,14 +217,14 @@ class StudyCommands(Commands):
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
-        from faultline.grader.command import faults_to_test, grade
+        from faultline.grader.command import default_runs, faults_to_test, grade
         from faultline.grader.grades.settings import Settings
 
         if not self._listener.is_person:
             self._warn_ignored("with --json", csv=csv)
         settings = Settings(
-            faults=faults_to_test(lab, faults),
-            runs=units.count(1, 1000).option("--runs", runs),
+            faults=(tested := faults_to_test(lab, faults)),
+            runs=units.count(1, 1000).optional("--runs", runs, default_runs(tested)),
             seed=units.count().option("--seed", seed),
             seconds=units.duration(1, 86400).option("--timeout", timeout),
             keep_client=keep_client,
@@ -233,6 +236,7 @@ class StudyCommands(Commands):
         return grade(
             str(folder or ""), Path(output or ""), settings, self._listener, as_csv=csv,
             points=path_of(points), jobs=units.count(1, 100).optional("--jobs", jobs, None),
+            trusted=trusted,
         )  # fmt: skip
 
     @own_process

@@ -104,7 +104,9 @@ def _words(outcome: Outcome, verdict: RunVerdict) -> RunVerdict:
     """Return a verdict based only on a run's counts, ignoring any other problems."""
     if not verdict.wrong and outcome.complete:
         return CORRECT
-    return verdict if verdict.wrong else replace(verdict, result="unknown")
+    # If a test of lab 5 fails early, the replicas may not have been read at all.
+    is_wrong = verdict.wrong or (outcome.stage and verdict.result == "wrong")
+    return verdict if is_wrong else replace(verdict, result="unknown")
 
 
 def _measure_baseline(expected: Expected, run: Run) -> Baseline:
@@ -114,6 +116,13 @@ def _measure_baseline(expected: Expected, run: Run) -> Baseline:
         return Baseline(words, unseen=first.ended)
     if words.correct or not first.complete:
         return Baseline(words)
+    if first.stage:  # a test of lab 5 completes only if it finds every file exactly once
+        return Baseline(words, first.counts)
+    return _check_coverage(expected, run, first, words)
+
+
+def _check_coverage(expected: Expected, run: Run, first: Outcome, words: RunVerdict) -> Baseline:
+    """Accept a submission's own counts as its baseline only if they cover every input file."""
     if undercounted := _undercounted_files(expected, first.counts):
         return Baseline(words, defect=f"every word in {list_files(undercounted)} is undercounted")
     # If the submission skips files by name or position, this run will skip different content.
@@ -127,7 +136,7 @@ def _measure_baseline(expected: Expected, run: Run) -> Baseline:
 
 
 def _is_cut_short(outcome: Outcome) -> bool:
-    return outcome.grader_failed or (outcome.at_work and bool(outcome.counts))
+    return outcome.grader_failed or (outcome.at_work and bool(outcome.counts or outcome.stage))
 
 
 def _undercounted_files(expected: Expected, counts: Mapping[str, int]) -> list[str]:

@@ -1,12 +1,17 @@
 """Run a submission in a bubblewrap sandbox with its own processes, network, users and files.
 
 The sandbox has read-only access to this machine's programs and the input data. Anything it writes
-goes to a size-limited tmpfs and is discarded afterwards.
+goes to a tmpfs and is discarded afterwards.
+
+An ordinary user's sandbox has two nested user namespaces. The outer one owns the mounts, and the
+grader is root only in the inner one. A submission that took over the grader could therefore not
+make a mount writable.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -14,17 +19,23 @@ from pathlib import Path
 
 from cgroups import dispositions
 from faultline.grader.environment import Environment, prepare
-from faultline.grader.sandbox.task import Outcome, Task
+from faultline.grader.sandbox.task import LABS, Outcome, Task
 from provision import system_programs
+from provision.build.cache import PACKAGES
+from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import CommandError
 
 #: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
 CODE, PACKAGE_PATH = Path(__file__).resolve().with_name("sandbox"), "faultline/grader/sandbox"
+#: The other code that the sandbox imports, to partition hosts and to word its messages.
+SHARED = ("provision", "cgroups", "faultline/faults/network/topology.py")
 #: The capabilities that the sandbox's root user needs to chown files and manage processes.
 CAPABILITIES = (
     "CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_ADMIN", "SETGID", "SETUID", "SYS_PTRACE",
     "SYS_RESOURCE",
 )  # fmt: skip
+#: The additional capabilities that it needs to create and partition the hosts in lab 5.
+HOST_CAPABILITIES = ("NET_RAW", "SYS_ADMIN")
 BYTECODE = "/bytecode"
 #: The tmpfs mounts and their modes. multiprocessing needs /dev/shm for locks and queues.
 FOLDERS = {
@@ -43,6 +54,11 @@ class SandboxUnavailable(CommandError):
     kind = "sandbox"
 
 
+def is_rootless() -> bool:
+    """Return whether this process is unable to run submissions as separate users."""
+    return os.geteuid() != 0 or is_only_user()
+
+
 def run(
     submission: Path, data: Path, task: Task, environment: Environment | None = None
 ) -> Outcome:
@@ -56,6 +72,8 @@ def run(
     environment = environment or prepare()
     seconds = task.seconds + GRACE_SECONDS
     command = _bwrap_command(submission, data, task, environment)
+    if is_rootless():
+        command += ["unshare", "--map-root-user", *(["--net"] if task.fault in LABS[5] else [])]
     command += [sys.executable, "-m", "faultline.grader.sandbox"]
     command += [environment.python, environment.server]
     if dispositions.reset_in_child():
@@ -90,19 +108,24 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
     command += [f"--unshare-{what}" for what in ("pid", "net", "ipc", "uts")]
     command += ["--chdir", "/"]  # the working directory may be mounted too, such as /usr/src/app
     command += ["--cap-drop", "ALL"]
-    for name in CAPABILITIES:
-        command += ["--cap-add", f"CAP_{name}"]
+    if is_rootless():
+        command += ["--unshare-user", "--uid", str(task.user), "--gid", str(task.user)]
+    else:
+        for name in CAPABILITIES + (HOST_CAPABILITIES if task.fault in LABS[5] else ()):
+            command += ["--cap-add", f"CAP_{name}"]
     for folder in ("bin", "sbin", "lib", "lib64"):
         if (path := Path("/", folder)).is_symlink():
             command += ["--symlink", str(path.readlink()), str(path)]
         elif path.exists():
             command += ["--ro-bind", str(path), str(path)]
     command += ["--proc", "/proc", "--dev", "/dev", "--dir", "/run", "--dir", "/etc"]
+    command += ["--ro-bind-try", "/etc/alternatives", "/etc/alternatives"]  # for iptables
     for folder, mode in FOLDERS.items():
         command += ["--perms", mode, "--size", str(task.disk), "--tmpfs", folder]
     # Mount both Python environments (the grader's and the submission's), Redis and the grader.
     paths = (sys.prefix, sys.base_prefix, *environment.paths)
     bound = {"/usr": "/usr"} | {path: path for path in paths if not path.startswith("/usr/")}
+    bound |= {str(PACKAGES / path): f"/grader/{path}" for path in SHARED}
     bound |= {
         str(CODE): f"/grader/{PACKAGE_PATH}",
         str(submission): "/submission",

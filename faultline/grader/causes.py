@@ -29,7 +29,7 @@ def cause(
     ``total`` holds the expected counts. They come from the submission's own fault-free run if
     ``is_own`` is true, and from a serial count otherwise.
     """
-    ended, raised = outcome.ended, _exception(outcome)
+    ended, raised = outcome.ended, located_exception(outcome)
     error = exception(outcome.traceback)
     empty_tweets = hints.empty_tweets(expected, error)
     if raised:  # the client's report may end with the same exception
@@ -61,7 +61,7 @@ def exception(traceback: str) -> str:
     return " ".join(lines[places[-1] + 1 :][:1]).rstrip(".") if places else ""
 
 
-def _exception(outcome: Outcome) -> str:
+def located_exception(outcome: Outcome) -> str:
     """Return the first exception in the submission's code, with its file and line."""
     found = re.findall(r'^  File ".*?([^/"]+)", line (\d+)', outcome.traceback, re.MULTILINE)
     if not found or " imports " in outcome.ended:  # a missing module has already been explained
@@ -117,7 +117,7 @@ def _counts(
     is_own: bool,
 ) -> Iterator[str]:
     """Yield sentences that describe how the counts differ from the expected ones."""
-    if not is_own and (other := _tokenizer_difference(total, outcome.counts, wrong)):
+    if not is_own and (other := tokenizer_difference(total, outcome.counts, wrong)):
         yield other
         yield hints.word_rule(expected)
         return
@@ -144,7 +144,7 @@ def _counts(
         )
 
 
-def _tokenizer_difference(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
+def tokenizer_difference(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
     """Describe how the submission's tokenization differs from ours.
 
     Return "" if no difference is found.

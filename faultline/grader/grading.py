@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from runpy import run_path
 
@@ -17,7 +18,9 @@ from faultline.grader import bubblewrap
 from faultline.grader.baseline import BaselineChecker
 from faultline.grader.environment import Environment
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.task import Outcome, Task
+from faultline.grader.miscounted import list_files
+from faultline.grader.replica_causes import markers
+from faultline.grader.sandbox.task import LABS, MIN_FILES, Outcome, Task
 from provision.build.cache import DATA
 from provision.reporting.exit_codes import CommandError, UsageError
 from wc.core.files.user_paths import FILE, escape, is_literal, patterns, unescape
@@ -82,6 +85,25 @@ class Data:
                 total.update(hashlib.file_digest(file, "sha256").digest())
         self.digest = total.hexdigest()
 
+    @cached_property
+    def markers(self) -> dict[str, tuple[str, int]]:
+        """The word that identifies each file in lab 5, and its count.
+
+        Raises UsageError if the files are unsuitable for that lab.
+        """
+        remedy = "Leave out --data to use generated files."
+        if len(self.expected) < MIN_FILES:
+            raise UsageError(
+                f"Lab 5 needs at least {MIN_FILES} input files, got {len(self.expected)}. {remedy}"
+            )
+        found = markers(self.expected)
+        if others := [name for name in self.expected if name not in found]:
+            raise UsageError(
+                "In lab 5, the grader recognizes each file by a word that occurs in no other file, "
+                f"but there is no such word in {list_files(others)}. {remedy}"
+            )
+        return found
+
 
 def _files(glob: str) -> list[Path]:
     """Expand a glob the way a submission would. Raises UsageError if no files match."""
@@ -130,11 +152,13 @@ def grade(
             disk=DISK,
             seed=number,
             keep_client=keep_client,
+            markers=data.markers if fault in LABS[5] else {},
         )
 
         def without_faults(*, doubled: bool) -> Outcome:
             limit = 2 * seconds if doubled else seconds
-            fault_free = replace(task, fault="none", doubled=doubled, seconds=limit)
+            no_fault = "healthy" if fault in LABS[5] else "none"
+            fault_free = replace(task, fault=no_fault, doubled=doubled, seconds=limit)
             return bubblewrap.run(submission, data.folder, fault_free, environment)
 
         outcome = bubblewrap.run(submission, data.folder, task, environment)

@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
+from faultline.grader import replica_causes
 from faultline.grader.causes import Wrong, cause
 from faultline.grader.miscounted import SHOWN
-from faultline.grader.sandbox.task import MISSED, MISSED_COMMIT, Outcome
+from faultline.grader.sandbox.task import MISSES, Outcome
 from provision.reporting.formats import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
@@ -51,24 +52,52 @@ def judge(
     """
     if outcome.grader_failed:
         return RunVerdict("unknown", 0, {}, outcome.ended)
+    if outcome.stage:
+        return _judge_replicas(expected, outcome, own if outcome.complete else None)
     total = Counter(own)
     for words in expected.values() if own is None else ():
         total.update(words)
     if not outcome.complete:  # the client prints the most frequent words only
         minimum = min(outcome.counts.values(), default=0)
         total = Counter({w: n for w, n in total.items() if n > minimum or w in outcome.counts})
-    wrong = {
-        word: (total[word], outcome.counts.get(word, 0))
-        for word in total.keys() | outcome.counts.keys()
-        if total[word] != outcome.counts.get(word, 0)
-    }
-    first = dict(sorted(wrong.items(), key=lambda item: (-item[1][0], item[0]))[:SHOWN])
+    wrong = _differences(total, outcome.counts)
+    first = _most_frequent(wrong)
     if reason := _unknown(len(expected), outcome, wrong):
         return RunVerdict("unknown", len(wrong), first, reason)
     if not wrong and not outcome.ended and not outcome.unmet and outcome.counts:
         return CORRECT
     reason = cause(expected, total, outcome, wrong, is_own=own is not None)
     return RunVerdict("wrong", len(wrong), first, reason)
+
+
+def _judge_replicas(
+    expected: Mapping[str, Counter[str]], outcome: Outcome, own: Mapping[str, int] | None
+) -> RunVerdict:
+    """Check every word on every replica after a run of lab 5."""
+    if outcome.at_work:
+        advice = "The submission may still have been working. Try a longer --timeout."
+        return RunVerdict("unknown", 0, {}, f"{outcome.ended} {advice}")
+    total = Counter(own)
+    for name in outcome.added if own is None else ():
+        total.update(expected[name])
+    wrong = {host: _differences(total, counts) for host, counts in outcome.replicas.items()}
+    worst = max(wrong.values(), key=len, default={})
+    if worst or not outcome.complete:
+        reason = replica_causes.cause(expected, outcome, wrong, is_own=own is not None)
+        return RunVerdict("wrong", len(worst), _most_frequent(worst), reason)
+    return RunVerdict("unknown", 0, {}, reason) if (reason := _missed(outcome)) else CORRECT
+
+
+def _differences(total: Counter[str], counts: Mapping[str, int]) -> dict[str, tuple[int, int]]:
+    return {
+        word: (total[word], counts.get(word, 0))
+        for word in total.keys() | counts.keys()
+        if total[word] != counts.get(word, 0)
+    }
+
+
+def _most_frequent(wrong: Wrong) -> dict[str, tuple[int, int]]:
+    return dict(sorted(wrong.items(), key=lambda item: (-item[1][0], item[0]))[:SHOWN])
 
 
 def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
@@ -84,7 +113,11 @@ def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
             "The grader could not find the sorted set of counts, so it checked only the "
             f"{plural(len(outcome.counts), 'word')} that the client printed. No errors were found."
         )
-    missed = [text for text in outcome.broken if text in (MISSED, MISSED_COMMIT)]
+    return _missed(outcome)
+
+
+def _missed(outcome: Outcome) -> str:
+    missed = [text for text in outcome.broken if text in MISSES]
     return f"The counts are correct, but {missed[0]}." if missed else ""
 
 

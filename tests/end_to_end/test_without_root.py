@@ -197,9 +197,29 @@ def test_a_separate_worker_user_requires_root(student):
     assert '[workers] user = "nobody" requires root' in printed
 
 
-def test_grading_requires_root(student):
-    printed = student.run(".venv/bin/fab grade labs/reference", code=2)
-    assert "requires root" in printed
+@pytest.mark.needs("bubblewrap")
+def test_a_student_can_grade_their_own_work(student):
+    # The clone's Python already has redis-py and pandas, so nothing needs to be downloaded.
+    grade = ".venv/bin/fab grade --python .venv/bin/python --runs 1 --output ~/grades"
+    for arguments in ("labs/reference --faults crash", "labs/lab5/reference --faults partition"):
+        printed = student.run(f"{grade} {arguments}")
+        assert "1 of 1 run correct" in printed
+        assert printed.count("cannot run a submission as a separate user") == 1
+    printed = student.run(f"{grade} labs/lab5/starter --faults healthy", code=1)
+    assert "NotImplementedError: Write AvailableRedis.write()" in printed
+    poll(lambda: not student.has_processes())
+
+
+@pytest.mark.needs("bubblewrap")
+def test_grading_several_submissions_requires_root_or_consent(student):
+    printed = student.run(".venv/bin/fab grade labs/lab5 --lab 5", code=2)
+    assert "--trusted" in printed
+    assert "\nsudo " in printed
+
+
+def test_grading_requires_root_if_namespaces_are_blocked(student):
+    printed = student.run(".venv/bin/fab grade labs/reference", code=2, prefix=IN_CHROOT)
+    assert "requires user namespaces" in printed
     assert "\nsudo " in printed
 
 

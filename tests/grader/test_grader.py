@@ -153,6 +153,18 @@ def test_the_grader_resets_ignored_signals_without_forking(environment, ten_file
     assert not forks
 
 
+@pytest.mark.parametrize("keep_client", [False, True], ids=["our-client", "its-client"])
+def test_the_starter_fails_without_a_timeout_and_says_what_to_write(
+    environment, ten_files, tmp_path, keep_client
+):
+    starter = copy_with_edits(REFERENCE.with_name("starter"), tmp_path / "starter", NO_PANDAS)
+    run = grade(starter, ten_files, "none", 1, 60, keep_client=keep_client, environment=environment)
+    assert re.match(
+        r"mrds.py, line \d+: NotImplementedError: Write MyRedis.read", run.verdict.cause
+    )
+    assert run.outcome.ended == "All workers exited while there were still files to count."
+
+
 def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
     """One name looks like Rich markup and the other like a formula, so both must be escaped."""
     folder = tmp_path / "submissions"
@@ -172,7 +184,9 @@ def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
     ("options", "message"),
     [
         ((), "does not exist"),
-        (("--lab=5",), "one of 1, 2, 3, 4"),
+        (("--lab=6",), "one of 1, 2, 3, 4"),
+        (("--faults=crash,killed",), "cannot combine the tests of lab 5"),
+        (("--lab=5", "--keep-client"), "--keep-client cannot be used with lab 5"),
         (("--lab=2", "--faults=crash"), "--lab and --faults"),
         (("--points=POINTS",), "Unknown fault 'crahs'"),
     ],

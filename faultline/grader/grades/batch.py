@@ -18,7 +18,7 @@ from faultline.grader.grades.records import GradeRecord, Store
 from faultline.grader.grading import Data, GradedRun, grade
 from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.task import Outcome
+from faultline.grader.sandbox.task import TIMED, Outcome
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration, plural
 
@@ -52,10 +52,17 @@ def grade_all(
     running: dict[Future[GradedRun], tuple[Submission, GradeRecord, str]] = {}
     began, done = time.monotonic(), 0
     own: defaultdict[str, BaselineChecker] = defaultdict(BaselineChecker)
+
+    def has_room() -> bool:
+        # A student's timings are only meaningful if no other run competes for the CPU. A whole
+        # class would take too long to grade that way.
+        is_timed = any(fault in TIMED for *_, fault in (waiting[0], *running.values()))
+        return len(running) < (1 if is_timed and len(submissions) == 1 else jobs)
+
     with ThreadPoolExecutor(jobs) as pool:
         try:
             while waiting or running:
-                while waiting and len(running) < jobs:
+                while waiting and has_room():
                     submission, record, fault = one = waiting.popleft()
                     if numbers := record.missing(fault):
                         task = partial(

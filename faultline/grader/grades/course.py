@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from faultline.grader.bubblewrap import is_rootless
 from faultline.grader.environment import prepare
 from faultline.grader.grades import table
 from faultline.grader.grades.batch import grade_all
@@ -16,8 +17,16 @@ from faultline.grader.grades.settings import GRADES, Settings
 from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
 from faultline.grader.tweets import make_data
+from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list, plural
+from provision.reporting.output import sudo_command
 from provision.reporting.result import Result
+
+ROOTLESS = (
+    "Without root, the sandbox cannot run a submission as a separate user. The submission cannot "
+    "use the network or change your files, but it could tamper with its own grade and with the "
+    "limits on memory and disk space."
+)
 
 
 def grade_folder(
@@ -27,6 +36,8 @@ def grade_folder(
     points: Mapping[str, float],
     jobs: int,
     progress: Progress,
+    *,
+    trusted: bool = False,
 ) -> Result[Grades]:
     """Grade the submissions in a directory or archive and return the results.
 
@@ -34,13 +45,22 @@ def grade_folder(
     we assume that the user wants to regrade everything from scratch.
 
     Raises CommandError if the submissions cannot be found or the grading environment cannot be set
-    up.
+    up, or if several submissions would run without root although they are not ``trusted``.
     """
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
         submissions = find(typed, Path(scratch), place)
+        if is_rootless():
+            if len(submissions) > 1 and not trusted:
+                raise UsageError(
+                    f"{typed} contains {len(submissions)} submissions. {ROOTLESS} Pass --trusted "
+                    f"if you accept that, or run:\n{sudo_command()}"
+                )
+            progress.warn(ROOTLESS)
         environment = prepare(settings.python, settings.requirements, progress.listener)
         data = Data(settings.data or _make_data(Path(scratch, "data")), Path(scratch, "copies"))
+        if settings.is_replicated:
+            data.markers  # noqa: B018 - refuses unsuitable files before any work starts
         settings = replace(settings, versions=environment.versions, packages=environment.python)
         store = Store(place, replace(settings, digest=data.digest))
         records = [store.record(submission) for submission in submissions]
@@ -69,6 +89,13 @@ def grade_folder(
 def caveats(records: Sequence[GradeRecord], output: Path) -> list[str]:
     """Return what an instructor should know before relying on the grades in ``records``."""
     texts = []
+    if any(run.outcome.rootless for record in records for run in record.runs):
+        texts.append(ROOTLESS)
+        if not is_rootless():
+            texts.append(
+                f"{output / GRADES} includes runs that were graded without root. To regrade them, "
+                "use a new --output."
+            )
     if any(record.settings.keep_client for record in records):
         texts.append("With --keep-client, the words test does not check MyRedis.top().")
     if older := [one.submission for one in records if one.runs and one.grader != grader_version()]:

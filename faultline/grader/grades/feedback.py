@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from textwrap import fill, indent
 
 from faultline.grader.cells import plain
+from faultline.grader.grades.measurements import describe
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import GradeRecord, Result
 from faultline.grader.grades.settings import Settings
@@ -44,7 +45,9 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     for name, result in record.results.items():
         won = f", {of_each[name]} of {points[name]:g} points" if name in points else ""
         if name == WORDS:
-            top = "; top() was not checked" if record.settings.keep_client else ", and top() works"
+            method = "get_top_words()" if record.settings.is_replicated else "top()"
+            is_checked = not record.settings.keep_client
+            top = f", and {method} works" if is_checked else f"; {method} was not checked"
             yield f"- {name} ({WORDS_QUESTION}{top}): **{result}**{won}"
         else:
             yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
@@ -58,6 +61,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         )
     if record.settings.versions:
         yield f"\nYour code ran with {record.settings.versions}."
+    yield from _measurements(record)
     if words := record.unexplained_words:
         yield f"\n## {WORDS}: {words.result}\n"
         yield from _reason(words)
@@ -73,6 +77,17 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         else:
             yield f'The cause is the same as in the "{same}" test.'
     yield ""
+
+
+def _measurements(record: GradeRecord) -> Iterator[str]:
+    faults = record.settings.faults
+    if texts := [text for fault in faults for text in describe(record.under(fault))]:
+        yield "\n## Measurements\n"
+        yield from (f"{_wrap(text)}\n" for text in texts)
+        yield _wrap(
+            "These are the medians of the correct runs. Timings are noisy if the machine is busy, "
+            "as it is when several submissions are graded together."
+        )
 
 
 def _runs(record: GradeRecord, fault: str) -> str:

@@ -10,6 +10,7 @@ from typing import Any, TypedDict
 
 from faultline.grader.cells import cells, plain
 from faultline.grader.grades.common_failure import common_failure
+from faultline.grader.grades.measurements import describe
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import GradeRecord
 from faultline.grader.grading import GradedRun
@@ -28,7 +29,7 @@ FIELDS = (
 class Grades(TypedDict):
     """The result of `fab grade`.
 
-    - ``runs``: one row per run, with the keys in FIELDS.
+    - ``runs``: one row per run, with the keys in FIELDS and the ``measurements`` of lab 5.
     - ``submissions``: the rows of grades.csv.
     - ``versions``: the versions of Python, its packages and Redis.
     - ``common_failure``: a warning if most submissions raised the same exception, otherwise "".
@@ -51,6 +52,13 @@ class Progress:
         self._table = csv.DictWriter(self._out, FIELDS, lineterminator="\n")
         self._records: Sequence[GradeRecord] = ()
         self._has_warned = False
+        self._caveats: set[str] = set()
+
+    def warn(self, caveat: str) -> None:
+        """Print a caveat, unless it has already been printed."""
+        if caveat not in self._caveats:
+            self._caveats.add(caveat)
+            self.listener.warn(f"warning: {caveat}")
 
     def begin(self, records: Sequence[GradeRecord]) -> None:
         """Print the stored runs, and list the submissions that cannot be graded."""
@@ -92,14 +100,18 @@ class Progress:
         """Build the command's final result from the records and the ``rows`` of grades.csv."""
         common = common_failure(records)
         answer = Grades(
-            runs=[_row(run) for one in records for run in one.runs],
+            runs=[
+                _row(run) | {"measurements": run.outcome.measurements}
+                for one in records
+                for run in one.runs
+            ],
             submissions=rows,
             versions=records[0].settings.versions,
             common_failure=common,
             caveats=caveats,
         )
         for caveat in caveats:
-            self.listener.warn(f"warning: {caveat}")
+            self.warn(caveat)
         table = _table(records, self._points) if len(records) > 1 or self._points else ()
         text = chain([common] if common else [], table)
         others = {one.submission: one.overall for one in records if one.overall != "correct"}
@@ -147,6 +159,7 @@ def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
         f"{record.submission} ({fault}): {right} of {plural(len(runs), 'run')} correct{skipped} "
         f"(max {format_duration(seconds)}, {memory})"
     )
+    yield from (f"  {text}" for text in describe(runs))
     for run in runs:
         verdict, outcome = run.verdict, run.outcome
         if verdict.correct:

@@ -198,7 +198,8 @@ class Store:
 
     def add(self, run: GradedRun) -> None:
         """Add a run to its submission's record. The counts can be large, so they are not saved."""
-        self._save({"run": asdict(replace(run, outcome=replace(run.outcome, counts={})))})
+        outcome = replace(run.outcome, counts={}, replicas={}, added=[])
+        self._save({"run": asdict(replace(run, outcome=outcome))})
 
     def shown(self) -> list[GradeRecord]:
         """Return the record to display for each submission, sorted by name.

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, replace
 
+from faultline.grader.sandbox.task import LABS
+
 #: The names of the grade table and the feedback directory within the output directory.
 GRADES, FEEDBACK = "grades.csv", "feedback"
 
@@ -32,6 +34,11 @@ class Settings:
     requirements: str = ""
     versions: str = ""
     packages: str = ""
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the tests are those of lab 5."""
+        return self.faults[0] in LABS[5]
 
     @property
     def key(self) -> str:

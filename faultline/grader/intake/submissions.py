@@ -170,7 +170,10 @@ def _with_course_names(folder: Path, scratch: Path) -> Path:
     Return a copy of the directory with lowercase symlinks added. If all names are already correct,
     return the original directory.
     """
-    course = {path.name for path in (DATA / "labs/reference").iterdir()}
+    # Students may have been given faultline without the reference solutions.
+    course = {"constants.py", "myrds.py"} | {
+        path.name for path in (DATA / "labs/starter").iterdir()
+    }
     present = {path.name for path in folder.iterdir()}
     links = {name.lower(): name for name in present if name.lower() in course - present}
     if not links:

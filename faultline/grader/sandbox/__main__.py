@@ -2,7 +2,8 @@
 
     python -m faultline.grader.sandbox PYTHON SERVER < task.json
 
-It runs as root, but is confined to the sandbox. Redis and the submission run as two separate users.
+It runs as root, but is confined to the sandbox. Redis and the submission run as two separate users
+(see users.py).
 """
 
 from __future__ import annotations
@@ -24,15 +25,17 @@ from typing import Any
 import psutil
 from redis.exceptions import RedisError
 
-from faultline.grader.sandbox import library, submission
-from faultline.grader.sandbox.activity import Activity, processes, workers
+from faultline.grader.sandbox import library, submission, users
+from faultline.grader.sandbox.activity import Activity, kill_all, processes, workers
 from faultline.grader.sandbox.counts import TooLarge, read_counts
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.nemesis import Nemesis
 from faultline.grader.sandbox.output import Output, explain_missing, read_as
-from faultline.grader.sandbox.redis_service import FOLDER, Entries, RedisService
-from faultline.grader.sandbox.task import MISSED, TIMED_OUT, Outcome, Task
+from faultline.grader.sandbox.redis_service import Entries, RedisService
+from faultline.grader.sandbox.replicated import scenarios
+from faultline.grader.sandbox.task import LABS, MISSED, TIMED_OUT, Outcome, Task
 from faultline.grader.sandbox.writes import Writes
+from provision.own_namespaces import is_only_user
 
 POLL_SECONDS = 0.2
 LOG_SECONDS = 5.0
@@ -64,21 +67,21 @@ class Sandbox:
         library_error = library.load(self._redis.client, submission.HOME)
         self._redis.client.config_resetstat()  # from here on, any errors come from the submission
         began = time.monotonic()
-        client = self._client()
+        words = (self._python, "-u", *submission.client(self._task))
+        client = self._limits.start(*words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         output = Output(client)
         activity = Activity(client.pid, self._task.seconds, only_waits=not self._task.keep_client)
         with ThreadPoolExecutor(1) as pool:
             faults = pool.submit(self._inject_faults, client.pid, activity)
             try:
-                ended = self._follow(client, activity, began + self._task.seconds)
+                ended = self._follow(client, activity, output, began + self._task.seconds)
             finally:
                 self._over.set()
             seconds = time.monotonic() - began
             at_work = seconds > self._task.seconds and activity.at_work
             left = len(workers(processes(self._task.user), client.pid))
             unmet = self._nemesis.unmet  # read this now, since killing the workers could add to it
-            # Kill any leftover processes. The signal reaches only the submission's user.
-            subprocess.run(["kill", "-9", "-1"], user=self._task.user, check=False)
+            kill_all(self._task.user)
             faults.result()
         output.wait(LOG_SECONDS)
         log = read_as(self._task.user, submission.LOG, LOG_SECONDS)
@@ -127,25 +130,17 @@ class Sandbox:
             return False
         return MISSED not in self._nemesis.done or "ConnectionError" in traceback
 
-    def _client(self) -> subprocess.Popen[bytes]:
-        return subprocess.Popen(
-            [*self._limits.command(), self._python, "-u", *submission.client(self._task)],
-            cwd=submission.HOME,
-            **_as_student(self._task),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,
-        )
-
-    def _follow(self, client: subprocess.Popen[bytes], activity: Activity, until: float) -> str:
+    def _follow(
+        self, client: subprocess.Popen[bytes], activity: Activity, output: Output, until: float
+    ) -> str:
         """Wait for the client to exit. Return why it failed, or "" if it finished normally."""
         while client.poll() is None:
             if time.monotonic() > until:
                 return f"{TIMED_OUT} after {self._task.seconds:g} s."
             own = processes(self._task.user)
             seen = (self._entries, self._changes, self._deliveries)
-            if reason := self._limits.poll(own) or activity.poll(own, *seen):
+            has_raised = bool(output.traceback)
+            if reason := self._limits.poll(own) or activity.poll(own, *seen, has_raised=has_raised):
                 return reason
             time.sleep(POLL_SECONDS)
         return f"client.py exited with code {client.returncode}." if client.returncode else ""
@@ -187,18 +182,15 @@ class Sandbox:
         }
 
 
-def _as_student(task: Task) -> dict[str, Any]:
-    """Return the `subprocess` arguments for running a program as the submission's user."""
-    environment = os.environ | {"PYTHONPATH": str(submission.CLIENTS)}  # for sitecustomize.py
-    environment.pop("PYTHONPYCACHEPREFIX", None)
-    return {"env": environment, "user": task.user, "group": task.user, "extra_groups": []}
-
-
 def _check(task: Task, python: str, server: str) -> None:
     """Exit with an error if the submission's user cannot run Python or Redis."""
     for command in ([python, "-c", "import redis"], [server, "--version"]):
         done = subprocess.run(
-            ["nice", *command], **_as_student(task), capture_output=True, text=True, check=False
+            users.command(task.user, *command),
+            env=submission.variables(),
+            capture_output=True,
+            text=True,
+            check=False,
         )
         if done.returncode:
             sys.exit(f"The sandbox user cannot run {command[0]}: {done.stderr}")
@@ -216,20 +208,22 @@ def main() -> None:
     Path("/etc/passwd").write_text(
         f"student:x:{task.user}:{task.user}::{submission.HOME}:/bin/sh\n"
     )
-    os.chown(FOLDER, task.user + 1, task.user + 1)
     if valkey := shutil.which("valkey-cli"):
         Path("/run/redis-cli").symlink_to(valkey)  # /run is the last directory on PATH
     python, server = sys.argv[1:]
     _check(task, python, server)
     print("{}", flush=True)  # signal that the sandbox started, in case the submission breaks it
     try:
-        outcome = Sandbox(task, python, server).run()
+        if task.fault in LABS[5]:
+            outcome = scenarios.run(task, python, server)
+        else:
+            outcome = Sandbox(task, python, server).run()
     except submission.CannotInstall as error:
         outcome = Outcome(str(error), 0.0)
     except Exception as error:
         reason = f"The grader failed: {error!r}"
         outcome = Outcome(reason, 0.0, output=format_exc(), grader_failed=True)
-    print(json.dumps(vars(outcome)), flush=True)
+    print(json.dumps(vars(outcome) | {"rootless": is_only_user()}), flush=True)
     os._exit(0)  # threads may still be blocked on a hung Redis
 
 

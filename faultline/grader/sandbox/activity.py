@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
+from faultline.grader.sandbox import users
 from faultline.grader.sandbox.redis_service import Entries
 from faultline.grader.sandbox.task import TIMED_OUT
+from provision.own_namespaces import is_only_user
 
 #: The directory of stand-in programs. Processes that run them are not counted as workers.
 PROGRAMS = str(Path(__file__).with_name("bin"))
 #: A run is aborted after GONE_SECONDS of inactivity if no workers are left, or after QUIET_SECONDS
 #: if they are all waiting. QUIET_SECONDS must be longer than the workers' leases.
 GONE_SECONDS, QUIET_SECONDS = 10.0, 90.0
+#: If the workers died from an exception, the grader's own client is given only this long.
+RAISED_SECONDS = 1.0
 #: The workers are livelocked if no entry is added or acknowledged for this many seconds, while one
 #: entry is redelivered this many times (three times per worker).
 LIVELOCK_SECONDS, LIVELOCK_DELIVERIES = 10.0, 24
@@ -33,9 +38,19 @@ def processes(user: int) -> list[psutil.Process]:
     found = []
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            if process.uids().real == user and process.status() != psutil.STATUS_ZOMBIE:
+            if users.owner(process) == user and process.status() != psutil.STATUS_ZOMBIE:
                 found.append(process)
     return found
+
+
+def kill_all(user: int) -> None:
+    """Kill all of a user's processes."""
+    if not is_only_user():  # a single signal also catches processes that are forking
+        subprocess.run(users.command(user, "kill", "-9", "-1"), check=False)
+    while is_only_user() and (left := processes(user)):
+        for process in left:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
 
 
 def memory(of: list[psutil.Process]) -> int:
@@ -85,17 +100,25 @@ class Activity:
         self._deliveries = 0
 
     def poll(
-        self, of: list[psutil.Process], entries: Entries, changes: int, deliveries: int = 0
+        self,
+        of: list[psutil.Process],
+        entries: Entries,
+        changes: int,
+        deliveries: int = 0,
+        *,
+        has_raised: bool = False,
     ) -> str:
         """Return why the submission is stuck, or "" if it may still finish.
 
         ``changes`` is the number of changes in Redis since the last checkpoint. ``deliveries`` is
-        the highest delivery count of any pending entry.
+        the highest delivery count of any pending entry. ``has_raised`` is true if the submission
+        has printed a traceback.
         """
         now = time.monotonic()
         at_work = workers(of, self._client if self._only_waits else 0)
+        alive = [process for process in at_work if process.pid != self._client]
         with suppress(psutil.Error):  # children() also lists workers that are now zombies
-            self._had_workers |= bool(at_work or psutil.Process(self._client).children())
+            self._had_workers |= bool(alive or psutil.Process(self._client).children())
         used = _used(at_work)
         # A checkpoint between two polls resets the change counter, so check the entries too.
         has_fewer = entries.group and entries.left < self._entries.left
@@ -114,14 +137,14 @@ class Activity:
             return f"The workers made no progress for {LIVELOCK_SECONDS:g} s."
         if self.idle_seconds > QUIET_SECONDS:
             return f"{TIMED_OUT} {QUIET_SECONDS:g} s after the last file was processed."
-        if (
-            self._only_waits
-            and self._had_workers
-            and not at_work
-            and (entries.left or not entries.group)
-            and now > self._sign + GONE_SECONDS
-        ):
-            return "All workers exited while there were still files to count."
+        if self._had_workers and not alive:
+            has_files = entries.left or not entries.group
+            is_hopeless = has_files and self._only_waits
+            # A submission's own client may count files itself, or start new workers.
+            patience = RAISED_SECONDS if is_hopeless and has_raised else GONE_SECONDS
+            if (is_hopeless or has_raised) and now > self._sign + patience:
+                unfinished = "there were still files to count" if has_files else "the client waited"
+                return f"All workers exited while {unfinished}."
         if now > self._sign + QUIET_SECONDS:
             return f"No file was read, counted or claimed for {QUIET_SECONDS:g} s."
         return ""

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
+from faultline.grader.sandbox import users
 from faultline.grader.sandbox.activity import memory, processes
 from faultline.grader.sandbox.redis_service import FOLDER
-from faultline.grader.sandbox.submission import HOME
+from faultline.grader.sandbox.submission import HOME, variables
 from faultline.grader.sandbox.task import Task
 
 FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside the sandbox
@@ -33,6 +35,18 @@ class Limits:
         task = self._task
         limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
         return ["nice", "prlimit", "--core=0", *(f"--{name}={n}" for name, n in limits.items())]
+
+    def start(self, *words: object, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
+        """Start one of the submission's programs, as its user and within the limits."""
+        return subprocess.Popen(
+            users.command(self._task.user, *self.command(), *words),
+            cwd=HOME,
+            env=variables(),
+            stdin=stdin,
+            stdout=stdout,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+        )
 
     def poll(self, of_submission: list[psutil.Process]) -> str:
         """Sample resource usage. Return why the submission must be stopped, or "" to continue."""
@@ -64,7 +78,7 @@ def _threads(user: int) -> int:
     total = 0
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            total += process.num_threads() if process.uids().real == user else 0
+            total += process.num_threads() if users.owner(process) == user else 0
     return total
 
 
@@ -72,7 +86,7 @@ def _escape_attempts() -> set[str]:
     """Detect attempts to reach other hosts, using the kernel's OutNoRoutes counter."""
     names, values = (
         line.split()[1:]
-        for line in Path("/proc/net/snmp").read_text().splitlines()
+        for line in Path("/proc/thread-self/net/snmp").read_text().splitlines()
         if line.startswith("Ip:")
     )
     return {"to reach other hosts"} if int(values[names.index("OutNoRoutes")]) else set()

@@ -8,6 +8,8 @@ import threading
 from io import BufferedReader
 from typing import cast
 
+from faultline.grader.sandbox import users
+
 #: How many bytes to keep from each end of the output, and from the traceback.
 KEPT_BYTES, TRACEBACK_BYTES = 2000, 16_000
 HEADER = "Traceback (most recent call last):"
@@ -84,7 +86,8 @@ def first_traceback(text: str) -> str:
         if ended and line and not line.startswith(_CHAINED):
             break
         if not line.startswith("    "):
-            in_library = line.startswith('  File "/') and _HOME not in line
+            is_own = _HOME in line and "/lib/python" not in line
+            in_library = line.startswith('  File "/') and not is_own
         if in_library:
             continue
         if line.startswith(_CHAINED):
@@ -118,10 +121,7 @@ def read_as(user: int, path: str, seconds: float) -> Output:
     The file could be a symlink to a private file, or to a pipe that blocks forever.
     """
     with subprocess.Popen(
-        ["timeout", str(seconds), "cat", path],
-        user=user,
-        group=user,
-        extra_groups=[],
+        users.command(user, "timeout", seconds, "cat", path),
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
     ) as process:

@@ -21,6 +21,8 @@ from redis.backoff import NoBackoff
 from redis.exceptions import ConnectionError, RedisError, ResponseError
 from redis.retry import Retry
 
+from faultline.grader.sandbox import users
+
 FOLDER = Path("/var/lib/redis")
 SOCKET = "/run/redis.sock"
 #: The stream name that the course uses.
@@ -68,9 +70,14 @@ class RedisService:
     value seen.
     """
 
-    def __init__(self, server: str, user: int) -> None:
-        self._server = server
-        self._user = user
+    def __init__(self, server: str, user: int, address: str = "localhost") -> None:
+        folder = FOLDER / address
+        folder.mkdir()
+        users.give(folder, user)
+        #: The file that holds the last checkpoint.
+        self.dump = folder / "dump.rdb"
+        options = ("--dir", folder, "--logfile", folder / "log", "--protected-mode", "no", *SAVE)
+        self._command = users.command(user, server, *options)
         self.errors: dict[str, int] = {}
         self._should_run = False
         self._process: subprocess.Popen[bytes] | None = None
@@ -78,7 +85,7 @@ class RedisService:
         self._claims = 0
         # By default, redis-py would retry a hung server ten times.
         retry = Retry(NoBackoff(), 1, (ConnectionError,))
-        self.client: Any = Redis(protocol=2, socket_timeout=TIMEOUT_SECONDS, retry=retry)
+        self.client: Any = Redis(address, protocol=2, socket_timeout=TIMEOUT_SECONDS, retry=retry)
 
     def stalls_pipelines(self) -> bool:
         """Return whether this server can leave a pipeline unanswered after CLIENT PAUSE."""
@@ -86,8 +93,7 @@ class RedisService:
 
     def checkpoint(self) -> float:
         """Return the Unix time of the last checkpoint, or 0.0 if there is none."""
-        dump = FOLDER / "dump.rdb"
-        return dump.stat().st_mtime if dump.exists() else 0.0
+        return self.dump.stat().st_mtime if self.dump.exists() else 0.0
 
     def start(self) -> None:
         """Start Redis if it is not running, and wait up to START_SECONDS for it to respond."""
@@ -96,13 +102,7 @@ class RedisService:
             if self._runs():
                 return
             self._process = subprocess.Popen(
-                [self._server, "--dir", str(FOLDER), "--logfile", str(FOLDER / "log"), *SAVE],
-                user=self._user,
-                group=self._user,
-                extra_groups=[],
-                cwd=FOLDER,
-                stdout=subprocess.DEVNULL,
-                process_group=0,
+                self._command, cwd=FOLDER, stdout=subprocess.DEVNULL, process_group=0
             )
             self.wait_for_response(START_SECONDS)
 

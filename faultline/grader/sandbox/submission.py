@@ -11,11 +11,11 @@ import json
 import os
 import re
 import shutil
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from faultline.grader.sandbox import users
 from faultline.grader.sandbox.redis_service import STREAM
 from faultline.grader.sandbox.task import WORKERS, Task
 
@@ -68,6 +68,13 @@ def client(task: Task) -> list[str]:
     return [str(CLIENTS / "client.py"), json.dumps(settings(task) | own)]
 
 
+def variables() -> dict[str, str]:
+    """Return the environment variables for the submission's programs."""
+    environment = os.environ | {"PYTHONPATH": str(CLIENTS)}  # for sitecustomize.py
+    environment.pop("PYTHONPYCACHEPREFIX", None)
+    return environment
+
+
 def client_duties(task: Task) -> list[str]:
     """Return the work that may be left undone because the submission's client.py is not run."""
     path = HOME / "client.py"
@@ -79,7 +86,7 @@ def client_duties(task: Task) -> list[str]:
 
 def uses_pipelines() -> bool:
     """Return whether the submission's code may send several commands to Redis at once."""
-    files = (path for path in HOME.rglob("*.py") if path.is_file() and not path.is_symlink())
+    files = (path for path in SOURCE.rglob("*.py") if path.is_file() and not path.is_symlink())
     return any(re.search(rb"\.(pipeline|transaction)\b", path.read_bytes()) for path in files)
 
 
@@ -126,8 +133,7 @@ def install(task: Task) -> str:
             submitted = dict(json.loads((HOME / "config.json").read_bytes()))
         names = {**NAMES, **submitted, "IN": STREAM}
         _replace("config.json", json.dumps({**names, **values}, indent=2))
-    subprocess.run(["chown", "-Rh", f"{task.user}:{task.user}", HOME], check=True)
-    subprocess.run(["chmod", "-R", "u+rwX", HOME], check=True)
+    users.give(HOME, task.user)
     count = names["COUNT"]
     return count.decode(errors="surrogateescape") if isinstance(count, bytes) else str(count)
 

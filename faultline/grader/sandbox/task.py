@@ -11,15 +11,28 @@ FAULTS = {
     "redis": "Redis is restarted repeatedly, and killed after the submission saves a checkpoint",
     "one-worker": "a single worker, with no faults",
     "stream": "files arrive over time, while some workers crash and some are slow",
+    "healthy": "three hosts with no faults",
+    "partition": "one host is cut off while both sides keep counting, and is then repaired",
+    "repeated": "repeated partitions and repairs, including one-way cuts and full isolation",
+    "repairs": "repairs that are repeated, concurrent, overlap with counting, or are interrupted",
+    "killed": "workers are killed between their writes to two servers",
+    "rollback": "a server restarts from an old checkpoint",
 }
 #: The entries in FAULTS that do not inject a fault.
-NO_FAULTS = ("none", "one-worker")
+NO_FAULTS = ("none", "one-worker", "healthy")
+#: The entries in FAULTS whose runs report timings.
+TIMED = ("healthy", "partition")
 #: The name and description of the tokenization test, which is reported alongside the fault tests.
 WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count"
 #: Reported in place of the list of faults if there was no opportunity to inject one.
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
 MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
+#: Added to the list of faults if a lab 5 test had no effect, or could not pause a repair.
+NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
+MISSED_REPAIR = "the grader could not pause read repair, which sent too few writes through redis-py"
+#: A run with any of these notes is inconclusive, even if its counts are correct.
+MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE, MISSED_REPAIR)
 #: The prefix of the entry in `Outcome.unmet` for a submission that takes no checkpoints.
 NO_CHECKPOINT = "The submission never saved a checkpoint"
 #: The prefix of `Outcome.ended` when the client did not finish in time.
@@ -31,7 +44,10 @@ LABS = {
     2: ("none", "crash", "slow"),
     3: ("stream",),
     4: ("redis",),
+    5: ("healthy", "partition", "repeated", "repairs", "killed", "rollback"),
 }
+#: The number of input files that the longest test in lab 5 needs.
+MIN_FILES = 36
 #: The number of (normal, crashing, slow) workers for each fault. The default is 8 normal workers.
 WORKERS = {
     "crash": (6, 2, 0),
@@ -52,6 +68,7 @@ class Task:
     - ``disk``: the size limit for each writable directory, in bytes.
     - ``keep_client``: whether to run the submission's own client.py.
     - ``doubled``: whether to provide each input file twice, under another file's name.
+    - ``markers``: for each input file in lab 5, a word that occurs in no other file, and its count.
     """
 
     fault: str
@@ -64,6 +81,7 @@ class Task:
     seed: int
     keep_client: bool = False
     doubled: bool = False
+    markers: dict[str, tuple[str, int]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -95,6 +113,15 @@ class Outcome:
     - ``top_error``: what is wrong with `MyRedis.top()`, which affects only the "words" test.
     - ``client_duties``: what the submission's client.py may be needed for, if it was not run.
     - ``may_stall``: whether the server may have left the submission's pipelines unanswered.
+    - ``rootless``: whether the submission had to share a user ID with the grader.
+
+    The remaining fields are only used in lab 5. In that lab, ``complete`` means that the test ran
+    to its end, and ``counts`` come from the first server.
+
+    - ``stage``: what had happened when the test ended, such as "After read repair on h2".
+    - ``added``: the input files that had been added to a stream by then.
+    - ``replicas``: each host's counts at that point, unless the test ended for another reason.
+    - ``measurements``: the durations in seconds, and the traffic in bytes.
     """
 
     ended: str
@@ -124,3 +151,8 @@ class Outcome:
     top_error: str = ""
     client_duties: list[str] = field(default_factory=list)
     may_stall: bool = False
+    rootless: bool = False
+    stage: str = ""
+    added: list[str] = field(default_factory=list)
+    replicas: dict[str, dict[str, int]] = field(default_factory=dict)
+    measurements: dict[str, float] = field(default_factory=dict)

@@ -1,0 +1,346 @@
+"""The three hosts that run a submission, and the operations that the tests are made of."""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+import psutil
+
+from faultline.faults.network.topology import Cuts, isolate
+from faultline.grader.sandbox import library, submission
+from faultline.grader.sandbox.activity import processes
+from faultline.grader.sandbox.limits import Limits
+from faultline.grader.sandbox.redis_service import STREAM, Entries, RedisService
+from faultline.grader.sandbox.replicated.driver import Driver, Reply
+from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
+from faultline.grader.sandbox.task import TIMED_OUT, Task
+from provision.reporting.formats import format_list, plural
+
+HOSTS = tuple(ADDRESSES)
+#: The number of workers on each host, and of files that each host gets in one round.
+WORKERS = BATCH = 2
+#: How long the submission may go without progress. This must exceed its timeouts and leases.
+PATIENCE_SECONDS = 30.0
+#: How long the counts may take to appear on a server, in case they are written in the background.
+SETTLE_SECONDS = 3.0
+#: How often to check for progress, and how often to check the limits.
+POLL_SECONDS, LIMITS_SECONDS = 0.01, 0.5
+#: The number of words to ask `get_top_words` for.
+TOP = 10
+
+Counts = dict[str, int]
+
+
+class Failed(Exception):
+    """Raised to end a test early. The message says why."""
+
+
+class TimedOut(Failed):
+    """Raised if the time limit is reached before the submission can be considered stuck."""
+
+
+class WrongCounts(Failed):
+    """Raised if the replicas are wrong. The controller explains how, so the message is optional."""
+
+
+@dataclass
+class Host:
+    """A host's programs.
+
+    The driver adds files, starts workers and repairs. Counts are read by a separate process, so
+    that they cannot come from the driver's memory.
+    """
+
+    name: str
+    redis: RedisService
+    driver: Driver
+    reader: Driver
+
+    def workers(self) -> list[psutil.Process]:
+        found = []
+        with suppress(psutil.Error):
+            for child in psutil.Process(self.driver.process.pid).children(recursive=True):
+                with suppress(psutil.Error):
+                    found += [child] if child.status() != psutil.STATUS_ZOMBIE else []
+        return found
+
+
+class Cluster:
+    """Runs a submission on three hosts. Most methods raise `Failed` if it misbehaves.
+
+    See `Outcome` for the public attributes. ``collector`` is a process that prints the output of
+    all the submission's programs.
+    """
+
+    def __init__(self, task: Task, python: str, server: str) -> None:
+        submission.install(task)
+        self.task = task
+        self.limits = Limits(task)
+        self.network = Network()
+        self.collector = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert self.collector.stdin  # noqa: S101 - narrows the type
+        self.hosts: dict[str, Host] = {}
+        with self.collector.stdin as output:
+            for name, address in ADDRESSES.items():
+                redis = RedisService(server, task.user + 1, address)
+                with self.network.inside(name):
+                    programs = [Driver(self.limits, python, output.fileno()) for _ in range(2)]
+                    redis.start()
+                self.library_error = library.load(redis.client, submission.HOME)
+                self.hosts[name] = Host(name, redis, *programs)
+        self.began = self._checked = time.monotonic()
+        self.unused = deque(task.markers)
+        self.added: list[str] = []
+        self.stage = "Without any fault or repair"
+        self.replicas: dict[str, Counts] = {}
+        self.broken: list[str] = []
+        self.measurements: dict[str, float] = {}
+        self.top_error = ""
+        self.has_diverged = False
+
+    def note(self, text: str) -> None:
+        self.broken.append(f"{time.monotonic() - self.began:.1f} s: {text}")
+
+    def timer(self, seconds: float) -> Callable[[], bool]:
+        """Return a function that enforces the run's limits and says whether the time is up."""
+        until = time.monotonic() + seconds
+
+        def is_up() -> bool:
+            now = time.monotonic()
+            if now > self._checked + LIMITS_SECONDS:
+                self._checked = now
+                if reason := self.limits.poll(processes(self.task.user)):
+                    raise Failed(reason)
+            if now > self.began + self.task.seconds:
+                raise TimedOut(f"{TIMED_OUT} after {self.task.seconds:g} s.")
+            return now > until
+
+        return is_up
+
+    def wait(self, left: Callable[[], object], seconds: float = 0) -> bool:
+        """Wait until ``left`` returns a false value. Return False if it stops changing first."""
+        last, is_up = None, self.timer(0)
+        while value := left():
+            if value != last:
+                last, is_up = value, self.timer(seconds or PATIENCE_SECONDS)
+            if is_up():
+                return False
+            time.sleep(POLL_SECONDS)
+        return True
+
+    def reply(self, host: str, driver: Driver, *, may_fail: bool = False) -> Reply:
+        """Wait for the call that a driver or reader is making."""
+        replies: list[Reply] = []
+
+        def is_running() -> bool:
+            replies.extend(filter(None, [driver.reply()]))
+            return not replies
+
+        if not self.wait(is_running):
+            raise Failed(f"{driver.call}() on {host} did not return within {PATIENCE_SECONDS:g} s.")
+        if replies[0].error and not may_fail:
+            raise Failed(f"On {host}, {replies[0].error}")
+        return replies[0]
+
+    def call(self, host: str, name: str, *arguments: object) -> Reply:
+        self.hosts[host].driver.send(name, *arguments)
+        return self.reply(host, self.hosts[host].driver)
+
+    def connect(self, servers: Sequence[str] = HOSTS) -> None:
+        """Create an `AvailableRedis` in every driver and reader, with its own server first."""
+        calls = []
+        for host in self.hosts.values():
+            ips = [ADDRESSES[name] for name in sorted(servers, key=lambda name: name != host.name)]
+            host.driver.send("connect", ips, True)
+            host.reader.send("connect", ips, False)
+            calls += [(host.name, host.driver), (host.name, host.reader)]
+        for name, driver in calls:
+            self.reply(name, driver)
+
+    def start_workers(self, hosts: Iterable[str] = HOSTS) -> None:
+        for host in hosts:
+            self.call(host, "create_and_run", WORKERS)
+
+    def add(self, hosts: Sequence[str] = HOSTS, each: int = BATCH) -> None:
+        """Have the hosts' drivers add new files, as long as there are any left."""
+        files = [self.unused.popleft() for _ in range(min(each * len(hosts), len(self.unused)))]
+        self.added += files
+        for place, host in enumerate(hosts):
+            paths = [str(submission.DATA / name) for name in files[place :: len(hosts)]]
+            self.call(host, "add_file", *paths)
+
+    def finish(self, hosts: Sequence[str] = HOSTS) -> None:
+        """Wait until every entry in the hosts' streams is acknowledged."""
+
+        def left() -> list[int]:
+            numbers = [self.hosts[host].redis.entries().left for host in hosts]
+            for host, number in zip(hosts, numbers, strict=True):
+                if number and has_waited() and not self.hosts[host].workers():
+                    raise Failed(f"All workers on {host} exited{self._while_cut_off(host)}.")
+            return numbers if any(numbers) else []
+
+        has_waited = self.timer(LIMITS_SECONDS)  # listing processes would disturb short timings
+        self.wait(left)
+        streams = {host: self.hosts[host].redis.entries() for host in hosts}
+        for host, entries in streams.items():
+            if not entries.group:
+                raise Failed(
+                    f"The server on {host} has no stream {STREAM!r} with a consumer group."
+                )
+        if stalled := {host: entries for host, entries in streams.items() if entries.left}:
+            raise Failed(" ".join(self._explain_stalls(stalled)))
+
+    def _while_cut_off(self, host: str) -> str:
+        peers = {other for cut in self.network.cuts if host in cut for other in cut} - {host}
+        return f" while it was cut off from {format_list(sorted(peers))}" if peers else ""
+
+    def _explain_stalls(self, streams: Mapping[str, Entries]) -> Iterator[str]:
+        for host, entries in streams.items():
+            if cut_off := self._while_cut_off(host):
+                what = "nothing" if entries.left >= BATCH else "only some of its files"
+                yield f"{host} counted {what}{cut_off}."
+            elif entries.unread:
+                yield f"The workers on {host} never read {plural(entries.unread, 'file')}."
+            else:
+                yield f"The workers on {host} never acknowledged {plural(entries.left, 'file')}."
+        if self.network.cuts:
+            yield "Workers must give up on unreachable servers, and acknowledge a file as soon as"
+            yield "any server has accepted it."
+        elif not any(entries.unread or entries.claims for entries in streams.values()):
+            yield "No worker called XAUTOCLAIM to take over abandoned files."
+        yield f"The grader waited for {PATIENCE_SECONDS:g} s."
+
+    def count(self, hosts: Sequence[str] = HOSTS, each: int = BATCH) -> None:
+        self.add(hosts, each)
+        self.finish(hosts)
+
+    def cut(self, cuts: Cuts, *, is_noted: bool = True) -> None:
+        self.network.cut(cuts, self.task.seconds)
+        if is_noted:
+            self.note(_describe(cuts))
+
+    def heal(self) -> None:
+        """End the partition, after closing the connections that clients gave up on.
+
+        TCP would otherwise deliver their lost commands at some point after healing, and so hide a
+        faulty repair in some runs but not in others.
+        """
+        # Ask the servers first, so that a new connection is not mistaken for a closed one.
+        clients = {name: host.redis.client.client_list() for name, host in self.hosts.items()}
+        still_open = {one for host in HOSTS for one in self.network.open_connections(host)}
+        for name, rows in clients.items():
+            for row in rows:
+                if row["addr"] not in still_open and not row["addr"].startswith((SWITCH, "[")):
+                    self.hosts[name].redis.client.client_kill_filter(_id=row["id"])
+        self.network.heal()
+
+    def _read(self) -> list[list[int]]:
+        """Read every replica, and return how often each server has counted each added file."""
+        for name, host in self.hosts.items():
+            host.reader.send("get_counts", ADDRESSES[name])
+        for name, host in self.hosts.items():
+            counts = self.reply(name, host.reader).result
+            self.replicas[name] = {str(word): int(n) for word, n in counts.items() if n}
+        markers = [self.task.markers[name] for name in self.added]
+        times = [
+            [-(-counts.get(word, 0) // number) for counts in self.replicas.values()]
+            for word, number in markers
+        ]
+        if any(number > 1 for row in times for number in row):
+            raise WrongCounts
+        return times
+
+    def _are_equal(self) -> bool:
+        return all(counts == self.replicas["h1"] for counts in self.replicas.values())
+
+    def observe(self, stage: str, *, is_counted: bool = True) -> int:
+        """Check that no file was added twice, and return how many copies of files are missing.
+
+        If ``is_counted`` is true, every file must be on at least one server.
+        """
+        self.stage = stage
+        times: list[list[int]] = []
+
+        def is_file_lost() -> bool:
+            times[:] = self._read()
+            return is_counted and not all(map(any, times))
+
+        if not self.wait(is_file_lost, SETTLE_SECONDS):
+            raise WrongCounts
+        self.has_diverged |= not self._are_equal()
+        return sum(row.count(0) for row in times)
+
+    def has_converged(self) -> bool:
+        """Return whether all replicas are equal and contain every file."""
+
+        def differs() -> bool:
+            return not (all(map(all, self._read())) and self._are_equal())
+
+        if not self.wait(differs, SETTLE_SECONDS):
+            return False
+        # Isolate the hosts, so that a reader cannot fill in gaps from another server.
+        self.cut(isolate(HOSTS, HOSTS), is_noted=False)
+        result = not differs()
+        self.heal()
+        return result
+
+    def repair(self, host: str, stage: str = "") -> Reply:
+        """Run read repair on one host, and check that it leaves every replica correct."""
+        self.stage = stage or f"After read repair on {host}"
+        self.note(f"read repair on {host}")
+        reply = self.call(host, "get_top_words", TOP, True)
+        if not self.has_converged():
+            raise WrongCounts(self._diagnose(host))
+        self.check_top(reply.result)
+        return reply
+
+    def _diagnose(self, repaired: str) -> str:
+        """Find out whether the replicas converge if read repair also runs on the other hosts."""
+        replicas = dict(self.replicas)
+        try:
+            if self._are_equal():
+                return ""
+            for host in (*(name for name in HOSTS if name != repaired), repaired):
+                self.call(host, "get_top_words", TOP, True)
+            if all(map(all, self._read())) and self._are_equal():
+                return (
+                    "The replicas converged only after read repair had run on every host, so it "
+                    "probably copies counts in one direction only. A single call must update all "
+                    "three servers."
+                )
+            return (
+                "Running read repair on every host did not help either. If a server marks a file "
+                "as done in one step and adds its counts in another, a fault between the two steps "
+                "loses those counts for good."
+            )
+        except Failed:
+            return ""
+        finally:
+            self.replicas = replicas
+
+    def check_top(self, top: Any) -> None:
+        """Record an error unless ``top`` lists the most frequent words of the replicas."""
+        counts = self.replicas["h1"]
+        highest = sorted(counts.values(), reverse=True)[:TOP]
+        with suppress(TypeError, ValueError, KeyError):
+            if [counts[word] for word, _ in top] == [*dict(top).values()] == highest:
+                return
+        self.top_error = (
+            "get_top_words(n) must return the n most frequent words as (word, count) pairs, in "
+            f"descending order, but get_top_words({TOP}) returned {top!r:.200}"
+        )
+
+
+def _describe(cuts: Cuts) -> str:
+    if cuts == isolate(HOSTS, HOSTS):
+        return "all three hosts cut off from each other"
+    for host in HOSTS:
+        if cuts == isolate(HOSTS, [host]):
+            return f"{host} cut off"
+    return "packets dropped " + format_list(f"from {a} to {b}" for a, b in sorted(cuts))

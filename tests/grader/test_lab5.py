@@ -1,0 +1,235 @@
+"""The tests of lab 5 pass correct CRDTs, and find and explain the classic mistakes in one run."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from faultline.grader import bubblewrap
+from faultline.grader.baseline import BaselineChecker
+from faultline.grader.grades.measurements import describe
+from faultline.grader.grading import Data, grade
+from faultline.grader.sandbox.task import LABS, Outcome
+from provision.reporting.exit_codes import UsageError
+from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+
+LAB = REFERENCE.parent / "lab5"
+DESIGNS = Path(__file__).with_name("designs")
+#: Sandbox edits for solutions that would otherwise be given time to recover.
+IMPATIENT = (("replicated/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
+IMPATIENT_WHEN_CUT_OFF = (
+    ("replicated/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
+)
+
+# These lines are replaced in several variants.
+APPLY = "    server.eval(APPLY, 0, path, value)\n"
+ONCE = "if redis.call('HSETNX', 'log', ARGV[1], ARGV[2]) == 1 then"
+REPAIR = "                apply(server, path, merged[path])\n"
+ACCEPTED = "return any(not write.exception() for write in writes)"
+
+ALWAYS = "redis.call('HSET', 'log', ARGV[1], ARGV[2]) do"
+IN_TWO_STEPS = """
+if server.hsetnx("log", path, value):
+    server.eval(APPLY.replace("HSETNX", "HEXISTS").replace(", ARGV[2]) ==", ") =="), 0, path, value)
+"""
+TAKE_MAXIMUM = """
+for source in servers:
+    server.zadd("totals", dict(source.zrange("totals", 0, -1, withscores=True)), gt=True)
+server.hset("log", path, merged[path])
+"""
+ADD_WITHOUT_CHECKING = """
+server.eval(APPLY.replace("HSETNX", "HSET").replace("== 1", ""), 0, path, merged[path])
+"""
+
+
+def indented(code, levels):
+    return "".join(f"{'    ' * levels}{line}\n" for line in code.strip().splitlines())
+
+
+#: Each mistake, as (design, edits to it, the test that exposes it, the expected explanation).
+MISTAKES = {
+    "no-deduplication": (
+        "totals",
+        [(ONCE, ALWAYS)],
+        "killed",
+        r"^After other workers took over .* of \d+.csv.* were added twice on h\d.* recognize",
+    ),
+    "no-deduplication-after-a-rollback": (
+        "totals",
+        [(ONCE, ALWAYS)],
+        "rollback",
+        r"old checkpoint.* counts of 006.csv and 007.csv were added twice on h2 and h3",
+    ),
+    "maximum-of-each-word": (
+        "totals",
+        [(REPAIR, indented(TAKE_MAXIMUM, 4))],
+        "partition",
+        "too low for .* takes the maximum of each word",
+    ),
+    "requires-all-servers": (
+        "totals",
+        [(ACCEPTED, ACCEPTED.replace("any", "all"))],
+        "partition",
+        "^h1 counted nothing while it was cut off from h2 and h3. h2 counted nothing .* h3 counted",
+    ),
+    "requires-a-majority": (
+        "totals",
+        [(ACCEPTED, f"{ACCEPTED.replace('any', 'sum')} >= 2")],
+        "partition",
+        "^h1 counted nothing while it was cut off from h2 and h3.* any server has accepted",
+    ),
+    "one-counter-per-server": (
+        "per_server",
+        [],
+        "healthy",
+        "^After read repair on h1, .* added 3 times on h1, h2 and h3.* each server has its own",
+    ),
+    # Each worker adds to a slot of its own, and skips only the files that it has written itself.
+    "one-counter-per-worker": (
+        "per_server",
+        [("0, ip, path,", "0, (me := __import__('os').getpid()), f'{me}{path}',")],
+        "killed",
+        "were added twice on h1.* whichever worker",
+    ),
+    "repairs-only-the-local-server": (
+        "totals",
+        [("zip(servers, logs, strict=True)", "[(servers[0], logs[0])]")],
+        "repeated",
+        r"^After read repair on h1, h2 and h3 were missing the counts of 012.csv .* one direction",
+    ),
+    "marks-a-file-in-a-separate-step": (
+        "totals",
+        [(APPLY, indented(IN_TWO_STEPS, 1))],
+        "killed",
+        r"killed and read repair ran, .* missing the counts of .* marks a file as done in one step",
+    ),
+    "repair-checks-and-then-adds": (
+        "totals",
+        [(REPAIR, indented(ADD_WITHOUT_CHECKING, 4))],
+        "repairs",
+        "^After concurrent repairs on h1 and h2, .* were added twice on h1",
+    ),
+    "repair-marks-a-file-in-a-separate-step": (
+        "totals",
+        [(REPAIR, indented(f"value = merged[path]{IN_TWO_STEPS}", 4))],
+        "repairs",
+        "^After an interrupted repair on h3 .* was missing the counts of .* marks a file as done",
+    ),
+    "reads-other-servers-instead-of-repairing": (
+        "pairs",
+        [
+            ("self.ips if repair else ()", "()"),
+            ("in self.scores(ip):", "in self.union():"),
+            (
+                "    def get_counts",
+                "    def union(self):\n        found = {}\n        for ip in self.ips:\n"
+                "            with suppress(RedisError):\n"
+                "                found.update(self.scores(ip))\n"
+                "        return found.items()\n\n    def get_counts",
+            ),
+        ],
+        "partition",
+        "^After read repair on h2, .*h1 was missing the counts of",
+    ),
+    "does-not-catch-timeouts": (
+        "pairs",
+        [
+            ("from redis.exceptions import RedisError", "RedisError = KeyError"),
+            ("worker.py", "except RedisError", "except KeyError"),
+        ],
+        "partition",
+        r"^mrds.py, line \d+: .*TimeoutError.* All workers on h\d exited while it was cut off",
+    ),
+}
+
+
+@pytest.fixture(scope="module")
+def files(tweets):
+    return Data(f"{tweets}/0[0-3]?.csv")
+
+
+@pytest.fixture
+def run(environment, files, tmp_path, monkeypatch):
+    """A function that grades the reference solution, or another design, under one fault."""
+
+    def run(fault, design=None, edits=(), sandbox_edits=(), *, measure_baseline=False):
+        sandbox = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", sandbox_edits)
+        monkeypatch.setattr(bubblewrap, "CODE", sandbox)
+        source = copy_with_edits(LAB / "reference", tmp_path / "source", NO_PANDAS)
+        if design:
+            shutil.copy(DESIGNS / f"{design}.py", source / "mrds.py")
+        edits = [edit if len(edit) == 3 else ("mrds.py", *edit) for edit in edits]
+        submission = copy_with_edits(source, tmp_path / "submission", edits)
+        baseline = BaselineChecker()
+        if not measure_baseline:
+            counts = sum(files.expected.values(), Counter())
+            baseline.judge(files.expected, "none", Outcome("", 1, counts=counts, complete=True), 0)
+        return grade(submission, files, fault, 1, 120, environment=environment, own=baseline)
+
+    return run
+
+
+def details(graded):
+    return f"{graded.verdict}\n{graded.outcome.broken}\n{graded.outcome.output}"
+
+
+@pytest.mark.parametrize("fault", LABS[5])
+@pytest.mark.parametrize("design", [None, "totals", "pairs"], ids=["reference", "totals", "pairs"])
+def test_each_correct_design_passes(run, design, fault):
+    graded = run(fault, design)
+    assert (graded.verdict.result, graded.words.result) == ("correct", "correct"), details(graded)
+    measured = " ".join(describe([graded]))
+    if fault == "healthy":
+        assert re.search(r"three servers and .* with one\. The ratio was \d", measured)
+    if fault == "partition":
+        assert re.search(r"kB of extra traffic to restore 8 missing copies", measured)
+
+
+@pytest.mark.parametrize("name", MISTAKES)
+def test_each_mistake_is_found_and_explained(run, name):
+    design, edits, fault, cause = MISTAKES[name]
+    graded = run(fault, design, edits, IMPATIENT + IMPATIENT_WHEN_CUT_OFF * ("requires" in name))
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(cause, graded.verdict.cause), details(graded)
+
+
+def test_a_tokenizing_mistake_fails_only_the_words_test(run):
+    edit = ("worker.py", '.split(" ")', ".split()")
+    graded = run("rollback", edits=[edit], measure_baseline=True)
+    assert (graded.verdict.result, graded.words.result) == ("correct", "wrong"), details(graded)
+    assert "splits on any whitespace" in graded.words.cause
+
+
+def test_a_wrong_top_list_fails_only_the_words_test(run):
+    graded = run("rollback", edits=[(".most_common(n)", ".most_common(n)[::-1]")])
+    assert (graded.verdict.result, graded.words.result) == ("correct", "wrong"), details(graded)
+    assert "in descending order" in graded.words.cause
+
+
+def test_the_verdict_is_unknown_if_the_replicas_never_diverged(run):
+    no_partition = ("replicated/network.py", "in sorted(cuts)", "in ()")
+    graded = run("partition", sandbox_edits=[no_partition])
+    assert graded.verdict.result == "unknown", details(graded)
+    assert "never diverged" in graded.verdict.cause
+
+
+@pytest.mark.parametrize(
+    ("texts", "message"),
+    [(["a"], "at least 36 input files, got 1"), (["a", *map(str, range(35)), "a"], "0.txt and 36")],
+)
+def test_input_files_that_cannot_be_told_apart_are_refused(tmp_path, texts, message):
+    for number, text in enumerate(texts):
+        (tmp_path / f"{number}.txt").write_text(text)
+    with pytest.raises(UsageError, match=message):
+        assert not Data(f"{tmp_path}/*.txt").markers
+
+
+@pytest.mark.parametrize("name", ["base.py", "client.py", "stream.py", "worker.py"])
+def test_the_starter_differs_from_the_reference_only_in_the_crdt(name):
+    assert (LAB / "starter" / name).read_text() == (LAB / "reference" / name).read_text()
