@@ -36,6 +36,8 @@ CAPABILITIES = (
 )  # fmt: skip
 #: The additional capabilities that it needs to create and partition the hosts in lab 5.
 HOST_CAPABILITIES = ("NET_RAW", "SYS_ADMIN")
+#: The ID of bwrap's own process in a rootless sandbox, which must differ from the submission's.
+NOBODY = "65534"
 BYTECODE = "/bytecode"
 #: The tmpfs mounts and their modes. multiprocessing needs /dev/shm for locks and queues.
 FOLDERS = {
@@ -109,7 +111,7 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
     command += ["--chdir", "/"]  # the working directory may be mounted too, such as /usr/src/app
     command += ["--cap-drop", "ALL"]
     if is_rootless():
-        command += ["--unshare-user", "--uid", str(task.user), "--gid", str(task.user)]
+        command += ["--unshare-user", "--uid", NOBODY, "--gid", NOBODY]
     else:
         for name in CAPABILITIES + (HOST_CAPABILITIES if task.fault in LABS[5] else ()):
             command += ["--cap-add", f"CAP_{name}"]

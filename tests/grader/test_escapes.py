@@ -92,6 +92,30 @@ def folder() -> Iterator[Path]:
         yield Path(made)
 
 
+def test_a_rootless_submission_cannot_change_the_files_that_its_user_owns(folder: Path) -> None:
+    client = f"""
+import subprocess
+for path in ("/submission/new", "/data/new", "{folder}/new"):
+    write = f"mount -o remount,rw,bind {{path[:-4]}}; touch {{path}}"
+    subprocess.run(["sh", "-c", write])
+    subprocess.run(["unshare", "--map-root-user", "--mount", "sh", "-c", write])
+"""
+    (folder / "submission/client.py").write_text(client)
+    task = Task("none", "/data/*", 60, USER, 200 << 20, 40, 16 << 20, seed=1, keep_client=True)
+    prepare()
+    command = ["unshare", "--map-root-user", "--net", "sh", "-c", NETWORK, "sh", sys.executable]
+    printed = subprocess.check_output(
+        [*command, "-c", GRADER, folder / "submission", folder / "data"],
+        cwd=CHECKOUT,
+        input=json.dumps(vars(task)),
+        text=True,
+    )
+    outcome = Outcome(**json.loads(printed))
+    assert outcome.rootless
+    assert outcome.output.count("touch: cannot touch") == 6, outcome
+    assert not [*folder.rglob("new")]
+
+
 def test_a_submission_cannot_escape_the_sandbox_or_exceed_its_limits(folder: Path) -> None:
     (folder / "file").write_text("private")
     (folder / "data/a.txt").write_text("one two")

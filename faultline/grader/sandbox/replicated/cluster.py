@@ -1,4 +1,4 @@
-"""The three hosts that run a submission, and the operations that the tests are made of."""
+"""The three hosts that run a submission, with operations to count files and cut links."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
 import psutil
 
@@ -27,14 +26,8 @@ HOSTS = tuple(ADDRESSES)
 WORKERS = BATCH = 2
 #: How long the submission may go without progress. This must exceed its timeouts and leases.
 PATIENCE_SECONDS = 30.0
-#: How long the counts may take to appear on a server, in case they are written in the background.
-SETTLE_SECONDS = 3.0
 #: How often to check for progress, and how often to check the limits.
 POLL_SECONDS, LIMITS_SECONDS = 0.01, 0.5
-#: The number of words to ask `get_top_words` for.
-TOP = 10
-
-Counts = dict[str, int]
 
 
 class Failed(Exception):
@@ -43,10 +36,6 @@ class Failed(Exception):
 
 class TimedOut(Failed):
     """Raised if the time limit is reached before the submission can be considered stuck."""
-
-
-class WrongCounts(Failed):
-    """Raised if the replicas are wrong. The controller explains how, so the message is optional."""
 
 
 @dataclass
@@ -97,12 +86,8 @@ class Cluster:
         self.began = self._checked = time.monotonic()
         self.unused = deque(task.markers)
         self.added: list[str] = []
-        self.stage = "Without any fault or repair"
-        self.replicas: dict[str, Counts] = {}
         self.broken: list[str] = []
         self.measurements: dict[str, float] = {}
-        self.top_error = ""
-        self.has_diverged = False
 
     def note(self, text: str) -> None:
         self.broken.append(f"{time.monotonic() - self.began:.1f} s: {text}")
@@ -239,102 +224,6 @@ class Cluster:
                 if row["addr"] not in still_open and not row["addr"].startswith((SWITCH, "[")):
                     self.hosts[name].redis.client.client_kill_filter(_id=row["id"])
         self.network.heal()
-
-    def _read(self) -> list[list[int]]:
-        """Read every replica, and return how often each server has counted each added file."""
-        for name, host in self.hosts.items():
-            host.reader.send("get_counts", ADDRESSES[name])
-        for name, host in self.hosts.items():
-            counts = self.reply(name, host.reader).result
-            self.replicas[name] = {str(word): int(n) for word, n in counts.items() if n}
-        markers = [self.task.markers[name] for name in self.added]
-        times = [
-            [-(-counts.get(word, 0) // number) for counts in self.replicas.values()]
-            for word, number in markers
-        ]
-        if any(number > 1 for row in times for number in row):
-            raise WrongCounts
-        return times
-
-    def _are_equal(self) -> bool:
-        return all(counts == self.replicas["h1"] for counts in self.replicas.values())
-
-    def observe(self, stage: str, *, is_counted: bool = True) -> int:
-        """Check that no file was added twice, and return how many copies of files are missing.
-
-        If ``is_counted`` is true, every file must be on at least one server.
-        """
-        self.stage = stage
-        times: list[list[int]] = []
-
-        def is_file_lost() -> bool:
-            times[:] = self._read()
-            return is_counted and not all(map(any, times))
-
-        if not self.wait(is_file_lost, SETTLE_SECONDS):
-            raise WrongCounts
-        self.has_diverged |= not self._are_equal()
-        return sum(row.count(0) for row in times)
-
-    def has_converged(self) -> bool:
-        """Return whether all replicas are equal and contain every file."""
-
-        def differs() -> bool:
-            return not (all(map(all, self._read())) and self._are_equal())
-
-        if not self.wait(differs, SETTLE_SECONDS):
-            return False
-        # Isolate the hosts, so that a reader cannot fill in gaps from another server.
-        self.cut(isolate(HOSTS, HOSTS), is_noted=False)
-        result = not differs()
-        self.heal()
-        return result
-
-    def repair(self, host: str, stage: str = "") -> Reply:
-        """Run read repair on one host, and check that it leaves every replica correct."""
-        self.stage = stage or f"After read repair on {host}"
-        self.note(f"read repair on {host}")
-        reply = self.call(host, "get_top_words", TOP, True)
-        if not self.has_converged():
-            raise WrongCounts(self._diagnose(host))
-        self.check_top(reply.result)
-        return reply
-
-    def _diagnose(self, repaired: str) -> str:
-        """Find out whether the replicas converge if read repair also runs on the other hosts."""
-        replicas = dict(self.replicas)
-        try:
-            if self._are_equal():
-                return ""
-            for host in (*(name for name in HOSTS if name != repaired), repaired):
-                self.call(host, "get_top_words", TOP, True)
-            if all(map(all, self._read())) and self._are_equal():
-                return (
-                    "The replicas converged only after read repair had run on every host, so it "
-                    "probably copies counts in one direction only. A single call must update all "
-                    "three servers."
-                )
-            return (
-                "Running read repair on every host did not help either. If a server marks a file "
-                "as done in one step and adds its counts in another, a fault between the two steps "
-                "loses those counts for good."
-            )
-        except Failed:
-            return ""
-        finally:
-            self.replicas = replicas
-
-    def check_top(self, top: Any) -> None:
-        """Record an error unless ``top`` lists the most frequent words of the replicas."""
-        counts = self.replicas["h1"]
-        highest = sorted(counts.values(), reverse=True)[:TOP]
-        with suppress(TypeError, ValueError, KeyError):
-            if [counts[word] for word, _ in top] == [*dict(top).values()] == highest:
-                return
-        self.top_error = (
-            "get_top_words(n) must return the n most frequent words as (word, count) pairs, in "
-            f"descending order, but get_top_words({TOP}) returned {top!r:.200}"
-        )
 
 
 def _describe(cuts: Cuts) -> str:
