@@ -1,10 +1,13 @@
-"""Run the word count with crashing workers, slow workers and frequent Redis restarts.
+"""Run the word count on the Redis on this machine, which it ERASES first.
 
 Usage: python3 client.py
+
+config.json sets the input files, the number of crashing and slow workers, and Redis's downtime.
 """
 
 import glob
 import logging
+import multiprocessing
 import os
 import signal
 import sys
@@ -45,6 +48,8 @@ def main():
     signal.signal(signal.SIGINT, stop)
     create_checkpoints(rds, config["CHECKPOINT_INTERVAL"])
     while rds.is_pending():
+        if not multiprocessing.active_children() and rds.is_pending():
+            sys.exit("All workers have exited, but there are still files to count.")
         if config["REDIS_DOWNTIME"]:
             rds.restart(downtime=config["REDIS_DOWNTIME"])
         time.sleep(1)

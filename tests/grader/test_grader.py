@@ -158,6 +158,7 @@ def test_the_starter_fails_without_a_timeout_and_says_what_to_write(
     environment, ten_files, tmp_path, keep_client
 ):
     starter = copy_with_edits(REFERENCE.with_name("starter"), tmp_path / "starter", NO_PANDAS)
+    shutil.copy(REFERENCE / "client.py", starter)  # this one does not notice that its workers died
     run = grade(starter, ten_files, "none", 1, 60, keep_client=keep_client, environment=environment)
     assert re.match(
         r"mrds.py, line \d+: NotImplementedError: Write MyRedis.read", run.verdict.cause
