@@ -69,7 +69,7 @@ class BaselineChecker:
         is_high = any(found > right for right, found in verdict.words.values())
         if verdict.result == "wrong" and outcome.may_stall and not (fault in NO_FAULTS or is_high):
             verdict = replace(verdict, result="unknown", cause=f"{verdict.cause} {MAY_STALL}")
-        if outcome.top_error and outcome.counts:
+        if outcome.top_error and (outcome.counts or outcome.stage):
             cause = f"{words.cause} {sentence(outcome.top_error)}".strip()
             words = replace(words, result="wrong", cause=cause)
         return verdict, words

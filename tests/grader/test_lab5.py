@@ -119,7 +119,7 @@ MISTAKES = {
         "totals",
         [(REPAIR, indented(f"value = merged[path]{IN_TWO_STEPS}", 4))],
         "repairs",
-        "^After an interrupted repair on h3 .* was missing the counts of .* marks a file as done",
+        "^After interrupted repairs on h3 .* was missing the counts of .* marks a file as done",
     ),
     "reads-other-servers-instead-of-repairing": (
         "pairs",
@@ -199,16 +199,31 @@ def test_each_mistake_is_found_and_explained(run, name):
     assert re.search(cause, graded.verdict.cause), details(graded)
 
 
+def test_a_design_that_also_repairs_in_the_background_passes(run):
+    idle = ("worker.py", "time.sleep(0.05)", "rds.repair()")
+    graded = run("repairs", edits=[idle])
+    assert graded.verdict.result == "correct", details(graded)
+
+
 def test_a_tokenizing_mistake_fails_only_the_words_test(run):
     edit = ("worker.py", '.split(" ")', ".split()")
-    graded = run("rollback", edits=[edit], measure_baseline=True)
+    graded = run("partition", edits=[edit], measure_baseline=True)
     assert (graded.verdict.result, graded.words.result) == ("correct", "wrong"), details(graded)
     assert "splits on any whitespace" in graded.words.cause
 
 
-def test_a_wrong_top_list_fails_only_the_words_test(run):
-    graded = run("rollback", edits=[(".most_common(n)", ".most_common(n)[::-1]")])
-    assert (graded.verdict.result, graded.words.result) == ("correct", "wrong"), details(graded)
+@pytest.mark.parametrize(
+    ("more_edits", "result"),
+    [
+        ([], "correct"),
+        ([("self.repair()", "self.repair(); assert self.ips[0][-1] == '2'")], "wrong"),
+    ],
+)
+def test_a_wrong_top_list_fails_the_words_test(run, more_edits, result):
+    """The "words" test must fail even if the run then ends early for another reason."""
+    edits = [(".most_common(n)", ".most_common(n)[::-1]"), *more_edits]
+    graded = run("partition", edits=edits, sandbox_edits=IMPATIENT)
+    assert (graded.verdict.result, graded.words.result) == (result, "wrong"), details(graded)
     assert "in descending order" in graded.words.cause
 
 

@@ -30,7 +30,10 @@ MISSED = "no fault was injected, because the grader never saw a worker processin
 MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
 #: Added to the list of faults if a lab 5 test had no effect, or could not pause a repair.
 NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
-MISSED_REPAIR = "the grader could not pause read repair, which sent too few writes through redis-py"
+MISSED_REPAIR = (
+    "the grader could not pause read repair, because it saw too few writes from redis-py's "
+    "synchronous client"
+)
 #: A run with any of these notes is inconclusive, even if its counts are correct.
 MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE, MISSED_REPAIR)
 #: The prefix of the entry in `Outcome.unmet` for a submission that takes no checkpoints.

@@ -5,8 +5,8 @@ this docstring to explain why your design stays correct.
 
 Check your work with `fab grade . --lab 5`. The grader starts WcWorker from worker.py, and calls
 AvailableRedis(ips), add_file(), get_counts() and get_top_words(). You may change everything else,
-as long as the files go through the stream "files" on the local server and you use redis-py. If you
-add a mylib.lua, the grader loads it into every server.
+as long as the files go through the stream "files" on the local server and you use redis-py's
+synchronous client. If you add a mylib.lua, the grader loads it into every server.
 """
 
 from collections import Counter
@@ -47,11 +47,11 @@ class AvailableRedis(FileStream):
         return Counter(self.get_counts(self.ips[0])).most_common(n)
 
     def repair(self):
-        """Give each reachable server the counts that it is missing.
+        """Give every server the counts that it is missing.
 
         Repairs may run more than once, on several hosts at the same time, or while workers are
-        writing. A new partition may interrupt them, and a server may have restarted from an old
-        checkpoint.
+        writing. A server may have restarted from an old checkpoint. If a new partition interrupts
+        a repair, it may raise an exception, but the next repair must finish its work.
         """
         # TODO
         raise NotImplementedError("Write AvailableRedis.repair(), which merges the replicas.")

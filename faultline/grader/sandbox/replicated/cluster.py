@@ -190,10 +190,11 @@ class Cluster:
             if cut_off := self._while_cut_off(host):
                 what = "nothing" if entries.left >= BATCH else "only some of its files"
                 yield f"{host} counted {what}{cut_off}."
-            elif entries.unread:
-                yield f"The workers on {host} never read {plural(entries.unread, 'file')}."
+            elif entries.pending:
+                files = plural(entries.pending, "file")
+                yield f"The workers on {host} read {files} that they never acknowledged."
             else:
-                yield f"The workers on {host} never acknowledged {plural(entries.left, 'file')}."
+                yield f"The workers on {host} never read {plural(entries.unread, 'file')}."
         if self.network.cuts:
             yield "Workers must give up on unreachable servers, and acknowledge a file as soon as"
             yield "any server has accepted it."

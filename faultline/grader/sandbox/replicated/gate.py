@@ -20,14 +20,17 @@ POLL_SECONDS = 0.02
 
 @dataclass(frozen=True)
 class Step:
-    """A command that is about to be sent. ``server`` is "" if it goes to localhost."""
+    """A command that is about to be sent, and the host that it goes to."""
 
     server: str
     command: str
 
 
 class Gate:
-    """A context manager that holds back stepped commands. On exit, it lets all of them through."""
+    """A context manager that holds back a host's stepped commands, and releases them on exit."""
+
+    def __init__(self, host: str) -> None:
+        self._host = host
 
     def __enter__(self) -> Gate:
         self._listener = socket.create_server(str(PATH), family=socket.AF_UNIX)
@@ -53,5 +56,5 @@ class Gate:
                 self._held, _ = self._listener.accept()
                 self._held.settimeout(60)
                 address, _, command = self._held.recv(100).decode(errors="replace").partition(" ")
-                yield Step(hosts.get(address, ""), command)
+                yield Step(hosts.get(address, self._host), command)
                 self._held.close()

@@ -104,11 +104,13 @@ class Replicas:
                     "probably copies counts in one direction only. A single call must update all "
                     "three servers."
                 )
-            return (
-                "Running read repair on every host did not help either. Check that repair copies "
-                "every missing file. If a server marks a file as done in one step and adds its "
-                "counts in another, a fault between the two steps makes repair skip that file."
-            )
+            advice = "Running read repair on every host did not copy them either."
+            if self._cluster.task.fault in ("killed", "repairs"):  # these tests interrupt writes
+                advice += (
+                    " One possible cause is that a server marks a file as done in one step and "
+                    "adds its counts in another, so that a fault in between hides the file."
+                )
+            return advice
         except Failed:
             return ""
         finally:

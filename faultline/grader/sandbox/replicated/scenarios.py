@@ -17,7 +17,7 @@ from statistics import median
 import psutil
 
 from faultline.faults.network.topology import Cuts, at_random, isolate
-from faultline.grader.sandbox.activity import kill_all
+from faultline.grader.sandbox.activity import kill_all, processes
 from faultline.grader.sandbox.output import Output, explain_missing
 from faultline.grader.sandbox.replicated.cluster import (
     BATCH,
@@ -38,6 +38,7 @@ from provision.reporting.formats import format_list
 BLOCKED_SECONDS = 3.0
 #: After this long, the timed job is no longer repeated.
 COMPARISON_SECONDS = 5.0
+MAX_INTERRUPTIONS = 6
 OUTPUT_SECONDS = 5.0
 #: When to kill a worker, given the writes that it has sent for a file and its next command.
 KILL_POINTS: tuple[Callable[[list[Step], Step], bool], ...] = (
@@ -115,13 +116,16 @@ def repeated(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None
 
 def repairs(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     first, second, third = hosts
-    # Some designs begin with a lock or a script that only reads, so vary the point of the pause.
-    pause_at = 1 + (cluster.task.seed - 1) % 3
+    everyone = isolate(HOSTS, HOSTS)
     cluster.start_workers()
     cluster.count()
 
-    _diverge(cluster, replicas, isolate(HOSTS, HOSTS))
-    with _paused_repair(cluster, first, pause_at):
+    def is_due(writes: list[Step]) -> bool:
+        # Some designs begin with a lock or a script that only reads, so vary the point.
+        return len(writes) > (cluster.task.seed - 1) % 3
+
+    _diverge(cluster, replicas, everyone, heal=False)
+    with _paused_repair(cluster, first, is_due):
         cluster.note(f"concurrent read repair on {second}")
         (other := cluster.hosts[second].driver).send("get_top_words", TOP, True)
         cluster.wait(lambda: not other.reply(), BLOCKED_SECONDS)
@@ -130,8 +134,8 @@ def repairs(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     replicas.repair(third, f"After concurrent repairs on {first} and {second}")
     replicas.repair(third, f"After read repair ran twice in a row on {third}")
 
-    _diverge(cluster, replicas, isolate(HOSTS, HOSTS))
-    with _paused_repair(cluster, second, pause_at):
+    _diverge(cluster, replicas, everyone, heal=False)
+    with _paused_repair(cluster, second, is_due):
         cluster.note("more files counted during the repair")
         cluster.add([first, third])
         streams = [host.redis for host in cluster.hosts.values()]
@@ -140,46 +144,66 @@ def repairs(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     cluster.finish()
     replicas.repair(first, f"After a repair on {second} overlapped with counting")
 
-    _diverge(cluster, replicas, isolate(HOSTS, HOSTS))
-    _interrupt(cluster, third, 2, isolate(HOSTS, [third]))
-    # This time, the command arrives and only the reply is lost.
-    _interrupt(cluster, third, 1, frozenset({(first, third), (second, third)}), is_required=False)
-    replicas.repair(first, f"After an interrupted repair on {third} and a complete one on {first}")
+    _diverge(cluster, replicas, everyone, heal=False)
+    _interrupt_repairs(cluster, third)
+    replicas.repair(first, f"After interrupted repairs on {third} and a complete one on {first}")
+
+
+def _interrupt_repairs(cluster: Cluster, host: str) -> None:
+    """Interrupt a host's repairs with partitions, each time between a new pair of commands."""
+    driver = cluster.hosts[host].driver
+    tried: set[tuple[str, ...]] = set()
+
+    def is_due(writes: list[Step]) -> bool:
+        pair = tuple(step.command for step in writes[-2:]) if tried else ()
+        if writes[-1].server == host or pair in tried or len(pair) == 1:
+            return False
+        tried.add(pair)
+        return True
+
+    # The first time, the command arrives and only its reply is lost.
+    one_way = frozenset((other, host) for other in HOSTS if other != host)
+    for cuts in (one_way, *[isolate(HOSTS, [host])] * MAX_INTERRUPTIONS):
+        with _paused_repair(cluster, host, is_due, interrupt=True) as is_paused:
+            if is_paused:
+                cluster.cut(cuts)
+        if not is_paused:
+            cluster.reply(host, driver)
+            break
+        cluster.wait(lambda: not driver.reply(), BLOCKED_SECONDS)
+        cluster.heal()
+        cluster.reply(host, driver, may_fail=True)
 
 
 @contextmanager
 def _paused_repair(
-    cluster: Cluster, host: str, number: int, *, interrupt: bool = False, is_required: bool = True
-) -> Iterator[None]:
-    """Start a repair, and pause it just before its ``number``th write until the block ends.
+    cluster: Cluster, host: str, is_due: Callable[[list[Step]], bool], *, interrupt: bool = False
+) -> Iterator[bool]:
+    """Heal any partition, start a repair, and pause it before one of its writes.
 
-    If the caller is going to ``interrupt`` it, only writes to other hosts are counted.
+    ``is_due`` chooses that write, and gets the writes up to and including it. Yield whether the
+    repair was paused. It continues when the block ends, and may fail if ``interrupt`` is true.
     """
     driver = cluster.hosts[host].driver
-    writes, is_up = _write_commands(cluster), cluster.timer(PATIENCE_SECONDS)
-    with Gate() as gate:
+    commands, is_up = _write_commands(cluster), cluster.timer(PATIENCE_SECONDS)
+    # Keep other processes from repairing in the background, which would leave nothing to write.
+    others = [one for one in processes(cluster.task.user) if one.pid != driver.process.pid]
+    has_work, is_paused = bool(cluster.network.cuts), False
+    writes: list[Step] = []
+    with Gate(host) as gate:
+        suspend(others)
         driver.send("get_top_words", TOP, True, stepped=True, quiet=interrupt)
+        cluster.heal()
         for step in gate.steps(lambda: is_up() or bool(driver.reply())):
-            number -= step.command in writes and not (interrupt and step.server in ("", host))
-            if not number:
-                target = step.server or host
-                cluster.note(f"read repair on {host} paused before {step.command} on {target}")
-                break
-        else:
-            cluster.broken += [MISSED_REPAIR] if is_required else []
-        yield
-
-
-def _interrupt(
-    cluster: Cluster, host: str, number: int, cuts: Cuts, *, is_required: bool = True
-) -> None:
-    """Partition the network just before a repair's ``number``th write to another host."""
-    driver = cluster.hosts[host].driver
-    with _paused_repair(cluster, host, number, interrupt=True, is_required=is_required):
-        cluster.cut(cuts)
-    cluster.wait(lambda: not driver.reply(), BLOCKED_SECONDS)
-    cluster.heal()
-    cluster.reply(host, driver, may_fail=True)
+            if step.command in commands:
+                writes.append(step)
+                if is_paused := is_due(writes):
+                    cluster.note(f"repair on {host} paused before {step.command} to {step.server}")
+                    break
+        resume(others)
+        if has_work and not is_paused and MISSED_REPAIR not in cluster.broken:
+            cluster.broken.append(MISSED_REPAIR)
+        yield is_paused
 
 
 def killed(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
@@ -203,15 +227,14 @@ def _kill_during_write(
     cluster.add([name], 1)
     writes: list[Step] = []
     is_up = cluster.timer(PATIENCE_SECONDS)
-    with Gate() as gate:
+    with Gate(name) as gate:
         host.driver.send("create_and_run", 1, stepped=True)
         for step in gate.steps(lambda: is_up() or bool(host.driver.reply() and not host.workers())):
             if not writes and host.redis.entries().unread:
                 continue
-            addressed = replace(step, server=step.server or name)
-            if writes and (step.command.lower() in GET_ENTRY or is_due(writes, addressed)):
+            if writes and (step.command.lower() in GET_ENTRY or is_due(writes, step)):
                 break
-            writes += [addressed] if step.command in commands else []
+            writes += [step] if step.command in commands else []
         _kill(host.workers())
     cluster.reply(name, host.driver)
     sent = format_list(dict.fromkeys(f"{step.command} to {step.server}" for step in writes))
@@ -232,7 +255,9 @@ def rollback(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None
     cluster.note(f"checkpoint saved on {name}")
     resume(victim.workers())
     cluster.count()
-    replicas.observe(f"Before the server on {name} restarted")
+    # A design that compacts its state during repair must also cope with the older state.
+    _diverge(cluster, replicas, isolate(HOSTS, hosts[1:2]))
+    replicas.repair(hosts[2])
 
     suspend(victim.workers())
     victim.redis.stop(SIGKILL)
@@ -248,12 +273,13 @@ def rollback(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None
     replicas.repair(hosts[1], f"{stage} and read repair ran")
 
 
-def _diverge(cluster: Cluster, replicas: Replicas, cuts: Cuts) -> int:
+def _diverge(cluster: Cluster, replicas: Replicas, cuts: Cuts, *, heal: bool = True) -> int:
     """Count files on every host during a partition. Return how many copies of files are missing."""
     cluster.cut(cuts)
     cluster.count()
     missing = replicas.observe("During a partition")
-    cluster.heal()
+    if heal:
+        cluster.heal()
     return missing
 
 
