@@ -20,7 +20,10 @@ ONCE_PER_SERVER = (
     "This happens if each server has its own counter and repair adds the counters up, because "
     "every server received the same files."
 )
-LOST = "A file must be acknowledged only after a server has stored its counts."
+LOST = (
+    "A file must be acknowledged only after a server has stored its counts, and must not be marked "
+    "as done in an earlier step."
+)
 MAXIMUM = (
     "This happens if repair takes the maximum of each word's counts, which discards what the other "
     "side of a partition added."

@@ -62,7 +62,8 @@ MISTAKES = {
     ),
     "no-deduplication-after-a-rollback": (
         "totals",
-        [(ONCE, ALWAYS)],
+        # With a long lease, only the rollback can make a worker write a file again.
+        [(ONCE, ALWAYS), ("stream.py", "LEASE_MS = 3000", "LEASE_MS = 600_000")],
         "rollback",
         r"old checkpoint.* counts of 006.csv and 007.csv were added twice on h2 and h3",
     ),
@@ -105,7 +106,7 @@ MISTAKES = {
     ),
     "marks-a-file-in-a-separate-step": (
         "totals",
-        [(APPLY, indented(IN_TWO_STEPS, 1))],
+        [(APPLY, indented(IN_TWO_STEPS, 1)), ("ThreadPoolExecutor()", "ThreadPoolExecutor(1)")],
         "killed",
         r"killed and read repair ran, .* missing the counts of .* marks a file as done in one step",
     ),
@@ -136,6 +137,12 @@ MISTAKES = {
         ],
         "partition",
         "^After read repair on h2, .*h1 was missing the counts of",
+    ),
+    "shuts-down-its-server": (
+        "totals",
+        [(APPLY, "    server.shutdown(nosave=True)\n")],
+        "healthy",
+        "A Redis server stopped responding",
     ),
     "does-not-catch-timeouts": (
         "pairs",

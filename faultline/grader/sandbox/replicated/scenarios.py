@@ -15,6 +15,7 @@ from signal import SIGKILL
 from statistics import median
 
 import psutil
+from redis.exceptions import RedisError
 
 from faultline.faults.network.topology import Cuts, at_random, isolate
 from faultline.grader.sandbox.activity import kill_all, processes
@@ -38,7 +39,7 @@ from provision.reporting.formats import format_list
 BLOCKED_SECONDS = 3.0
 #: After this long, the timed job is no longer repeated.
 COMPARISON_SECONDS = 5.0
-MAX_INTERRUPTIONS = 6
+MAX_INTERRUPTIONS = 10
 OUTPUT_SECONDS = 5.0
 #: When to kill a worker, given the writes that it has sent for a file and its next command.
 KILL_POINTS: tuple[Callable[[list[Step], Step], bool], ...] = (
@@ -192,8 +193,8 @@ def _paused_repair(
     writes: list[Step] = []
     with Gate(host) as gate:
         suspend(others)
-        driver.send("get_top_words", TOP, True, stepped=True, quiet=interrupt)
         cluster.heal()
+        driver.send("get_top_words", TOP, True, stepped=True, quiet=interrupt)
         for step in gate.steps(lambda: is_up() or bool(driver.reply())):
             if step.command in commands:
                 writes.append(step)
@@ -256,7 +257,7 @@ def rollback(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None
     resume(victim.workers())
     cluster.count()
     # A design that compacts its state during repair must also cope with the older state.
-    _diverge(cluster, replicas, isolate(HOSTS, hosts[1:2]))
+    _diverge(cluster, replicas, frozenset({(hosts[1], hosts[2])}))
     replicas.repair(hosts[2])
 
     suspend(victim.workers())
@@ -316,6 +317,8 @@ def run(task: Task, python: str, server: str) -> Outcome:
             replicas.repair(hosts[0], "After the last read repair")
     except Failed as error:
         failure = error
+    except RedisError as error:  # for example, an endless Lua script is blocking it
+        failure = Failed(f"A Redis server stopped responding to the grader: {error}")
     seconds = time.monotonic() - cluster.began
     kill_all(task.user)
     output.wait(OUTPUT_SECONDS)
