@@ -13,6 +13,7 @@ from tempfile import mkdtemp
 
 import pytest
 
+from faultline.grader.environment import prepare
 from provision.build.cache import cache
 from tests.docs.blocks import shell_blocks
 from tests.machine import require_root
@@ -199,8 +200,10 @@ def test_a_separate_worker_user_requires_root(student):
 
 @pytest.mark.needs("bubblewrap")
 def test_a_student_can_grade_their_own_work(student):
-    # The clone's Python already has redis-py and pandas, so nothing needs to be downloaded.
-    grade = ".venv/bin/fab grade --python .venv/bin/python --runs 1 --output ~/grades"
+    # Copy the course's packages, which are slow to install.
+    packages = student.home / "packages"
+    subprocess.run(["cp", "-a", Path(prepare().python).parents[1], packages], check=True)
+    grade = f".venv/bin/fab grade --python {packages}/bin/python --runs 1 --output ~/grades"
     for arguments in ("labs/reference --faults crash", "labs/lab5/reference --faults partition"):
         printed = student.run(f"{grade} {arguments}")
         assert "1 of 1 run correct" in printed

@@ -162,15 +162,19 @@ class Cluster:
 
     def finish(self, hosts: Sequence[str] = HOSTS) -> None:
         """Wait until every entry in the hosts' streams is acknowledged."""
+        # Polling uses CPU time. Follow one host at a time, so that it costs the same however many
+        # servers a timed job uses.
+        busy, is_check_due = deque(hosts), self.timer(LIMITS_SECONDS)
 
-        def left() -> list[int]:
-            numbers = [self.hosts[host].redis.entries().left for host in hosts]
-            for host, number in zip(hosts, numbers, strict=True):
-                if number and has_waited() and not self.hosts[host].workers():
-                    raise Failed(f"All workers on {host} exited{self._while_cut_off(host)}.")
-            return numbers if any(numbers) else []
+        def left() -> tuple[str, int] | None:
+            nonlocal is_check_due
+            while busy and not (number := self.hosts[busy[0]].redis.entries().left):
+                busy.popleft()
+            if is_check_due():
+                is_check_due = self.timer(LIMITS_SECONDS)
+                self._check_workers(busy)
+            return (busy[0], number) if busy else None
 
-        has_waited = self.timer(LIMITS_SECONDS)  # listing processes would disturb short timings
         self.wait(left)
         streams = {host: self.hosts[host].redis.entries() for host in hosts}
         for host, entries in streams.items():
@@ -180,6 +184,11 @@ class Cluster:
                 )
         if stalled := {host: entries for host, entries in streams.items() if entries.left}:
             raise Failed(" ".join(self._explain_stalls(stalled)))
+
+    def _check_workers(self, hosts: Iterable[str]) -> None:
+        for host in hosts:
+            if not self.hosts[host].workers() and self.hosts[host].redis.entries().left:
+                raise Failed(f"All workers on {host} exited{self._while_cut_off(host)}.")
 
     def _while_cut_off(self, host: str) -> str:
         peers = {other for cut in self.network.cuts if host in cut for other in cut} - {host}
