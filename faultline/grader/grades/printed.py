@@ -177,7 +177,8 @@ def _table(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Itera
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 
-    table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
+    gap = 0 if records[0].settings.is_replicated else 1  # so that lab 5 fits in 80 columns
+    table = Table(box=box.SIMPLE_HEAD, padding=(0, gap, 0, 0), pad_edge=False, show_edge=False)
     table.add_column("submission", overflow="fold")
     for name in (*records[0].results, *(["points"] if points else [])):
         table.add_column(name, no_wrap=True)

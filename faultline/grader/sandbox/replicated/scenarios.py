@@ -92,7 +92,8 @@ def _time_job(cluster: Cluster, servers: Sequence[str]) -> float:
 
 def partition(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     cluster.start_workers()
-    cluster.count(each=len(cluster.unused) // len(HOSTS) - BATCH)
+    # Use few files, because the time to read them all would hide the time to repair a few.
+    cluster.count(each=2 * BATCH)
     missing = _diverge(cluster, replicas, isolate(HOSTS, hosts[:1]))
     repair = replicas.repair(hosts[1])
     idle = replicas.repair(hosts[0], f"After a second read repair on {hosts[0]}")
