@@ -15,6 +15,7 @@ from typing import Protocol
 
 from faultline.grader.judge import CORRECT, RunVerdict, judge
 from faultline.grader.miscounted import list_files
+from faultline.grader.replica_causes import is_unrecognizable
 from faultline.grader.sandbox.task import NO_FAULTS, Outcome
 from provision.reporting.formats import sentence
 
@@ -22,6 +23,10 @@ Expected = Mapping[str, Counter[str]]
 MAY_STALL = (
     "The server may be to blame, because Valkey 9 can leave a pipeline or transaction unanswered "
     "after the grader pauses writes. Put Redis first on your PATH and grade again."
+)
+UNRECOGNIZABLE = (
+    "This test could not be graded, because the submission changes or omits the words by which the "
+    "grader recognizes each file. Fix the words test first."
 )
 
 
@@ -85,7 +90,9 @@ class BaselineChecker:
             return verdict, words
         with self._lock:
             found = self._found = self._found or _measure_baseline(expected, run)
-        if found.unseen:
+        if found.words.result == "wrong" and is_unrecognizable(expected, outcome):
+            verdict = RunVerdict("unknown", 0, {}, UNRECOGNIZABLE)
+        elif found.unseen:
             # Without a baseline, fail the run only for problems that do not depend on the counts.
             if not (verdict := judge(expected, outcome, outcome.counts)).correct:
                 return (verdict if outcome.complete else judge(expected, outcome)), found.words

@@ -48,7 +48,7 @@ def cause(
     if not outcome.counts and outcome.top_error:
         causes += ["No counts were found.", outcome.top_error]
     if not empty_tweets:
-        causes.append(hints.keep_client(outcome, error))
+        causes.append(hints.other_lab(error) or hints.keep_client(outcome, error))
     text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
     exact = "match the fault-free baseline" if is_own else "are correct"
     return f"The counts {exact}, but there was another problem. {text}" if is_exact else text

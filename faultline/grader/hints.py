@@ -42,6 +42,12 @@ def empty_tweets(expected: Mapping[str, Counter[str]], exception: str) -> str:
     )
 
 
+def other_lab(exception: str) -> str:
+    """Suggest --lab 5 if the class that labs 1 to 4 require is missing."""
+    is_missing = exception.endswith("has no attribute 'MyRedis'")
+    return "If this is a solution for lab 5, pass --lab 5." if is_missing else ""
+
+
 def keep_client(outcome: Outcome, exception: str) -> str:
     """Suggest --keep-client if the run lacked something that the skipped client.py may provide."""
     lacks_setup = (

@@ -46,6 +46,12 @@ def markers(expected: Expected) -> dict[str, tuple[str, int]]:
     return found
 
 
+def is_unrecognizable(expected: Expected, outcome: Outcome) -> bool:
+    """Return whether the replicas have counts, but not the marker of any file."""
+    words = {word for counts in outcome.replicas.values() for word in counts}
+    return bool(words) and words.isdisjoint(word for word, _ in markers(expected).values())
+
+
 def cause(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong], *, is_own: bool) -> str:
     """Return an explanation of why a run failed. ``wrong`` holds the wrong counts on each host.
 
@@ -58,9 +64,8 @@ def cause(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong], *, i
     causes = [outcome.library_error, raised, ended]
     causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     if any(wrong.values()):
-        causes += _files(expected, outcome, wrong) or _words(
-            expected, outcome, wrong, is_own=is_own
-        )
+        files = _files(expected, outcome, wrong)
+        causes += files or _words(expected, outcome, wrong, is_own=is_own)
     return " ".join(map(sentence, filter(None, causes)))
 
 
@@ -84,9 +89,9 @@ def _files(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong]) -> 
         is_tripled = groups.get((len(everywhere), extra[0][1])) == outcome.added
         advice = [ONCE_PER_SERVER if is_tripled else TWICE]
     elif lost := groups.get((0, everywhere)):
-        if lost == outcome.added and any(outcome.replicas.values()):
+        if is_unrecognizable(expected, outcome):
             return [*_tokenizer(expected, outcome, wrong)]
-        facts = [f"get_counts() returned the counts of {list_files(lost)} on none of the servers"]
+        facts = [f"no server had the counts of {list_files(lost)}"]
         advice = [LOST]
     elif groups:
         facts = [

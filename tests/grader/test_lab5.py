@@ -212,6 +212,17 @@ def test_a_design_that_also_repairs_in_the_background_passes(run):
     assert graded.verdict.result == "correct", details(graded)
 
 
+def test_the_verdict_is_unknown_if_the_tokenizer_makes_the_files_unrecognizable(run):
+    edit = ("worker.py", "str(text).split", "str(text).upper().replace(' ', '! ').split")
+    graded = run("partition", edits=[edit], sandbox_edits=IMPATIENT, measure_baseline=True)
+    assert (graded.verdict.result, graded.words.result) == ("unknown", "wrong"), details(graded)
+    assert "Fix the words test first" in graded.verdict.cause
+
+
+def test_the_feedback_suggests_lab_5_if_a_solution_is_graded_for_another_lab(run):
+    assert run("none").verdict.cause.endswith("If this is a solution for lab 5, pass --lab 5.")
+
+
 def test_a_tokenizing_mistake_fails_only_the_words_test(run):
     edit = ("worker.py", '.split(" ")', ".split()")
     graded = run("partition", edits=[edit], measure_baseline=True)

@@ -28,14 +28,14 @@ WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
 MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
-#: Added to the list of faults if a lab 5 test had no effect, or could not pause a repair.
+#: Added to the list of faults if a lab 5 test had no effect, or found no write to interrupt.
 NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
-MISSED_REPAIR = (
-    "the grader could not pause read repair, because it saw too few writes from redis-py's "
+MISSED_WRITE = (
+    "the grader could not inject its fault, because it saw too few writes from redis-py's "
     "synchronous client"
 )
 #: A run with any of these notes is inconclusive, even if its counts are correct.
-MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE, MISSED_REPAIR)
+MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE, MISSED_WRITE)
 #: The prefix of the entry in `Outcome.unmet` for a submission that takes no checkpoints.
 NO_CHECKPOINT = "The submission never saved a checkpoint"
 #: The prefix of `Outcome.ended` when the client did not finish in time.

@@ -31,8 +31,8 @@ from faultline.grader.sandbox.replicated.cluster import (
 )
 from faultline.grader.sandbox.replicated.gate import Gate, Step
 from faultline.grader.sandbox.replicated.replicas import TOP, Replicas, WrongCounts
-from faultline.grader.sandbox.task import MISSED_REPAIR, NO_DIVERGENCE, NO_FAULTS, Outcome, Task
-from faultline.grader.sandbox.writes import GET_ENTRY, SCRIPTS, resume, suspend
+from faultline.grader.sandbox.task import MISSED_WRITE, NO_DIVERGENCE, NO_FAULTS, Outcome, Task
+from faultline.grader.sandbox.writes import GET_ENTRY, commit_commands, resume, suspend
 from provision.reporting.formats import format_list
 
 #: How long to wait for something that a paused or interrupted repair may legitimately block.
@@ -152,7 +152,7 @@ def repairs(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
 
 
 def _interrupt_repairs(cluster: Cluster, host: str) -> None:
-    """Interrupt a host's repairs with partitions, each time between a new pair of commands."""
+    """Interrupt a host's repairs with partitions, at a different kind of write each time."""
     driver = cluster.hosts[host].driver
     tried: set[tuple[str, ...]] = set()
 
@@ -183,11 +183,12 @@ def _paused_repair(
 ) -> Iterator[bool]:
     """Heal any partition, start a repair, and pause it before one of its writes.
 
-    ``is_due`` chooses that write, and gets the writes up to and including it. Yield whether the
-    repair was paused. It continues when the block ends, and may fail if ``interrupt`` is true.
+    Before each write, ``is_due`` is called with the writes so far, including that one. Yield
+    whether the repair was paused. It continues when the block ends. Set ``interrupt`` if it is
+    expected to fail.
     """
     driver = cluster.hosts[host].driver
-    commands, is_up = _write_commands(cluster), cluster.timer(PATIENCE_SECONDS)
+    commands, is_up = commit_commands(cluster.hosts[host].redis), cluster.timer(PATIENCE_SECONDS)
     # Keep other processes from repairing in the background, which would leave nothing to write.
     others = [one for one in processes(cluster.task.user) if one.pid != driver.process.pid]
     has_work, is_paused = bool(cluster.network.cuts), False
@@ -197,14 +198,14 @@ def _paused_repair(
         cluster.heal()
         driver.send("get_top_words", TOP, True, stepped=True, quiet=interrupt)
         for step in gate.steps(lambda: is_up() or bool(driver.reply())):
-            if step.command in commands:
+            if step.command.lower() in commands:
                 writes.append(step)
                 if is_paused := is_due(writes):
                     cluster.note(f"repair on {host} paused before {step.command} to {step.server}")
                     break
         resume(others)
-        if has_work and not is_paused and MISSED_REPAIR not in cluster.broken:
-            cluster.broken.append(MISSED_REPAIR)
+        if has_work and not is_paused:
+            _note_missed_write(cluster)
         yield is_paused
 
 
@@ -224,8 +225,9 @@ def killed(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
 def _kill_during_write(
     cluster: Cluster, name: str, is_due: Callable[[list[Step], Step], bool]
 ) -> None:
-    """Give a new file to a host's only worker, and kill that worker when the kill is due."""
-    host, commands = cluster.hosts[name], _write_commands(cluster)
+    """Give a new file to a host's only worker, and kill the worker once ``is_due`` is true."""
+    host = cluster.hosts[name]
+    commands = commit_commands(host.redis)
     cluster.add([name], 1)
     writes: list[Step] = []
     is_up = cluster.timer(PATIENCE_SECONDS)
@@ -236,13 +238,13 @@ def _kill_during_write(
                 continue
             if writes and (step.command.lower() in GET_ENTRY or is_due(writes, step)):
                 break
-            writes += [step] if step.command in commands else []
+            writes += [step] if step.command.lower() in commands else []
         _kill(host.workers())
     cluster.reply(name, host.driver)
-    sent = format_list(dict.fromkeys(f"{step.command} to {step.server}" for step in writes))
-    cluster.note(
-        f"worker on {name} killed in {cluster.added[-1]} after sending {sent or 'nothing'}"
-    )
+    if sent := format_list(dict.fromkeys(f"{step.command} to {step.server}" for step in writes)):
+        cluster.note(f"worker on {name} killed during {cluster.added[-1]}, after sending {sent}")
+    else:
+        _note_missed_write(cluster)
 
 
 def rollback(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
@@ -285,9 +287,9 @@ def _diverge(cluster: Cluster, replicas: Replicas, cuts: Cuts, *, heal: bool = T
     return missing
 
 
-def _write_commands(cluster: Cluster) -> set[str]:
-    names = {*cluster.hosts["h1"].redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
-    return {name.upper() for name in names}
+def _note_missed_write(cluster: Cluster) -> None:
+    if MISSED_WRITE not in cluster.broken:
+        cluster.broken.append(MISSED_WRITE)
 
 
 def _kill(workers: list[psutil.Process]) -> None:
