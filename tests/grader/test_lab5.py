@@ -101,8 +101,8 @@ MISTAKES = {
     "repairs-only-the-local-server": (
         "totals",
         [("zip(servers, logs, strict=True)", "[(servers[0], logs[0])]")],
-        "repeated",
-        r"^After read repair on h1, h2 and h3 were missing the counts of 012.csv .* one direction",
+        "partition",
+        "^After read repair on h2, .*h1 was missing the counts of .* one direction only",
     ),
     "marks-a-file-in-a-separate-step": (
         "totals",
