@@ -6,23 +6,24 @@ wc/replication/read_repair.py), and prints the result.
 
 import json
 from collections.abc import Iterable, Sequence
-from typing import NotRequired, cast
+from typing import NotRequired, TypeVar, cast
 
+from faultline.replicas.repair_table import repair_table
+from faultline.wc_client.drift import copies_text
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.formats import (
-    columns,
     format_duration,
     format_inputs,
     format_list,
     format_size,
     plural,
-    printable,
     sentence,
-    short_digest,
 )
 from provision.reporting.result import Listener, Result
-from wc.core.records import RepairResult, Side
+from wc.core.records import RepairResult
+
+T = TypeVar("T")
 
 
 class Repair(RepairResult):
@@ -113,21 +114,24 @@ def _combine(answers: list[RepairResult]) -> Repair:
     for key in ("missing", "copied", "bytes", "rounds", "lost"):
         total[key] = sum(cast(int, answer.get(key, 0)) for answer in answers)
     total["seconds"] = sum(answer["seconds"] for answer in answers)
+    total["copies"] = [row for answer in answers for row in answer.get("copies", ())]
     total["before"] = _merged(answer.get("before", {}) for answer in reversed(answers))
+    total["dots_before"] = _merged(answer.get("dots_before", {}) for answer in reversed(answers))
     # The verdict is the best host's, so its rows take precedence.
     total["after"] = _merged(answer.get("after", {}) for answer in [*answers, best])
+    total["dots_after"] = _merged(answer.get("dots_after", {}) for answer in [*answers, best])
     groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
     total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
     total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
     return total
 
 
-def _merged(readings: Iterable[dict[str, dict[str, Side]]]) -> dict[str, dict[str, Side]]:
+def _merged(readings: Iterable[dict[str, dict[str, T]]]) -> dict[str, dict[str, T]]:
     """Merge several reports of the replicas' state.
 
     If more than one report covers the same job and replica, the last one wins.
     """
-    merged: dict[str, dict[str, Side]] = {}
+    merged: dict[str, dict[str, T]] = {}
     for reading in readings:
         merged |= {job: merged.get(job, {}) | replicas for job, replicas in reading.items()}
     return merged
@@ -151,27 +155,14 @@ def unreachable_lines(answer: Repair, verb: str) -> list[str]:
     return lines
 
 
-def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[str]:
-    """Format a table that shows each replica before and after a repair."""
-    sides = (*after.values(), *before.values())
-    word = next((side["word"] for side in sides if side["word"] is not None), None)
-    label = "" if word is None else printable(word)
-    rows = [[job, "replica", "splits", f'"{label}"' if word else label, "digest"]]
-    for moment, replicas in (("before" if after else "now", before), ("after", after)):
-        for number, (name, row) in enumerate(sorted(replicas.items())):
-            is_known = word is not None and row["count"] is not None and row["word"] in (word, None)
-            figures = f"{row['splits']:,}", f"{row['count']:,}" if is_known else "-"
-            rows.append(["" if number else moment, name, *figures, short_digest(row["digest"])])
-    return columns(rows, "<<>><") if before or after else []
-
-
 def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     """Format the result of a read repair."""
     names, seconds, lines = answer["jobs"], answer["seconds"], []
     jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no jobs yet"
-    for job, before in answer.get("before", {}).items():
-        after = answer["after"][job]
-        lines += _table(job, after, {}) if check else _table(job, before, after)
+    for job in answer.get("before", {}):
+        lines += repair_table(answer, job, check=check)
+    if copies := answer.get("copies"):
+        lines.append(f"Copied {copies_text(copies)}.")
     did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
     if check:  # splits that every replica has lost cannot be copied
         did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"

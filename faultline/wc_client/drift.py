@@ -6,10 +6,54 @@ import base64
 import zlib
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from faultline.wc_client.hosts import Answer
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_age, format_list, plural
+from wc.core import bitmap
 from wc.core.records import JobFacts
+from wc.core.repairs import GAP_SECONDS
+
+#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/core/records.py).
+#: "is_cut_off" is true if some workers cannot reach the replica.
+Dots = Mapping[str, Any]
+#: A bitmap of the splits in each state.
+States = dict[str, bytes]
+#: What each process that repairs replicas is called in messages.
+REPAIRERS = {"read-repair": "read repair", "repair": "background repair", "import": "import"}
+
+
+def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States], States]:
+    """Compare the replicas' splits from one origin. Returns each one's states, and their union's.
+
+    A split that any replica knows of is in exactly one of these states on each replica:
+
+    - "held": the replica includes the split in its counts.
+    - "retracted": the replica knows that the split has been retracted (it is in N).
+    - "missing": only other replicas have the split.
+    - "missing_retraction": the replica still includes a split that others have retracted.
+    - "arriving": only other replicas have the split, but it is so new that it may be on its way.
+      Nothing is on its way to a replica that is cut off.
+    """
+    keys = origin, f"{origin}/retracted"
+    now = {name: [_bits(one["dots"].get(key)) for key in keys] for name, one in replicas.items()}
+    known, retracted = (bitmap.union([bits[side] for bits in now.values()]) for side in (0, 1))
+    # Compare with the earlier reading, so that in-flight commits do not count as missing.
+    earlier = [one.get("earlier_dots") or one["dots"] for one in replicas.values()]
+    due, due_retracted = (bitmap.union([_bits(dots.get(key)) for dots in earlier]) for key in keys)
+    states = {}
+    for name, (has, has_retracted) in now.items():
+        live = bitmap.difference(has, has_retracted)
+        expected = bitmap.union([due, known]) if replicas[name].get("is_cut_off") else due
+        states[name] = {
+            "held": bitmap.difference(live, due_retracted),
+            "retracted": has_retracted,
+            "missing": bitmap.difference(expected, has),
+            "missing_retraction": bitmap.intersection([live, due_retracted]),
+            "arriving": bitmap.difference(known, bitmap.union([expected, has])),
+        }
+    held = bitmap.difference(bitmap.union([known, due]), retracted)
+    return states, {"held": held, "retracted": retracted}
 
 
 def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
@@ -19,21 +63,11 @@ def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
     report which splits they have, so they are left out.
     """
     jobs = {host: job for host, job in jobs.items() if "dots" in job}
-    anywhere: dict[str, int] = defaultdict(int)
-    for job in jobs.values():
-        # Compare with the earlier reading, so that in-flight commits do not count as missing.
-        for key, dots in (job.get("earlier_dots") or job["dots"]).items():
-            anywhere[key] |= _bits(dots)
-
-    def lacks(job: JobFacts, key: str) -> int:
-        return anywhere[key] & ~_bits(job["dots"].get(key))
-
-    return {
-        host: sum(
-            (lacks(job, o) | lacks(job, f"{o}/retracted")).bit_count() for o in job["origins"]
-        )
-        for host, job in jobs.items()
-    }
+    splits = dict.fromkeys(jobs, 0)
+    for origin in {origin for job in jobs.values() for origin in job["origins"]}:
+        for host, states in compare(origin, jobs)[0].items():
+            splits[host] += bitmap.count(states["missing"] + states["missing_retraction"])
+    return splits
 
 
 def is_disputed(jobs: Mapping[str, JobFacts]) -> bool:
@@ -46,8 +80,8 @@ def is_disputed(jobs: Mapping[str, JobFacts]) -> bool:
     return any(len(found) > 1 for found in digests.values())
 
 
-def _bits(packed: str | None) -> int:
-    return int.from_bytes(zlib.decompress(base64.b64decode(packed)), "little") if packed else 0
+def _bits(packed: str | None) -> bytes:
+    return zlib.decompress(base64.b64decode(packed)).rstrip(b"\0") if packed else b""
 
 
 def missing_text(splits: Mapping[str, int]) -> str:
@@ -73,8 +107,7 @@ def repair_texts(rows: Sequence[Answer]) -> list[str]:
     """
     done: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for row in rows:
-        names = {"read-repair": "read repair", "repair": "background repair", "import": "import"}
-        who = names.get(row["process"], f"{row['host']} {row['process']}")
+        who = REPAIRERS.get(row["process"], f"{row['host']} {row['process']}")
         done[row["action"], who][row["replica"]] += row["splits"]
     texts = []
     for (action, who), splits in sorted(done.items()):
@@ -85,3 +118,38 @@ def repair_texts(rows: Sequence[Answer]) -> list[str]:
             more = "".join(f", {number:,} to {host}" for host, number in others)
             texts.append(f"{who} copied {plural(number, 'split')} to {host}{more}")
     return texts
+
+
+def latest_copies(jobs: Mapping[str, JobFacts]) -> list[Answer]:
+    """Collect what the job's latest repair copied, from all hosts that took part in it.
+
+    Each record has the keys "process", "source", "replica", "splits" and "seconds_ago".
+    """
+    rows = [row for job in jobs.values() for row in job.get("copies", ())]
+    newest = min((row["seconds_ago"] for row in rows), default=0)
+    return [row for row in rows if row["seconds_ago"] <= newest + GAP_SECONDS]
+
+
+def copies_text(copies: Sequence[Answer]) -> str:
+    """Return a phrase like `84 splits from h1 to h3, and 45 from h3 to each of h1 and h2`."""
+    splits: Counter[tuple[str, str]] = Counter()
+    for row in copies:
+        splits[row["source"] or "an archive", row["replica"]] += row["splits"]
+    targets = defaultdict(list)
+    for (source, replica), number in sorted(splits.items(), key=lambda row: (-row[1], row[0])):
+        targets[source, number].append(replica)
+    *parts, last = (
+        f"{format(number, ',') if index else plural(number, 'split')} from {source}"
+        f" to {'each of ' * (len(names) > 1)}{format_list(names)}"
+        for index, ((source, number), names) in enumerate(targets.items())
+    )
+    return ", ".join([*parts, f"and {last}"]) if parts else last
+
+
+def latest_repair_text(copies: Sequence[Answer]) -> str:
+    """Describe the result of `latest_copies` in a sentence, or return "" if it is empty."""
+    if not copies:
+        return ""
+    who = sorted({REPAIRERS.get(row["process"], REPAIRERS["repair"]) for row in copies})
+    age = format_age(min(row["seconds_ago"] for row in copies))
+    return f"{age} ago, {format_list(who)} copied {copies_text(copies)}."

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -32,6 +34,10 @@ if TYPE_CHECKING:
 #: The minimum time between two readings of a running job, and how far back to report faults.
 BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
 LOG_LINES, LOG_BYTES = 20, 1 << 16
+#: What Redis logs during every successful checkpoint. These lines would drown out the others.
+ROUTINE = re.compile(
+    r" \* (Background saving (started|terminated with success)|DB saved on disk|Fork CoW for RDB)"
+)
 #: The supervisord log lines that are used to count restarts, and how many of them to keep.
 MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
 STARTS = 100_000
@@ -42,7 +48,7 @@ class TakeSnapshots(Request[Any]):
 
     If `every` is 0, yield a single snapshot. `job` names the job to describe, and defaults to the
     latest job. `format` is the format version that the controller uses for word count commands (see
-    wc/core/versions.py).
+    wc/core/versions.py). If `word` is given, the snapshots include the replica's count of it.
     """
 
     counting: bool
@@ -51,6 +57,7 @@ class TakeSnapshots(Request[Any]):
     probe: Probe
     ready: AwaitReady
     every: float
+    word: str | None = None
 
     def run(self, folder: str) -> Iterator[Snapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)
@@ -162,9 +169,19 @@ class Observer:
                 from wc.core.config import load
 
                 with closing(own_replica(config := load(path))) as replica:
-                    return status(config, replica, self._request.job)
+                    return status(config, replica, self._request.job, *self._word_count)
         except Exception as error:  # still report the processes, which may show what is wrong
             return {"reachable": False, "error": str(error), "job": None}
+
+    @cached_property
+    def _word_count(self) -> list[Any]:
+        """The counter for the requested word, unless there is none or the host is too old."""
+        if self._request.word is not None:
+            with suppress(ImportError):
+                from wc.replication.word_count import WordCount
+
+                return [WordCount(self._request.word, is_paced=True)]
+        return []
 
     def _ask_fork_server(self, config: Path) -> bytes:
         """Fetch the host's state from the fork server. Return empty bytes if the server is down."""
@@ -221,5 +238,6 @@ class Observer:
                 new = log.read(size - log.tell()).decode(errors="replace").splitlines()
                 if has_starts:
                     self._starts.extend(line for line in new if any(mark in line for mark in MARKS))
-                lines += [f"{path.stem}: {line}" for line in new[-LOG_LINES:] if line]
+                notable = [line for line in new if line and not ROUTINE.search(line)]
+                lines += [f"{path.stem}: {line}" for line in notable[-LOG_LINES:]]
         return lines[-LOG_LINES:]

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import base64
 import time
-import zlib
-from collections.abc import Mapping
 from typing import Any
 
 from wc.backends import error_counts
@@ -13,22 +10,26 @@ from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.cli.follow import FRESH_SECONDS
-from wc.core import bitmap, repairs
+from wc.core import repairs
 from wc.core.config import Config
 from wc.core.flow import pacing
 from wc.core.records import HostState, JobFacts
 from wc.counts import kernel
-from wc.crdt.dot_sets import DotSets
+from wc.crdt import dot_sets
 from wc.crdt.status import JobStatus
 from wc.jobs import host_jobs, losses, plan_progress
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import checkpoints
+from wc.replication.word_count import WordCount
 from wc.stream import left_out
 
 
-def status(config: Config, replica: Replica, job: str) -> HostState:
-    """Return the state of this host and of the given job, which defaults to the latest."""
+def status(config: Config, replica: Replica, job: str, word: WordCount | None = None) -> HostState:
+    """Return the state of this host and of the given job, which defaults to the latest.
+
+    If ``word`` is given, the state includes its count in exactly the splits that it lists.
+    """
     answer: HostState = {
         "host": config.host,
         "replica": replica.name,
@@ -56,23 +57,20 @@ def status(config: Config, replica: Replica, job: str) -> HostState:
         spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
         if spec is not None:
             store = replica.job(spec.name)
+            words = [word.stored_word(spec)] if word else []
             # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones.
-            reading = None if "maxmemory" in answer["refuses"] else store.read(spec.origins)
+            reading = None if "maxmemory" in answer["refuses"] else store.read(spec.origins, words)
             job_status = reading.status if reading else store.status(spec.origins)
             facts = answer["job"] = job_facts(store, spec, config, job_status)
             facts["repairs"] = repairs.totals(config.jobs / spec.name)
+            facts["copies"] = repairs.latest_copies(config.jobs / spec.name)
             if reading:
-                facts["dots"] = _bitmaps(reading.dots)
+                facts["dots"] = dot_sets.encode(reading.dots)
+                if word:
+                    facts["counts"] = {word.word: word.of(store, spec, reading)}
     except Unavailable as error:
         answer["error"] = str(error)
     return answer
-
-
-def _bitmaps(dots: Mapping[str, DotSets]) -> dict[str, str]:
-    """Encode a replica's splits for JobFacts."""
-    bitmaps = {origin: bitmap.union([d.applied, d.retracted]) for origin, d in dots.items()}
-    bitmaps |= {f"{origin}/retracted": d.retracted for origin, d in dots.items() if d.retracted}
-    return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}
 
 
 def _errors(config: Config) -> dict[str, Any]:

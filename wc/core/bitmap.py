@@ -5,6 +5,7 @@ The bit order matches Redis's GETBIT: bit ``seq`` is in byte ``seq // 8``, most 
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Sequence
 from functools import reduce
 from operator import and_, or_
@@ -44,8 +45,15 @@ def intersection(bitmaps: Sequence[Bitmap]) -> bytes:
     return reduce(and_, every, ~bitarray(8 * length)).tobytes()
 
 
-def count(bitmap: Bitmap) -> int:
-    return _bits(bitmap).count()
+def count(bitmap: Bitmap, start: int = 0, stop: int = sys.maxsize) -> int:
+    """Count the set bits, from position ``start`` up to but not including ``stop``."""
+    return _bits(bitmap).count(1, start, stop)
+
+
+def last(bitmap: Bitmap) -> int:
+    """Return the position of the last set bit, or 0 if there is none."""
+    trimmed = bitmap.rstrip(b"\0")
+    return 8 * len(trimmed) - (trimmed[-1] & -trimmed[-1]).bit_length() if trimmed else 0
 
 
 def add(bitmap: bytearray, bit: int) -> None:

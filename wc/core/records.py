@@ -46,6 +46,9 @@ class JobFacts(TypedDict):
       are retracted, they have a second bitmap under "HOST/retracted". The bitmaps are
       zlib-compressed and Base64-encoded.
     - ``earlier_dots``: the same bitmaps, read slightly earlier.
+    - ``counts``: the count of the dashboard's word in the splits in ``dots``, or None if that count
+      is not known yet.
+    - ``copies``: what the latest repair on this host copied (wc/core/repairs.py).
     """
 
     name: str
@@ -66,6 +69,8 @@ class JobFacts(TypedDict):
     repairs: NotRequired[list[dict[str, Any]]]
     dots: NotRequired[dict[str, str]]
     earlier_dots: NotRequired[dict[str, str]]
+    counts: NotRequired[dict[str, int | None]]
+    copies: NotRequired[list[dict[str, Any]]]
 
 
 class ListedJob(JobFacts):
@@ -160,6 +165,9 @@ class RepairResult(TypedDict):
     - ``disputed_bases``: differences that involve compacted splits, as {"job", "origin", "input"}.
     - ``before``, ``after``: summaries of the replicas, as {job: {replica: Side}}. They cover the
       most recent jobs whose replicas differed, or the latest job if there were no differences.
+    - ``dots_before``, ``dots_after``: the splits that those summaries describe, as {job: {replica:
+      dots}} (see JobFacts).
+    - ``copies``: where the copied splits came from and went, as {"source", "replica", "splits"}.
     """
 
     jobs: list[str]
@@ -182,6 +190,9 @@ class RepairResult(TypedDict):
     disputed_bases: NotRequired[list[dict[str, str]]]
     before: NotRequired[dict[str, dict[str, Side]]]
     after: NotRequired[dict[str, dict[str, Side]]]
+    dots_before: NotRequired[dict[str, dict[str, dict[str, str]]]]
+    dots_after: NotRequired[dict[str, dict[str, dict[str, str]]]]
+    copies: NotRequired[list[dict[str, Any]]]
 
 
 class Words(TypedDict):

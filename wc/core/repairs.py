@@ -1,6 +1,6 @@
-"""A per-host log of the splits that each process has copied or taken over for a job.
+"""Per-host logs of the splits that each process has copied or taken over for a job.
 
-The log is used only for reporting.
+The logs are used only for reporting.
 """
 
 from __future__ import annotations
@@ -16,22 +16,39 @@ from wc.core.files import json_lines
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"
+#: A row is [seconds since the epoch, process, source, replica, splits]. The source is a replica, or
+#: "" for this host's archive of compacted splits.
+COPIES = "copies.jsonl"
+#: Copies that are at most this many seconds apart belong to the same repair.
+GAP_SECONDS = 5.0
+
+#: How many splits were copied, by (source, replica).
+Copies = Mapping[tuple[str, str], int]
+
+
+def note_repair(folder: Path, process: str, copies: Copies) -> None:
+    """Record how many splits a repair has copied from each source to each replica."""
+    received: Counter[str] = Counter()
+    for (source, replica), number in copies.items():
+        received[replica] += number
+        _note(folder / COPIES, process, source, replica, number)
+    note_copied(folder, process, received)
 
 
 def note_copied(folder: Path, process: str, splits: Mapping[str, int]) -> None:
     """Record how many splits a process has copied to each replica."""
     for replica, number in splits.items():
         if number:
-            _note(folder, process, "copied", replica, number)
+            _note(folder / NAME, process, "copied", replica, number)
 
 
 def note_adopted(folder: Path, origin: str) -> None:
-    _note(folder, "driver", "adopted", origin, 0)
+    _note(folder / NAME, "driver", "adopted", origin, 0)
 
 
-def _note(folder: Path, *row: str | int) -> None:
+def _note(path: Path, *row: str | int) -> None:
     with suppress(OSError):  # the job directory is missing, or the disk is full
-        json_lines.append(folder / NAME, [(time.time(), *row)], durable=False)
+        json_lines.append(path, [(time.time(), *row)], durable=False)
 
 
 def totals(folder: Path) -> list[dict[str, Any]]:
@@ -41,3 +58,22 @@ def totals(folder: Path) -> list[dict[str, Any]]:
         splits[tuple(kind)] += number
     keys = ("process", "action", "replica", "splits")
     return [dict(zip(keys, (*kind, number), strict=True)) for kind, number in splits.items()]
+
+
+def latest_copies(folder: Path) -> list[dict[str, Any]]:
+    """Return what the latest repair copied, grouped by process, source and replica.
+
+    Each entry also says how many seconds ago that repair ended, because hosts' clocks may differ.
+    """
+    splits: Counter[tuple[str, ...]] = Counter()
+    ended = 0.0
+    for at, *kind, number in json_lines.read(folder / COPIES, last_bytes=1 << 16):
+        if at - ended > GAP_SECONDS:
+            splits.clear()
+        splits[tuple(kind)] += number
+        ended = at
+    age = round(max(0.0, time.time() - ended), 1)
+    return [
+        {"process": process, "source": source, "replica": replica, "splits": n, "seconds_ago": age}
+        for (process, source, replica), n in splits.items()
+    ]

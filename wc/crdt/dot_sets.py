@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+import base64
+import zlib
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from hashlib import sha1
 
@@ -41,6 +43,13 @@ class DotSets:
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
         """Return the splits in ``seqs`` that have been applied but not yet compacted."""
         return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
+
+
+def encode(dots: Mapping[str, DotSets]) -> dict[str, str]:
+    """Encode a replica's splits for the controller (see JobFacts in wc/core/records.py)."""
+    bitmaps = {origin: bitmap.union([d.applied, d.retracted]) for origin, d in dots.items()}
+    bitmaps |= {f"{origin}/retracted": d.retracted for origin, d in dots.items() if d.retracted}
+    return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}
 
 
 def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:

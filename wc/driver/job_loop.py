@@ -378,7 +378,7 @@ class JobRun:
         if report.copied:
             log.info("%s: copied %s between replicas", job, plural(report.copied, "split"))
             losses.add(self.folder.path, "driver", copied=report.copied)
-            repairs.note_copied(self.folder.path, "driver", report.received)
+            repairs.note_repair(self.folder.path, "driver", report.copies)
         return report
 
     def _publish(self, status: JobStatus) -> bool:

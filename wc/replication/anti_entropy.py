@@ -173,7 +173,7 @@ class AntiEntropy:
         )
         report = repair.run()
         losses.add(self.config.jobs / spec.name, "repair", copied=report.copied)
-        repairs.note_copied(self.config.jobs / spec.name, "repair", report.received)
+        repairs.note_repair(self.config.jobs / spec.name, "repair", report.copies)
         if report.reached.intersection(self._peers):
             self._log(spec.name, report)
             self._settle_disputes(spec.name, report)

@@ -50,6 +50,7 @@ class Report:
     - ``disputed``: the splits with conflicting counts, as ORIGIN/seq (see disputes.py).
     - ``disputed_bases``: the hosts whose compacted counts differ between replicas.
     - ``received``: the number of splits copied to each replica.
+    - ``copies``: the same splits by (source, replica). The source "" is this host's archive.
     """
 
     reached: set[str] = field(default_factory=set)
@@ -62,8 +63,10 @@ class Report:
     disputed: list[str] = field(default_factory=list)
     disputed_bases: list[str] = field(default_factory=list)
     received: Counter[str] = field(default_factory=Counter)
+    copies: Counter[tuple[str, str]] = field(default_factory=Counter)
 
-    def add_copied(self, by_replica: dict[str, int]) -> None:
+    def add_copied(self, by_replica: dict[str, int], source: str = "") -> None:
+        self.copies.update({(source, name): n for name, n in by_replica.items() if n})
         self.received.update(by_replica)
         self.copied += sum(by_replica.values())
 
@@ -214,7 +217,7 @@ class Repair:
                 gained = self._take_base(origin, name, source, have, report)
             except (Unavailable, Rejected):
                 continue  # a replica rolled back or has a newer base, so retry next time
-            report.add_copied({name: sum(seq <= gained for seq in lacks)})
+            report.add_copied({name: sum(seq <= gained for seq in lacks)}, source)
             changed = changed or gained > 0
         return changed
 
@@ -250,7 +253,7 @@ class Repair:
             missing.difference_update(seqs)
             self._copy(origin, self._replicas.by_name[name], seqs, lacks, report)
         if missing and self._archive is not None and self._allowed():
-            self._apply(origin, self._archive.get(origin, sorted(missing)), lacks, report)
+            self._apply(origin, "", self._archive.get(origin, sorted(missing)), lacks, report)
 
     def _copy(
         self,
@@ -269,13 +272,18 @@ class Repair:
 
         try:
             for deltas in batches(seqs, fetch, self._allowed):
-                self._apply(origin, dict(deltas), lacks, report)
+                self._apply(origin, source.name, dict(deltas), lacks, report)
         except Unavailable:
             return  # the next repair copies the rest
         report.dropped += sum(len(lacked.intersection(seqs[done:])) for lacked in lacks.values())
 
     def _apply(
-        self, origin: str, deltas: dict[int, bytes], lacks: dict[str, set[int]], report: Report
+        self,
+        origin: str,
+        source: str,
+        deltas: dict[int, bytes],
+        lacks: dict[str, set[int]],
+        report: Report,
     ) -> None:
         def write(replica: Replica) -> int:
             missing = [(seq, delta) for seq, delta in deltas.items() if seq in lacks[replica.name]]
@@ -284,7 +292,7 @@ class Repair:
         targets = [self._replicas.by_name[name] for name in lacks]
         self._moved(sum(map(len, deltas.values())), report)
         hold_points.at("before-apply")
-        report.add_copied(self._replicas.ask_all(write, targets))
+        report.add_copied(self._replicas.ask_all(write, targets), source)
 
     # Retracted dots.
 
@@ -298,12 +306,17 @@ class Repair:
         deltas = self._contents(origin, sorted(inside))
         self._moved(sum(map(len, deltas.values())), report)
 
-        def write(replica: Replica) -> int:
+        def write(replica: Replica) -> list[int]:
             marks = [(seq, deltas.get(seq, b"")) for seq in sorted(lacks[replica.name])]
-            return replica.job(self._job).retract(origin, marks).count(1) if marks else 0
+            done = replica.job(self._job).retract(origin, marks) if marks else []
+            return [seq for (seq, _), result in zip(marks, done, strict=True) if result == 1]
 
         targets = [self._replicas.by_name[name] for name in lacks]
-        report.add_copied(self._replicas.ask_all(write, targets))
+        sources = sorted(have.keys() & self._sources)
+        for name, written in self._replicas.ask_all(write, targets).items():
+            for seq in written:
+                source = next(s for s in sources if bitmap.contains(have[s].retracted, seq))
+                report.add_copied({name: 1}, source)
         # Each delta is only archived on two hosts. If we cannot find it, copy a base that already
         # excludes the dot.
         for name, seqs in lacks.items():
@@ -319,7 +332,7 @@ class Repair:
             if excluded and dots.through >= have[name].through:
                 with suppress(Unavailable):
                     if self._take_base(origin, name, source, have, report):
-                        report.add_copied({name: len(excluded)})
+                        report.add_copied({name: len(excluded)}, source)
                         return
 
     def _contents(self, origin: str, seqs: list[int]) -> dict[int, bytes]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,11 +13,12 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
 from wc.core.files.links import without_secrets
 from wc.core.records import RepairResult, Side
+from wc.crdt import dot_sets
 from wc.jobs.spec import JobSpec
 from wc.replication.bases.delta_archive import Archive
 from wc.replication.job_deletion import known_jobs
 from wc.replication.read_repair import Repair, Report
-from wc.replication.side_by_side import Comparison, SideBySide
+from wc.replication.side_by_side import Comparison, Readings, SideBySide
 
 #: The maximum number of rounds per job. A running job produces new differences in every round.
 ROUNDS = 5
@@ -29,7 +31,7 @@ class Repaired:
     """The outcome for one job.
 
     The verdict and the rows in ``after`` both come from ``comparison``, so they cannot contradict
-    each other.
+    each other. The rows in ``before`` come from ``earlier``.
     """
 
     rounds: list[Report]
@@ -37,6 +39,7 @@ class Repaired:
     comparison: Comparison
     before: dict[str, Side]
     after: dict[str, Side]
+    earlier: Readings
 
     @property
     def left(self) -> int:
@@ -107,6 +110,12 @@ def repair_jobs(
         "seconds": sum(one.seconds for one in done.values()),
         "before": {spec.name: done[spec.name].before for spec in shown},
         "after": {spec.name: done[spec.name].after for spec in shown},
+        "dots_before": {spec.name: _dots(done[spec.name].earlier) for spec in shown},
+        "dots_after": {spec.name: _dots(done[spec.name].comparison.readings) for spec in shown},
+        "copies": [
+            {"source": source, "replica": replica, "splits": splits}
+            for (source, replica), splits in sum((r.copies for r in rounds), Counter()).items()
+        ],
         "uncounted": uncounted,
         "converged": converged and not (lost and uncounted),
         "agreed": known.keys() >= involved and all(one.agree(involved) for one in done.values()),
@@ -122,6 +131,10 @@ def repair_jobs(
     }
 
 
+def _dots(readings: Readings) -> dict[str, dict[str, str]]:
+    return {name: dot_sets.encode(reading.dots) for name, reading in readings.items()}
+
+
 def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> Repaired:
     """Repair one job until a round copies nothing. ``folder`` is its directory on this host."""
     earlier = sides.read()
@@ -130,12 +143,12 @@ def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> Repaired:
     for _ in range(ROUNDS):
         rounds.append(report := repair.run())
         if folder is not None:
-            repairs.note_copied(folder, "read-repair", report.received)
+            repairs.note_repair(folder, "read-repair", report.copies)
         if not report.copied:
             break
     seconds = time.monotonic() - started
     comparison = sides.compare(earlier)
-    return Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings))
+    return Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings), earlier)
 
 
 def _check(repair: Repair, sides: SideBySide) -> Repaired:
@@ -143,7 +156,9 @@ def _check(repair: Repair, sides: SideBySide) -> Repaired:
     comparison = sides.compare(sides.read())
     rows, started = sides.rows(comparison.readings), time.monotonic()
     report = repair.run(check=True, readings=comparison.readings)
-    return Repaired([report], time.monotonic() - started, comparison, rows, rows)
+    return Repaired(
+        [report], time.monotonic() - started, comparison, rows, rows, comparison.readings
+    )
 
 
 def _specs(

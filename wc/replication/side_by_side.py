@@ -27,7 +27,7 @@ from wc.counts.delta import DeltaError
 from wc.crdt.dot_sets import checksum_digest, xor
 from wc.crdt.status import NO_DIGEST
 from wc.jobs.spec import JobSpec
-from wc.replication.merged_view import WordsView
+from wc.replication.word_count import WordCount
 
 #: Skip the word lookup above this size, so that the cost of a repair does not grow with the job.
 MAX_LOOKUP_BYTES = 32 << 20
@@ -54,9 +54,7 @@ class SideBySide:
     def __init__(self, replicas: ReplicaSet, spec: JobSpec, *, is_shown: bool) -> None:
         self._replicas, self._spec, self._is_shown = replicas, spec, is_shown
         self._word: str | None = None  # the empty word is a valid sample
-        self._views = defaultdict[tuple[str, int], WordsView](
-            lambda: WordsView(spec.origins, [self._word or ""])
-        )
+        self._counts = defaultdict[str, WordCount](lambda: WordCount(self._word or ""))
 
     def read(self) -> Readings:
         """Read each reachable replica as it is now."""
@@ -133,18 +131,15 @@ class SideBySide:
 
     def _count(self, replica: str, reading: Reading) -> int | None:
         store, status = self._replicas.by_name[replica].job(self._spec.name), reading.status
-        if not status.applied:
-            return 0
-        if self._word is None or status.lost:
-            return None
-        if status.published == status.digest or not self._spec.has_deltas:
-            return reading.published.get(self._word)
-        with suppress(Unavailable, DeltaError):
-            if sum(store.delta_bytes(self._spec.origins).values()) <= MAX_LOOKUP_BYTES:
-                # A recount can change a split's counts, so it needs a new view.
-                view = self._views[replica, status.stats.get("recounted", 0)]
-                if view.refresh_to(store, reading.dots):
-                    return view.tally.get(self._word)
+        if self._word is None:
+            return None if status.applied else 0
+        is_published = status.published == status.digest and self._word in reading.published
+        with suppress(Unavailable):
+            if (
+                is_published
+                or sum(store.delta_bytes(self._spec.origins).values()) <= MAX_LOOKUP_BYTES
+            ):
+                return self._counts[replica].of(store, self._spec, reading)
         return None
 
     def _frequent_word(self, store: ResultStore) -> str | None:

@@ -18,6 +18,7 @@ from wc.cli.top_groups import top_groups
 from wc.core import config
 from wc.counts import delta
 from wc.jobs.spec import JobSpec
+from wc.replication import word_count
 from wc.replication.merged_view import UnreadableCounts, View
 from wc.replication.repair_jobs import repair_jobs
 
@@ -187,3 +188,33 @@ def test_a_replica_reports_its_splits_even_if_it_is_out_of_memory(make_job, serv
         client.config_set("maxmemory", 0)
     assert state["refuses"].startswith("OOM")
     assert state["job"]["origins"]["h1"]["applied"] == 1
+
+
+def test_the_report_draws_the_holes_and_says_where_each_copy_came_from(make_job):
+    job = make_job()
+    job.commit("h1", ["h2"])
+    job.commit("h3", ["h3"])
+    job.stores["h3"].retract("h1", [(1, b"")])
+    _, lines = job.repair()
+    pictures = [line.split()[-2:] for line in lines[1:7]]
+    assert pictures == [["!_", "_"], ["!#", "_"], ["x_", "#"], *[["x#", "#"]] * 3]
+    assert (
+        "Copied 2 splits from h3 to each of h1 and h2, and 1 from h2 to each of h1 and h3." in lines
+    )
+
+
+def test_a_paced_count_is_unknown_until_it_covers_every_split_of_the_reading(make_job, monkeypatch):
+    monkeypatch.setattr(word_count, "STEP_SPLITS", 2 * len(HOSTS))
+    job, counter = make_job(), word_count.WordCount("the", is_paced=True)
+    for _ in range(4):
+        job.commit("h1")
+    reading = job.store.read(HOSTS)
+    job.keep_committing()
+    counts = [counter.of(job.store, job.spec, reading) for _ in range(3)]
+    assert counts == [None, None, 5 * PER_SPLIT]
+
+    job.stores["h1"].retract("h1", [(2, b"")])
+    job.replicas.steps.before = lambda *_: None
+    while (found := counter.of(job.store, job.spec, reading := job.store.read(HOSTS))) is None:
+        pass
+    assert found == PER_SPLIT * (reading.status.applied - 1)

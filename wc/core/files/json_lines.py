@@ -16,9 +16,12 @@ from typing import Any
 from wc.core.files.atomic_file import sync_folder
 
 
-def read(path: Path) -> Iterator[Any]:
-    """Yield the rows in a file. A missing file is treated as empty."""
+def read(path: Path, *, last_bytes: int | None = None) -> Iterator[Any]:
+    """Yield the rows in a file, or only in its ``last_bytes``. A missing file has no rows."""
     with suppress(FileNotFoundError), path.open("rb") as lines:
+        if last_bytes is not None and (start := os.fstat(lines.fileno()).st_size - last_bytes) > 0:
+            lines.seek(start - 1)
+            lines.readline()
         for line in lines:
             with suppress(ValueError):
                 yield json.loads(line)

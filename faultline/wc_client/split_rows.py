@@ -1,0 +1,143 @@
+"""Draw each replica as a row of boxes, in which the splits that it is missing are holes.
+
+The dashboard, `fab status` and `fab read-repair` all show these rows. A row has one group of boxes
+for each origin (a host that queues splits), and each box stands for the same splits in every row.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from typing import TypedDict
+
+from faultline.wc_client.drift import Dots, compare
+from provision.reporting.formats import plural
+from wc.core import bitmap
+
+#: How many boxes fit in an 80-column terminal, next to the other columns.
+TERMINAL_BOXES = 36
+#: For each look that a box can have in a terminal: its block character, its plain one and its name.
+LOOKS = {
+    "held": ("▇", "#", "present"),
+    "missing": ("▁", "_", "missing"),
+    "partial": ("▄", "+", "partly missing"),
+    "retracted": ("░", "x", "retracted"),
+    "missing_retraction": ("▚", "!", "retraction missing"),
+    "empty": ("·", ".", "not yet counted"),
+}
+
+#: How many of a box's splits are in each state (see `drift.compare`), leaving out zeros. Splits
+#: that are present now but were missing a moment ago are "filled" rather than "held".
+Box = dict[str, int]
+#: The boxes for each origin. Box i covers the splits after number i * per_box.
+Row = dict[str, list[Box]]
+
+
+class Rows(TypedDict):
+    """One row for each replica, and ``union`` for the result of merging them all."""
+
+    per_box: int
+    replicas: dict[str, Row]
+    union: Row
+
+
+class SplitRows:
+    """Divides the replicas' splits into at most ``boxes`` boxes per row, however large the job.
+
+    Successive calls for the same job remember the holes, to show which of them have been filled.
+    """
+
+    def __init__(self, boxes: int = TERMINAL_BOXES) -> None:
+        self._boxes, self._job, self._had_holes = boxes, "", False
+        self._holes = defaultdict[tuple[str, str], bytes](bytes)
+
+    def of(self, job: str, totals: Mapping[str, int], replicas: Mapping[str, Dots]) -> Rows:
+        """Return a job's rows. ``totals`` has each origin's number of splits, or 0 if unknown."""
+        states = {origin: compare(origin, replicas) for origin in totals}
+        has_holes = any(
+            any(s["missing"]) for by_host, _ in states.values() for s in by_host.values()
+        )
+        if job != self._job or (has_holes and not self._had_holes):
+            self._holes.clear()
+        self._job, self._had_holes = job, has_holes
+        ends = {
+            origin: max(totals[origin], *map(bitmap.last, union.values()))
+            for origin, (_, union) in states.items()
+        }
+        # The last box of each origin may be only partly used.
+        per_box = max(1, -(-sum(ends.values()) // max(1, self._boxes - len(ends) + 1)))
+        rows = Rows(per_box=per_box, replicas={name: {} for name in replicas}, union={})
+        for origin, (by_host, union) in states.items():
+            rows["union"][origin] = _boxes(union, ends[origin], per_box)
+            for name, state in by_host.items():
+                holes = bitmap.union([self._holes[name, origin], state["missing"]])
+                self._holes[name, origin] = holes
+                state["filled"] = bitmap.intersection([holes, state["held"]])
+                state["held"] = bitmap.difference(state["held"], holes)
+                rows["replicas"][name][origin] = _boxes(state, ends[origin], per_box)
+        return rows
+
+
+def highest(origins: Iterable[str], replicas: Mapping[str, Dots]) -> dict[str, int]:
+    """Return the number of the last split from each origin that any of the replicas has."""
+    return {o: max(map(bitmap.last, compare(o, replicas)[1].values())) for o in origins}
+
+
+def _boxes(states: Mapping[str, bytes], end: int, per_box: int) -> list[Box]:
+    return [
+        {s: n for s, bits in states.items() if (n := bitmap.count(bits, first, first + per_box))}
+        for first in range(1, end + 1, per_box)
+    ]
+
+
+def totals_of(row: Row) -> Counter[str]:
+    """Return how many of a row's splits are in each state."""
+    return sum((Counter(box) for boxes in row.values() for box in boxes), Counter())
+
+
+def holes(row: Row) -> int:
+    """Return how many splits or retractions a row is missing."""
+    totals = totals_of(row)
+    return totals["missing"] + totals["missing_retraction"]
+
+
+def heading(rows: Rows) -> str:
+    """Return the names of the origins, aligned with their groups of boxes."""
+    names = (
+        (f"from {origin}" if len(origin) + 5 <= len(boxes) else origin).ljust(len(boxes))
+        for origin, boxes in rows["union"].items()
+        if boxes
+    )
+    return " ".join(names)
+
+
+def text(row: Row) -> str:
+    """Draw a row with block characters, or in plain ASCII if the output is not a terminal."""
+    groups = (
+        "".join(_character(_look(box)) for box in boxes).ljust(len(origin))
+        for origin, boxes in row.items()
+        if boxes
+    )
+    return " ".join(groups)
+
+
+def key(rows: Iterable[Row], per_box: int) -> str:
+    """Explain the characters that appear in ``rows``. Returns "" if the rows are empty."""
+    used = {_look(box) for row in rows for boxes in row.values() for box in boxes}
+    looks = [f"{_character(look)} {name}" for look, (*_, name) in LOOKS.items() if look in used]
+    return f"{'  '.join(looks)}  ({plural(per_box, 'split')} per column)" if used else ""
+
+
+def _look(box: Box) -> str:
+    """Choose a box's look. A single missing split must show, however many are present."""
+    present = box.keys() & {"held", "filled"}
+    if "missing" in box:
+        return "partial" if present else "missing"
+    notable = (state for state in ("missing_retraction", "retracted") if state in box)
+    return next(notable, "held" if present else "empty")
+
+
+def _character(look: str) -> str:
+    has_blocks = sys.stdout and sys.stdout.isatty() and sys.stdout.encoding.lower() == "utf-8"
+    return LOOKS[look][0 if has_blocks else 1]

@@ -1,0 +1,22 @@
+"""The snapshots that a host takes for `fab status` and the dashboard."""
+
+from provision.agent.probe import Probe
+from provision.agent.programs.ready import AwaitReady
+from provision.agent.snapshot import LOG_LINES, Observer, TakeSnapshots
+
+CHECKPOINT = """\
+7:M 30 Dec 2026 00:04:13.929 * Background saving started by pid 9
+9:C 30 Dec 2026 00:04:14.653 * DB saved on disk
+9:C 30 Dec 2026 00:04:14.655 * Fork CoW for RDB: current 2 MB, peak 2 MB, average 1 MB
+7:M 30 Dec 2026 00:04:14.741 * Background saving terminated with success
+"""
+
+
+def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
+    (tmp_path / "log").mkdir()
+    probe = Probe(targets={}, seconds=1)
+    request = TakeSnapshots(counting=False, probe=probe, ready=AwaitReady(checks={}))
+    observer = Observer(request, str(tmp_path))
+    failure = "7:M 30 Dec 2026 00:04:03.000 # Background saving error"
+    (tmp_path / "log/redis.log").write_text(f"{failure}\n{CHECKPOINT * LOG_LINES}")
+    assert observer.snapshot()["log"] == [f"redis: {failure}"]
