@@ -32,9 +32,9 @@ def status(
             job = finding.require(cluster, job).name
         current = gather(cluster, job)
         if every is None:
-            is_short = bool(listener.out and listener.out.isatty()) and not everything
+            is_terminal = bool(listener.out and listener.out.isatty())
             failed = " ".join(map(sentence, problems(current)))
-            return Result(current, _text(current, is_short), failed)
+            return Result(current, _text(current, everything, is_terminal), failed)
         screen = listener if listener.is_person else Listener()
         with suppress(KeyboardInterrupt), screen.live(partial(_screen, everything)) as draw:
             while True:
@@ -62,13 +62,17 @@ def problems(status: Status) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def _text(current: Status, is_short: bool) -> Iterator[RenderableType]:
+def _text(current: Status, everything: bool, is_terminal: bool) -> Iterator[RenderableType]:
     # rich is slow to import, and only text output needs it.
-    from rich.console import Console  # noqa: PLC0415
+    from rich.console import Console, Group  # noqa: PLC0415
 
     from faultline.observe.status import screen, tables  # noqa: PLC0415
 
-    yield screen.render(current, Console().height) if is_short else tables.render(current)
+    if is_terminal and not everything:
+        yield screen.render(current, Console().height)
+        return
+    lines = screen.summary(current) + (tables.details(current) if everything else [])
+    yield Group(*lines) if is_terminal else "\n".join(line.plain for line in lines)
 
 
 @contextmanager
@@ -77,4 +81,4 @@ def _screen(everything: bool, _: TextIO) -> Iterator[Callable[[Status], None]]:
     from rich.live import Live  # noqa: PLC0415 - as above
 
     with Live(auto_refresh=False) as live:
-        yield lambda current: live.update(next(_text(current, not everything)), refresh=True)
+        yield lambda current: live.update(next(_text(current, everything, True)), refresh=True)

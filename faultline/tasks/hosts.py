@@ -91,9 +91,9 @@ class HostCommands(Commands):
         every: Annotated[
             Duration, "Refresh interval for --watch, such as 500ms or 1m (default: 2s)."
         ] = None,
-        all: Annotated[bool, "Show everything, even if it does not fit on one screen."] = False,
+        all: Annotated[bool, "Also list every process, checkpoints and recent errors."] = False,
     ) -> "Result[Status]":
-        """Show the latest job, replicas, workers, faults and processes.
+        """Show the latest job, faults, replicas, workers and processes.
 
         Exits with code 1 if a host or replica is unreachable.
 

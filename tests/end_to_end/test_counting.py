@@ -127,10 +127,12 @@ def test_fab_status_returns_the_json_fields_that_scripts_rely_on(cluster, bible,
         assert answer["repair"][host]["rounds"] > 0
 
 
-def test_fab_status_prints_the_job_the_replicas_and_every_process(cluster, kjv):
-    shown = cluster.fab("status", "--job", "kjv").stdout
-    assert "kjv: complete" in shown
-    assert "replicas converged" in shown
+def test_fab_status_leads_with_the_job_and_lists_every_process_only_on_request(cluster, kjv):
+    summary = cluster.fab("status", "--job", "kjv").stdout
+    assert summary.startswith("kjv: complete")
+    assert "replicas converged" in summary
+    assert "RUNNING" not in summary
+    shown = cluster.fab("status", "--job", "kjv", "--all").stdout
     assert "background repair: " in shown
     assert shown.count("RUNNING") == 6 * len(host_names(cluster))
 

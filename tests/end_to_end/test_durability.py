@@ -152,7 +152,7 @@ def test_fab_status_shows_periodic_checkpoints(cluster):
     checkpoint = cluster.json("status")["checkpoints"]["h1"][-1]
     assert checkpoint["error"] == ""
     assert checkpoint["bytes"] > 0
-    assert "h1: checkpoint " in cluster.fab("status").stdout
+    assert "h1: checkpoint " in cluster.fab("status", "--all").stdout
 
 
 @pytest.mark.cluster

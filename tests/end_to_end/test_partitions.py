@@ -58,10 +58,11 @@ def test_each_side_of_a_partition_keeps_its_own_counts_until_manual_repair(
     assert counts == {"h1": 2, "h2": 2, "h3": 1}
     assert count_of(cluster.call("top", "--host", "h3"))["the"] == 1
 
-    # The status fits on one screen, and points to `fab read-repair`.
+    # The status fits on one screen, and shows and explains the holes.
     screen = on_terminal(cluster, "status").splitlines()
     assert len(screen) <= 22
-    assert screen[1].startswith("  waiting for `fab read-repair`: h1 is missing")
+    assert "h3 is missing 2 splits because it cannot reach h1 and h2" in " ".join(screen)
+    assert [line.split()[-3:] for line in screen if "▁" in line][2] == ["▁", "▁", "▇"]
 
     # Wait for retransmissions to stop. Otherwise, a delayed commit would arrive after `heal`.
     until(lambda: not any(has_undelivered_requests(cluster, host) for host in clients))

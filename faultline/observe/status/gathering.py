@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any, NotRequired, TypedDict
 
 from faultline.faults.network import reachability
@@ -19,6 +19,7 @@ from faultline.observe.status import snapshot
 from faultline.observe.status.error_counts import errors
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.split_rows import Rows, SplitRows, holes
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory
 from provision.reporting.formats import short_digest
@@ -60,7 +61,12 @@ class ReplicaStatus(TypedDict):
 
 
 class JobStatus(StateFigures):
-    """A job's state, with totals from all hosts. ``repair`` is either "auto" or "manual"."""
+    """A job's state, with totals from all hosts. ``repair`` is either "auto" or "manual".
+
+    - ``rows``: which splits each replica has (see faultline/wc_client/split_rows.py).
+    - ``disputed``: True if replicas with the same splits have different digests.
+    - ``copies``: what the latest repair copied (see faultline/wc_client/drift.py).
+    """
 
     name: str
     total: int | None
@@ -73,6 +79,9 @@ class JobStatus(StateFigures):
     missing: dict[str, int]
     repair: str
     repairs: list[dict[str, Any]]
+    rows: Rows
+    disputed: bool
+    copies: list[dict[str, Any]]
 
 
 class Status(TypedDict):
@@ -124,8 +133,15 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
     return status
 
 
-def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -> Status:
-    """Combine the hosts' snapshots into the cluster's status."""
+def compose(
+    inventory: Inventory,
+    answers: Mapping[str, Snapshot | HostError],
+    split_rows: SplitRows | None = None,
+) -> Status:
+    """Combine the hosts' snapshots into the cluster's status.
+
+    Pass ``split_rows`` to lay out the replicas' rows for something other than a terminal.
+    """
     hosts: dict[str, HostStatus] = {}
     states: dict[str, HostState] = {}
     faults: list[dict[str, Any]] = []
@@ -152,7 +168,9 @@ def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -
             if answer["reaches"]:
                 rows[host.name] = answer["reaches"]
     newest = latest(states.values())
-    job = _job(newest, {name: states[name] for name in states if name in with_redis})
+    reached = reachability.reached_by_host(rows)
+    cut_off = {name for row in reached.values() for name in row if not row[name]}
+    job = _job(newest, {n: states[n] for n in states if n in with_redis}, split_rows, cut_off)
     missing = job["missing"] if job else {}
     replicas = {n: _replica(states[n], newest, missing.get(n)) for n in states if n in with_redis}
     repairing = {host.name for host in inventory.repairing}
@@ -181,9 +199,8 @@ def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -
         },
         # Digests cannot be compared while a job is counting, because commits arrive between reading
         # one host and the next.
-        "in_step": bool(job and job["state"] in ("enqueueing", "counting"))
-        and all(replica["missing"] == 0 for replica in replicas.values())
-        and not drift.is_disputed(facts_of(newest, states)),
+        "in_step": bool(job and job["state"] in ("enqueueing", "counting") and not job["disputed"])
+        and all(replica["missing"] == 0 for replica in replicas.values()),
         "converged": len(digests) <= 1 and all(r["reachable"] for r in replicas.values()),
         # Older hosts do not report unreadable jobs.
         "unreadable": {j: w for s in states.values() for j, w in s.get("unreadable", {}).items()},
@@ -197,7 +214,7 @@ def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -
             for one in answer["past_faults"]
             if (gone := one.get("vanished")) and gone["until"] > answer["at"]
         ],
-        "reachability": reachability.reached_by_host(rows),
+        "reachability": reached,
     }
 
 
@@ -223,13 +240,27 @@ def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
     }
 
 
-def _job(name: str, states: dict[str, HostState]) -> JobStatus | None:
+def _job(
+    name: str,
+    states: dict[str, HostState],
+    split_rows: SplitRows | None = None,
+    cut_off: Container[str] = (),
+) -> JobStatus | None:
     """Return the job's status across all replicas."""
     job_status = job_state(name, states)
     if job_status is None:
         return None
     by_host = facts_of(name, states)
     jobs = list(by_host.values())
+    totals = {o: max(job["origins"][o]["total"] or 0 for job in jobs) for o in job_status.origins}
+    # A replica that does not know the job, for example after a wipe, has none of its splits.
+    dots: dict[str, drift.Dots] = {
+        host: {**by_host.get(host, {"dots": {}}), "is_cut_off": host in cut_off}
+        for host, state in states.items()
+        if state["reachable"] and not state.get("error")
+    }
+    reported = {host: one for host, one in dots.items() if "dots" in one}  # older hosts do not
+    rows = (split_rows or SplitRows()).of(name, totals, reported)
     return {
         "name": name,
         **job_status.figures(),
@@ -241,7 +272,10 @@ def _job(name: str, states: dict[str, HostState]) -> JobStatus | None:
         "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
         "losses": job_results.losses(jobs),
         "stream": job_status.stream,
-        "missing": job_status.missing,
+        "missing": {host: holes(row) for host, row in rows["replicas"].items()},
         "repair": "manual" if job_status.manual_repair else "auto",
         "repairs": drift.repairs(by_host),
+        "rows": rows,
+        "disputed": drift.is_disputed(by_host),
+        "copies": drift.latest_copies(by_host),
     }

@@ -1,6 +1,6 @@
 """Fetch or stream status snapshots from a host (see provision/agent/snapshot.py)."""
 
-from collections.abc import Iterator
+from collections.abc import Generator
 from dataclasses import asdict
 
 from faultline.faults.network import reachability
@@ -36,12 +36,15 @@ def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
     )  # fmt: skip
 
 
-def follow(connector: Connector, inventory: Inventory, seconds: float) -> Iterator[Snapshot]:
-    """Yield a host's snapshots at the given interval.
+def follow(
+    connector: Connector, inventory: Inventory, seconds: float, word: str | None = None
+) -> Generator[Snapshot, None, None]:
+    """Yield a host's snapshots at the given interval, with its replica's count of ``word``.
 
     Raises ConnectorError if the host is unreachable or the request fails.
     """
     host, request = connector.host, _request(inventory, connector.host, "", seconds)
+    request.word = word
     for raw in agent.follow(connector, inventory.folder(host), request):
         yield _parse(inventory, host, raw)
 

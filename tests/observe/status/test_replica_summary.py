@@ -6,16 +6,15 @@ import base64
 import time
 import zlib
 from dataclasses import replace
-from io import StringIO
 from types import SimpleNamespace
 
 import pytest
-from rich.console import Console
 
 from faultline.counts.words import with_job_state
 from faultline.dashboard.collector import Collector
 from faultline.jobs.state.job_state import job_state
-from faultline.observe.status import gathering, screen, tables
+from faultline.observe.status import gathering, screen
+from faultline.observe.status.explanation import explain
 from provision.inventory.model import load
 from tests.jobs.test_job_state import answer, origin
 from tests.netns import CHECKOUT
@@ -44,23 +43,51 @@ def snapshot(splits, *, earlier=None, retracted=0, digest=None):
     return empty | {"at": 0.0, "state": {"reachable": True, "job": job}}
 
 
-def shown(render, *snapshots):
-    status = gathering.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
-    Console(file=(out := StringIO()), width=200).print(render(status))
-    return out.getvalue()
+def status_of(*snapshots):
+    return gathering.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
 
 
-@pytest.mark.parametrize("render", [screen.render, tables.render])
-def test_replicas_are_shown_as_in_sync_only_if_their_digests_are_equal(render):
-    assert "replicas in sync" in shown(render, snapshot(10), snapshot(10), snapshot(10))
-    text = shown(render, *(snapshot(splits, earlier=9) for splits in (10, 11, 12)))
+def shown(*snapshots):
+    return " ".join(line.plain for line in screen.summary(status_of(*snapshots)))
+
+
+def test_replicas_are_shown_as_in_sync_only_if_their_digests_are_equal():
+    assert "replicas in sync" in shown(snapshot(10), snapshot(10), snapshot(10))
+    text = shown(*(snapshot(splits, earlier=9) for splits in (10, 11, 12)))
     assert "in sync" not in text
-    assert "The digests differ because new splits arrived" in text
+    assert "new ones were still arriving" in text
 
 
 def test_replicas_differ_if_they_have_the_same_splits_but_different_digests():
-    text = shown(screen.render, snapshot(10), snapshot(10), snapshot(10, digest="disputed"))
+    text = shown(snapshot(10), snapshot(10), snapshot(10, digest="disputed"))
     assert "replicas differ" in text
+    assert "disagree about their counts" in text
+
+
+@pytest.mark.parametrize(
+    ("cuts", "text"),
+    [
+        ("h1:h3 h2:h3 h3:h1 h3:h2", "h3 is missing 6 splits because it cannot reach h1 and h2."),
+        ("h1:h3", "h3 is missing 6 splits because the workers on h1 cannot reach it."),
+        ("h3:h1", "h3 is missing 6 splits. Background repair will copy them."),
+        ("", "The network is connected, but h3 is missing 6 splits. Background repair"),
+    ],
+)
+def test_only_links_that_lead_to_a_replica_are_blamed_for_its_missing_splits(cuts, text):
+    status = status_of(snapshot(10), snapshot(10), snapshot(4))
+    status["reachability"] = {a: {b: f"{a}:{b}" not in cuts for b in HOSTS} for a in HOSTS}
+    assert explain(status).startswith(text)
+
+
+def test_a_replica_that_has_lost_the_whole_job_is_missing_every_split():
+    wiped = snapshot(0) | {"state": {"reachable": True, "job": None}}
+    assert "h3 is missing 10 splits" in shown(snapshot(10), snapshot(10), wiped)
+
+
+def test_the_explanation_names_a_replica_that_could_not_be_read():
+    down = snapshot(0) | {"state": {"reachable": False, "job": None, "error": "timed out"}}
+    text = explain(status_of(snapshot(10), down, snapshot(10)))
+    assert text.startswith("h1 and h3 hold the same 10 splits. h2 could not be read")
 
 
 def test_a_missing_retraction_is_reported_as_a_missing_split():

@@ -22,6 +22,7 @@ def fault(host: str, target: str, text: str) -> dict[str, Any]:
 
 
 PROGRAMS = [process(p) for p in ("redis", "driver", "commands", "repair", "worker-0", "worker-1")]
+ROW = {host: [{"held": 100}] * 4 + [{}] * 6 for host in HOSTS}
 STATUS: dict[str, Any] = {
     "cluster": "lab",
     "hosts": {
@@ -40,6 +41,13 @@ STATUS: dict[str, Any] = {
         "applied": 1234,
         "origins": {host: {"total": 1000, "applied": 411, "dead": 0} for host in HOSTS},
         "dead": {},
+        "needs_repair": False,
+        "ended": False,
+        "repair": "auto",
+        "repairs": [],
+        "copies": [],
+        "disputed": False,
+        "rows": {"per_box": 100, "replicas": {"h1": ROW, "h2": ROW}, "union": ROW},
         "waits_for": [f"{n} splits of h{n} to be counted" for n in range(1, 6)],
         "stats": {"takeovers": 3, "duplicates": 7, "failures": 2, "wasted_ms": 3210},
         "losses": {"recounted": 0, "copied": 0},
@@ -52,6 +60,7 @@ STATUS: dict[str, Any] = {
             "error": "" if host != "h3" else "timed out after 2 s",
             "refuses": "",
             "applied": 1200,
+            "missing": None if host == "h3" else 0,
             "digest": host,
             "published": False,
             "extent": None,

@@ -106,7 +106,7 @@ def test_fab_status_reports_a_crash_loop_even_while_the_program_is_running(nodes
         log.write_text(original)
     assert process["state"] == "BACKOFF"
     assert "exit status 7" in process["detail"]
-    assert "RUNNING" in nodes.fab("status").stdout
+    assert "node running" in nodes.fab("status").stdout
 
 
 @pytest.mark.needs("openssh-client", "openssh-server")
