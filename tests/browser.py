@@ -38,7 +38,7 @@ MINIMAL = (
 _BROWSER = pytest.StashKey[webdriver.Chrome]()
 
 
-def _start() -> webdriver.Chrome:
+def start_browser() -> webdriver.Chrome:
     program, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if not program or not driver:
         skip("needs the Debian packages chromium and chromium-driver")
@@ -51,18 +51,26 @@ def _start() -> webdriver.Chrome:
     return webdriver.Chrome(options, webdriver.ChromeService(driver))
 
 
+def resize(chrome: webdriver.Chrome, width: int, height: int) -> None:
+    """Set the size of the visible part of the page, in pixels, and hide its scroll bars."""
+    size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+    chrome.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+    chrome.execute_cdp_cmd("Emulation.setScrollbarsHidden", {"hidden": True})
+
+
 @pytest.fixture
 def browser(pytestconfig: pytest.Config) -> Iterator[webdriver.Chrome]:
     """A browser with a blank page and an empty log, shared by all tests in this process."""
     # Keep the browser in pytest's stash. A session-scoped fixture would start a separate browser
     # for each module that imports the fixture.
     if _BROWSER not in pytestconfig.stash:
-        pytestconfig.stash[_BROWSER] = _start()
+        pytestconfig.stash[_BROWSER] = start_browser()
         pytestconfig.add_cleanup(pytestconfig.stash[_BROWSER].quit)
     chrome = pytestconfig.stash[_BROWSER]
     chrome.get_log("browser")  # reading the log clears it
     yield chrome
     chrome.get("about:blank")
+    chrome.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
 
 
 @contextmanager

@@ -39,8 +39,8 @@ from provision.reporting.output import ProgramName
 PROGRAM = (sys.executable, "-P", "-c", f"{PREAMBLE} from faultline.__main__ import main; main()")
 PAGE = Path(__file__).with_name("page")
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
-#: Buttons can only inject and heal faults, start jobs and run read repair.
-COMMANDS = (*table.COMMANDS, "start-job", "read-repair")
+#: Buttons can only inject and heal faults, provision the hosts, start jobs and run read repair.
+COMMANDS = (*table.COMMANDS, "provision", "start-job", "read-repair")
 #: The fault kinds, as sent to the page. Kinds with hitsAny get a button on every process.
 FAULTS = {
     name: {key: getattr(kind, key) for key in ("effect", "ends", "lasts", "options", "names")}
@@ -51,6 +51,8 @@ FAULTS = {
 POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
 #: The maximum number of characters of command output to show on the page.
 SHOWN = 2000
+#: The maximum length of the word that the page can ask for, in characters.
+WORD_LENGTH = 200
 
 
 class Dashboard:
@@ -74,6 +76,7 @@ class Dashboard:
                 Route("/events", self.events),
                 Route("/metrics", self.metrics),
                 Route("/run", self.run, methods=["POST"]),
+                Route("/word", self.word, methods=["POST"]),
             ],
             lifespan=self._lifespan,
         )
@@ -147,6 +150,19 @@ class Dashboard:
             return refused
         text = await run_in_threadpool(metrics.text, self._collector.snapshot)
         return Response(text, media_type=CONTENT_TYPE_LATEST)
+
+    async def word(self, request: Request) -> Response:
+        """Choose the word to count on each replica, for all viewers.
+
+        The request body is the word in UTF-8. An empty body selects a frequent word.
+        """
+        if refused := self._refusal(request):
+            return refused
+        word = (await request.body()).decode(errors="replace")
+        if len(word) > WORD_LENGTH:
+            return PlainTextResponse(f"The word must be at most {WORD_LENGTH} characters.\n", 400)
+        self._collector.chosen_word = word or None
+        return Response(status_code=204)
 
     async def run(self, request: Request) -> Response:
         """Run a command and respond with its exit code and output.

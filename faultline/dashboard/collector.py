@@ -5,18 +5,23 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 from faultline.jobs.progress.top_words import read_top_words
 from faultline.jobs.progress.workers import Batch
+from faultline.jobs.state.job_state import facts_of
 from faultline.observe.status import snapshot
+from faultline.observe.status.explanation import explain
 from faultline.observe.status.gathering import compose
 from faultline.observe.timeline.chart import colour
 from faultline.runs.seconds import merged, percentiles
+from faultline.wc_client.drift import latest_repair_text
 from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.split_rows import SplitRows
 from provision.connect.contract import ConnectorError
 from provision.inventory.model import Host, Inventory
+from provision.reporting.output import with_program_name
 from wc.core.records import JobFacts, Snapshot
 
 SECONDS = 1.0
@@ -29,6 +34,8 @@ POINTS, LINES = 300, 200
 WORDS, WORDS_SHARE = 8, 0.05
 #: How many seconds of activity to show for each worker.
 LANE_SECONDS = 15
+#: How many boxes to draw for each replica, at most.
+BOXES = 90
 
 
 class Collector:
@@ -48,6 +55,10 @@ class Collector:
         self._cluster = JobHosts(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job's name and replica digests
         self._top: dict[str, Any] = {}
+        self._split_rows, self._composing = SplitRows(BOXES), threading.Lock()
+        #: The word that the user wants to see counted on each replica, if any.
+        self.chosen_word: str | None = None
+        self._frequent_word = "the"
         #: When an event was last sent to a browser, according to time.monotonic().
         self.viewed_at = -SILENCE_SECONDS
         threading.Thread(target=self._follow_words, daemon=True).start()
@@ -58,23 +69,38 @@ class Collector:
         self._closed.set()
         self._cluster.close()
 
+    @property
+    def word(self) -> str:
+        """The word that is counted on each replica."""
+        return self._frequent_word if self.chosen_word is None else self.chosen_word
+
     def _follow(self, host: Host) -> None:
         while not self._closed.is_set():
             try:
-                for answer in snapshot.follow(
-                    self._cluster.connector(host), self.inventory, SECONDS
-                ):
-                    self.receive(host.name, answer)
+                if self._follow_word(host, self.word):
+                    continue
                 reason = "The monitoring process exited."
             except ConnectorError as error:
                 reason = str(error)
             self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
             self._closed.wait(RETRY_SECONDS)
 
+    def _follow_word(self, host: Host, word: str) -> bool:
+        """Receive a host's snapshots. Returns True as soon as another word must be counted."""
+        connector = self._cluster.connector(host)
+        with closing(snapshot.follow(connector, self.inventory, SECONDS, word)) as answers:
+            for answer in answers:
+                self.receive(host.name, answer)
+                if word != self.word:
+                    return True
+        return False
+
     def receive(self, host: str, answer: Snapshot) -> None:
         """Take note of a host's newest snapshot."""
         now = time.monotonic()
-        self._log.extend(f"{host} {line}" for line in answer["log"])
+        # A new monitoring process repeats the end of supervisord's log.
+        lines = [f"{host} {line}" for line in answer["log"]]
+        self._log.extend([line for line in lines if line not in list(self._log)])
         if job := answer["state"]["job"]:
             self._jobs[host].append((now, job))
         self._latest[host] = now, answer
@@ -86,7 +112,10 @@ class Collector:
             (job, _), begun = (wanted := self._counts), time.monotonic()
             if job and wanted != asked and begun - self.viewed_at < SILENCE_SECONDS:
                 with suppress(HostError):
-                    self._top, asked = dict(read_top_words(self._cluster, job, WORDS)), wanted
+                    top, asked = read_top_words(self._cluster, job, WORDS), wanted
+                    self._top = {**top, "at": time.time()}
+                    if (words := dict(top["words"])) and self._frequent_word not in words:
+                        self._frequent_word = next(iter(words))
             pause = max(SECONDS, (time.monotonic() - begun) / WORDS_SHARE)
 
     def snapshot(self) -> dict[str, Any]:
@@ -95,13 +124,17 @@ class Collector:
         - "at": the current time, in seconds since the epoch.
         - "figures": the newest chart point.
         - "log": the most recent log lines.
-        - "top": the job's most frequent words according to one replica, or None.
+        - "top": the job's most frequent words according to one replica, or None. Its "at" is when
+          they were read.
+        - "word", "counts": a word, and its count in each replica's row of splits, or None.
+        - "ages": how many seconds ago each host sent its snapshot.
+        - "explanation", "latest_repair": sentences about the replicas.
         - "lanes": each worker's recent activity.
         - "bands": recent faults.
         """
         now = time.monotonic()
         answers: dict[str, Any] = {}
-        oldest = now
+        oldest, ages = now, {}
         for host in self.inventory.hosts:
             pending = HostError(host.name, "Waiting for the first response.")
             last, answer = self._latest.get(host.name, (now, pending))
@@ -109,9 +142,13 @@ class Collector:
                 answer = HostError(host.name, "The host is not responding.")
             elif isinstance(answer, dict) and answer["state"]["job"]:
                 oldest = min(oldest, last)
-            answers[host.name] = answer
+            answers[host.name], ages[host.name] = answer, now - last
         answers = {name: self._as_of(oldest, name, answer) for name, answer in answers.items()}
-        status: dict[str, Any] = dict(compose(self.inventory, answers))
+        with self._composing:  # requests to /metrics arrive in other threads
+            composed = compose(self.inventory, answers, self._split_rows)
+        status: dict[str, Any] = {**composed, "ages": ages, "word": self.word}
+        status["explanation"] = with_program_name(explain(composed))
+        status["latest_repair"] = latest_repair_text((status["job"] or {}).get("copies", ()))
         rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]
         status["at"] = time.time()
         status["figures"] = self._figures(status, rows)
@@ -120,6 +157,10 @@ class Collector:
         self._counts = job, "".join(replica["digest"] for replica in status["replicas"].values())
         status["top"] = self._top if self._top.get("job") == job else None
         hosts = {name: answer for name, answer in answers.items() if isinstance(answer, dict)}
+        status["counts"] = {
+            name: facts.get("counts", {}).get(status["word"])
+            for name, facts in facts_of(job, {n: h["state"] for n, h in hosts.items()}).items()
+        }
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
 
     def _as_of(self, moment: float, host: str, answer: Any) -> Any:

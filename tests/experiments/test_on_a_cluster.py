@@ -112,6 +112,7 @@ def test_the_dashboard_can_control_a_cluster_from_a_browser(
         poll(lambda: "s left" in text("faults"))
         assert "fab partition --links h1:h2 --for 60" in text("typed")
         # The partition appears as a band in the chart of missing splits.
+        browser.execute_script("document.getElementById('missing').scrollIntoView()")
         poll(lambda: "partition" in text("missing"))
 
         press("heal")

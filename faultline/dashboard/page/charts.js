@@ -2,6 +2,7 @@
 // Charts and worker activity lanes. All times are in seconds since the epoch.
 
 const LANE_SECONDS = 15;
+const DASHES = ["solid", "dash", "dot", "dashdot"]; // lines often coincide, and must not differ only in color
 const date = (seconds) => new Date(seconds * 1000);
 
 // Build a worker's activity lane, with a band for each fault and a bar for each batch of splits.
@@ -28,7 +29,7 @@ function lane(name, status) {
 function draw(id, series, shapes) {
   const colors = getComputedStyle(document.documentElement);
   const color = (name) => colors.getPropertyValue(name);
-  Plotly.react(id, series.map((one) => ({mode: "lines", ...one})), {
+  Plotly.react(id, series.map((one, i) => ({mode: "lines", line: {dash: DASHES[i % DASHES.length]}, ...one})), {
     margin: {l: 40, r: 8, t: 28, b: 36},
     showlegend: series.length > 1,
     paper_bgcolor: "transparent",
@@ -46,15 +47,17 @@ function showCharts(allPoints, status) {
   const points = allPoints.filter((one) => one.job === status.figures.job);
   const x = points.map((one) => date(one.at));
   const bands = status.bands.filter((band) => (band.ended ?? status.at) >= points[0].at);
+  // Only a partition fills the whole height, so that other faults do not change its color.
+  const isCut = (band) => FAULTS[band.fault]?.effect === "cuts";
   const shapes = bands.map((band) => ({
     x0: date(Math.max(band.began, points[0].at)),
     x1: date(band.ended ?? status.at),
-    yref: "paper", y0: 0, y1: 1, layer: "below",
+    yref: "paper", y0: isCut(band) || band.began === band.ended ? 0 : 0.86, y1: isCut(band) ? 0.86 : 1, layer: "below",
     fillcolor: `${band.colour}2a`,
     line: {color: band.colour, width: band.began === band.ended ? 1.5 : 0},
     label: {
       text: band.fault,
-      textposition: FAULTS[band.fault]?.effect === "cuts" ? "middle left" : "top left",
+      textposition: "top left",
       font: {size: 10},
     },
   }));

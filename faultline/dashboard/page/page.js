@@ -4,10 +4,12 @@
 const token = new URLSearchParams(location.search).get("token");
 const program = document.documentElement.dataset.program;
 const element = (id) => document.getElementById(id);
-const plural = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+const plural = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
 const points = [];
 const FAULT_SECONDS = 60;
+// Figures normally arrive every second. Older ones than this are marked as out of date.
+const FRESH_SECONDS = 3;
 const FAULTS = JSON.parse(document.documentElement.dataset.faults);
 const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
 const HOST_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsHost);
@@ -17,6 +19,20 @@ function make(name, text = "", kind = "") {
   node.textContent = text;
   if (kind) node.className = kind;
   return node;
+}
+
+// Replace an element's children, unless they are unchanged. This keeps tooltips and selections open.
+function update(id, children) {
+  const old = element(id).children;
+  const isSame = old.length === children.length && children.every((node, i) => node.isEqualNode(old[i]));
+  if (!isSame) element(id).replaceChildren(...children);
+}
+
+// Return a note that marks a host's figures as out of date, or "" if they are current.
+function age(status, host) {
+  const seconds = status.ages[host];
+  const isOld = seconds > FRESH_SECONDS && !status.hosts[host].error;
+  return isOld ? make("small", ` ${Math.round(seconds)} s old`, "bad") : "";
 }
 
 function button(text, run) {
@@ -31,16 +47,22 @@ function label(node) {
 }
 
 function note(text) {
-  element("typed").prepend(`${new Date().toLocaleTimeString()}  ${text}\n`);
+  const pane = element("typed");
+  pane.append(`${text}\n`);
+  pane.scrollTop = pane.scrollHeight;
+}
+
+function post(path, body) {
+  return fetch(path, {method: "POST", headers: {"x-token": token}, body});
 }
 
 async function run(command, pressed) {
   pressed.disabled = true;
-  note(`${program} ${command}`);
-  // Show the latest output next to its button. The Commands panel keeps the full history.
+  note(`$ ${program} ${command}`);
+  // The command output pane is out of sight for most buttons, so also show the output beside them.
   document.querySelector("output")?.remove();
   const output = make("output", "running");
-  pressed.after(output);
+  if (!pressed.closest("#six")) pressed.after(output);
   const report = (text, hasFailed) => {
     output.textContent = text;
     output.className = hasFailed ? "bad" : "";
@@ -48,11 +70,7 @@ async function run(command, pressed) {
     note(text);
   };
   try {
-    const response = await fetch("run", {
-      method: "POST",
-      headers: {"content-type": "application/json", "x-token": token},
-      body: JSON.stringify({run: command}),
-    });
+    const response = await post("run", JSON.stringify({run: command}));
     if (response.status === 403) throw new Error(await response.text());
     const {code, text} = await response.json();
     report(`${text.trim()}${code ? ` (exit code ${code})` : ""}`, code);
@@ -71,6 +89,12 @@ element("start").addEventListener("submit", (event) => {
   event.preventDefault();
   const pattern = new FormData(event.target).get("input").replaceAll("'", "'\\''");
   run(pattern ? `start-job --input '${pattern}' --no-wait` : "start-job --no-wait", event.submitter);
+});
+
+element("word").addEventListener("submit", (event) => {
+  event.preventDefault();
+  post("word", new FormData(event.target).get("word").trim())
+    .catch((error) => note(`Cannot change the word: ${error.message}`));
 });
 
 function showHelp(status) {
@@ -93,8 +117,7 @@ function showJob(job) {
   if (job) {
     const splits =
       job.total == null ? plural(job.applied, "split") : `${job.applied}/${job.total} splits`;
-    const repair = job.needs_repair ? ", needs read-repair" : "";
-    line.textContent = `${job.name}: ${job.headline}, ${splits}${repair}`;
+    line.textContent = `${job.name}: ${job.headline}, ${splits}`;
   } else {
     line.textContent = "no jobs yet";
   }
@@ -109,12 +132,19 @@ function tableRow(cell, contents, kind = "") {
   return row;
 }
 
-function showWords(top) {
+function showWords({top, replicas, at}) {
   const shown = (word) => (word === "" ? "(empty word)" : word.slice(0, 60));
   const rows = (top?.words ?? []).map(
     ([word, count]) => tableRow("td", [count.toLocaleString("en"), shown(word)]));
-  if (rows.length) rows.unshift(make("caption", `most frequent words on ${top.host}`));
-  element("top").replaceChildren(...rows);
+  if (rows.length) {
+    const caption = make("caption", `most frequent words on ${top.host}`);
+    const basis = `${Math.round(at - top.at)} s ago, in ${plural(top.applied, "split")}`;
+    if (top.digest !== replicas[top.host]?.digest) {
+      caption.append(make("span", ` (out of date: counted ${basis})`, "bad"));
+    }
+    rows.unshift(caption);
+  }
+  update("top", rows);
 }
 
 function showWorkers(status) {
@@ -122,8 +152,10 @@ function showWorkers(status) {
     value === null ? "-" : `${(value / per).toFixed(digits)}${unit}`;
   const rows = status.workers.map((one) => {
     const name = `${one.host} ${one.name}`;
+    const label = make("span", name);
+    label.append(age(status, one.host));
     return tableRow("td", [
-      name, one.splits ?? "?", figure(one.speed, " MB/s", 1e6, 1), figure(one.cpu, "%"),
+      label, one.splits ?? "?", figure(one.speed, " MB/s", 1e6, 1), figure(one.cpu, "%"),
       figure(one.memory, " MB", 1e6), one.faults.join("; "), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
@@ -134,9 +166,10 @@ function showWorkers(status) {
 
 function showLinks(status) {
   const names = Object.keys(status.hosts);
+  const [centre, radius] = names.length === 3 ? [92, 70] : [75, 54]; // a triangle needs less room below
   const place = (number) => {
     const angle = (2 * Math.PI * number) / names.length - Math.PI / 2;
-    return [150 + 105 * Math.cos(angle), 112 + 85 * Math.sin(angle)];
+    return [120 + 92 * Math.cos(angle), centre + radius * Math.sin(angle)];
   };
   const picture = element("picture");
   picture.replaceChildren();
@@ -152,6 +185,7 @@ function showLinks(status) {
     const cut = !reached(from, to) || !reached(to, from);
     const [[x1, y1], [x2, y2]] = [place(first), place(first + 1 + offset)];
     draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
+    if (cut) draw("text", {x: (x1 + x2) / 2, y: (y1 + y2) / 2, class: "warning"}, "✕ cut");
     if (!links.querySelector(`[data-link="${from}:${to}"]`)) {
       const cuts = hasReplicas(status) ? `--links ${from}:${to}` : `--one-way ${from}:${to},${to}:${from}`;
       const node = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
@@ -162,16 +196,18 @@ function showLinks(status) {
   }));
   names.forEach((name, number) => {
     const [cx, cy] = place(number);
-    draw("circle", {cx, cy, r: 22, class: status.hosts[name].error ? "away" : ""});
+    draw("circle", {cx, cy, r: 19, class: status.hosts[name].error ? "away" : ""});
     draw("text", {x: cx, y: cy}, name);
+    if (status.hosts[name].error) draw("text", {x: cx, y: cy + 15, class: "warning"}, "no response");
   });
 }
 
 function showFaults({faults, vanished}) {
-  const rows = faults.map((one) => {
-    const left = one.stale ? "stale" : `${Math.round(one.seconds_left)} s left`;
-    const target = one.id === one.target ? one.host : `${one.host} ${one.target}`;
-    return make("li", `${target}: ${one.text}, ${left}`);
+  // A partition has a part on each of its hosts, but is listed once.
+  const rows = Object.values(Object.groupBy(faults, (one) => one.id)).map((parts) => {
+    const left = parts.some((one) => one.stale) ? "stale" : `${Math.round(parts[0].seconds_left)} s left`;
+    const texts = parts.map((one) => `${one.host}${one.id === one.target ? "" : ` ${one.target}`}: ${one.text}`);
+    return make("li", `${texts.join("; ")}, ${left}`);
   });
   for (const one of vanished) {
     rows.push(make("li", `${one.host}: ${one.text}, ended early because ${one.reason}`));
@@ -277,22 +313,40 @@ function show(status) {
   showState(status);
   showHelp(status);
   showJob(status.job);
-  showWords(status.top);
+  showReplicas(status);
+  showWords(status);
   showWorkers(status);
   showLinks(status);
   showFaults(status);
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
   if (points.length > 300) points.shift();
-  if (hasReplicas(status)) showCharts(points, status);
-  element("log").textContent = status.log.toReversed().join("\n");
+  if (areChartsInView) showCharts(points, status);
+  const log = status.log.toReversed().join("\n");
+  if (element("log").textContent !== log) element("log").textContent = log;
+}
+
+// Redrawing the charts costs more than the rest of the page, so skip it while they are out of sight.
+let areChartsInView = false;
+new IntersectionObserver((changes) => { areChartsInView = changes.at(-1).isIntersecting; }, {rootMargin: "-40px"})
+  .observe(element("missing"));
+
+let receivedAt, staleTimer;
+function markStale() {
+  const since = receivedAt ? `, showing figures from ${receivedAt.toLocaleTimeString()}` : "";
+  element("state").textContent = `connection lost${since}`;
+  element("state").className = "bad";
+  document.body.classList.add("stale");
 }
 
 document.querySelectorAll("button[data-run]").forEach(label);
 const events = new EventSource(`events?token=${encodeURIComponent(token)}`);
 events.addEventListener("points", (event) => points.splice(0, points.length, ...JSON.parse(event.data)));
-events.onmessage = (event) => show(JSON.parse(event.data));
-events.onerror = () => {
-  element("state").textContent = "connection lost, reconnecting";
-  element("state").className = "bad";
+events.onerror = markStale;
+events.onmessage = (event) => {
+  receivedAt = new Date();
+  clearTimeout(staleTimer);
+  staleTimer = setTimeout(markStale, 1000 * FRESH_SECONDS);
+  document.body.classList.remove("stale");
+  show(JSON.parse(event.data));
 };

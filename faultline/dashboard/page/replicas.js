@@ -1,0 +1,106 @@
+"use strict";
+// The replica view: one row of boxes per replica (see faultline/wc_client/split_rows.py).
+
+// The states that a split can be in, in the order in which they are stacked inside a box.
+const STATES = {
+  held: "present",
+  filled: "was missing, now present",
+  retracted: "retracted",
+  missing_retraction: "retraction missing",
+  arriving: "still arriving",
+  missing: "missing",
+};
+const ORIGIN_COLOURS = 6;
+const number = (value) => value.toLocaleString("en");
+const inState = (row, ...states) =>
+  Object.values(row).flat().reduce((sum, box) => states.reduce((n, s) => n + (box[s] ?? 0), sum), 0);
+
+// Build one group for each origin. Groups have the same width in every row, so that boxes line up.
+function groups(row, fill) {
+  const strip = make("div", "", "strip");
+  Object.entries(row).forEach(([origin, boxes], index) => {
+    if (!boxes.length) return;
+    const group = strip.appendChild(make("div", "", `group origin-${index % ORIGIN_COLOURS}`));
+    group.dataset.origin = origin;
+    group.style.setProperty("--boxes", boxes.length);
+    fill(group, origin, boxes);
+  });
+  return strip;
+}
+
+function boxesOf(row, perBox) {
+  return groups(row, (group, origin, boxes) => boxes.forEach((box, index) => {
+    const node = group.appendChild(make("span", "", "box"));
+    const states = Object.keys(STATES).filter((state) => box[state]);
+    for (const state of states) node.appendChild(make("i", "", state)).style.flexGrow = box[state];
+    const [first, last] = [index * perBox + 1, (index + 1) * perBox].map((seq) => `${origin}/${seq}`);
+    const contents = states.map((state) => `${number(box[state])} ${STATES[state]}`).join(", ");
+    node.title = `${perBox === 1 ? first : `${first} to ${last}`}: ${contents || "not yet counted"}`;
+  }));
+}
+
+function replicaRow(name, status) {
+  const {rows} = status.job;
+  const [row, replica] = [rows.replicas[name], status.replicas[name]];
+  const node = make("tr");
+  node.dataset.replica = name;
+  node.appendChild(make("th", name)).append(age(status, name));
+  if (!row) {
+    const reason = replica.error || "It did not report its splits. Run `fab provision`.";
+    node.appendChild(make("td", `unknown: ${reason}`, "unknown bad")).colSpan = 5;
+    return node;
+  }
+  const missing = inState(row, "missing", "missing_retraction");
+  const count = replica.digest ? status.counts[name] : 0;
+  const pending = make("td", "not known yet", "count weak");
+  pending.title = "A large job takes a while to add up. Hosts that run an older version cannot count at all.";
+  node.appendChild(make("td")).append(boxesOf(row, rows.per_box));
+  node.append(
+    make("td", number(inState(row, "held", "filled", "missing_retraction")), "splits"),
+    make("td", number(missing), missing ? "holes bad" : "holes"),
+    count == null ? pending : make("td", number(count), "count"),
+    make("td", replica.short_digest, "weak"),
+  );
+  return node;
+}
+
+function unionRow({union, per_box: perBox}) {
+  const node = make("tr", "", "union");
+  node.append(make("th", "union"));
+  node.appendChild(make("td")).append(boxesOf(union, perBox));
+  node.append(make("td", number(inState(union, "held")), "splits"));
+  node.appendChild(make("td", "distinct splits on all replicas together", "weak")).colSpan = 3;
+  return node;
+}
+
+function legend(rows) {
+  const boxes = Object.values(rows.replicas).flatMap((row) => Object.values(row).flat());
+  // "Still arriving" comes and goes every second, so it is always listed.
+  const always = ["held", "missing", "arriving"];
+  const items = Object.entries(STATES)
+    .filter(([state]) => always.includes(state) || boxes.some((box) => box[state]))
+    .map(([state, text]) => {
+      const item = make("span");
+      item.appendChild(make("span", "", "box")).append(make("i", "", state));
+      item.append(text);
+      return item;
+    });
+  return [...items, make("span", `1 box = ${plural(rows.per_box, "split")}`)];
+}
+
+function showReplicas(status) {
+  const rows = status.job?.rows;
+  element("rows").hidden = element("legend").hidden = !rows;
+  element("explanation").textContent =
+    status.explanation || "Start a job to see each replica's splits here.";
+  element("latest-repair").textContent = status.latest_repair;
+  if (!rows) return;
+  // The heading names the word that was counted, even while the user is typing another one.
+  element("counted").textContent = `count of “${status.word}”`;
+  element("origins").replaceChildren(
+    groups(rows.union, (group, origin) => { group.textContent = `splits from ${origin}`; }));
+  const names = Object.keys(status.replicas);
+  const union = names.length > 1 ? [unionRow(rows)] : [];
+  update("replica-rows", [...names.map((name) => replicaRow(name, status)), ...union]);
+  update("legend", legend(rows));
+}
