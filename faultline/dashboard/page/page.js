@@ -180,8 +180,10 @@ function showLinks(status) {
     picture.append(node);
   };
   const links = element("links");
+  // Links are tested by connecting to Redis, so a server that is down says nothing about its links.
+  const isRedisDown = (name) => status.replicas[name]?.reachable === false && !status.hosts[name].error;
   names.forEach((from, first) => names.slice(first + 1).forEach((to, offset) => {
-    const reached = (a, b) => status.reachability[a]?.[b] ?? true;
+    const reached = (a, b) => isRedisDown(b) || (status.reachability[a]?.[b] ?? true);
     const cut = !reached(from, to) || !reached(to, from);
     const [[x1, y1], [x2, y2]] = [place(first), place(first + 1 + offset)];
     draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
@@ -198,8 +200,10 @@ function showLinks(status) {
     const [cx, cy] = place(number);
     draw("circle", {cx, cy, r: 19, class: status.hosts[name].error ? "away" : ""});
     draw("text", {x: cx, y: cy}, name);
-    if (status.hosts[name].error) draw("text", {x: cx, y: cy + 15, class: "warning"}, "no response");
+    const trouble = status.hosts[name].error ? "no response" : isRedisDown(name) && "no Redis";
+    if (trouble) draw("text", {x: cx, y: cy + 16, class: "warning"}, trouble);
   });
+  element("slow-links").hidden = !picture.querySelector(".cut");
 }
 
 function showFaults({faults, vanished}) {
@@ -321,14 +325,14 @@ function show(status) {
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
   if (points.length > 300) points.shift();
-  if (areChartsInView) showCharts(points, status);
+  if (hasReplicas(status) && (areChartsInView || updates++ % 10 === 0)) showCharts(points, status);
   const log = status.log.toReversed().join("\n");
   if (element("log").textContent !== log) element("log").textContent = log;
 }
 
-// Redrawing the charts costs more than the rest of the page, so skip it while they are out of sight.
-let areChartsInView = false;
-new IntersectionObserver((changes) => { areChartsInView = changes.at(-1).isIntersecting; }, {rootMargin: "-40px"})
+// Redrawing the charts costs more than the rest of the page, so do it less often while they are out of sight.
+let [areChartsInView, updates] = [false, 0];
+new IntersectionObserver((changes) => { areChartsInView = changes.at(-1).isIntersecting; }, {rootMargin: "-80px 0px"})
   .observe(element("missing"));
 
 let receivedAt, staleTimer;

@@ -69,7 +69,7 @@ function unionRow({union, per_box: perBox}) {
   node.append(make("th", "union"));
   node.appendChild(make("td")).append(boxesOf(union, perBox));
   node.append(make("td", number(inState(union, "held")), "splits"));
-  node.appendChild(make("td", "distinct splits on all replicas together", "weak")).colSpan = 3;
+  node.appendChild(make("td", "splits if the rows above are merged", "weak")).colSpan = 3;
   return node;
 }
 

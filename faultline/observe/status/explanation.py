@@ -1,8 +1,9 @@
-"""Explain why the replicas differ, or that they do not."""
+"""Explain why the replicas differ, or say that they do not."""
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from faultline.wc_client.split_rows import totals_of
@@ -11,8 +12,8 @@ from provision.reporting.formats import format_list, plural
 if TYPE_CHECKING:
     from faultline.observe.status.gathering import JobStatus, Status
 
-#: The splits and retractions that a replica is missing, and the cause.
-_Lack = tuple[int, int, tuple[str, ...]]
+#: How many of each replica's splits are in each state (see faultline/wc_client/drift.py).
+Totals = Mapping[str, Counter[str]]
 
 
 def explain(status: Status) -> str:
@@ -20,72 +21,75 @@ def explain(status: Status) -> str:
     if not (job := status["job"]):
         return ""
     rows = {name: totals_of(row) for name, row in job["rows"]["replicas"].items()}
-    unread = [name for name in status["replicas"] if name not in rows]
     if not rows:
         return "The replicas did not report their splits. Run `fab doctor` to see why."
-    behind = defaultdict[_Lack, list[str]](list)
-    for name, row in rows.items():
-        if row["missing"] or row["missing_retraction"]:
-            cause = _cause(status, name, unread)
-            behind[row["missing"], row["missing_retraction"], cause].append(name)
-    if behind:
-        parts = [_missing(behind[lack], *lack) for lack in sorted(behind, reverse=True)]
-        has_cause = any(cause for _, _, cause in behind)
-        text = (
-            "; ".join(parts) if has_cause else _awaiting_repair(status, job, ", and ".join(parts))
-        )
+    reaches = status["reachability"]
+    is_cut = any(not reaches.get(a, {}).get(b, True) for a in rows for b in rows)
+    if behind := {name: row for name, row in rows.items() if job["missing"][name]}:
+        sentences = [_why_behind(status, job, behind)]
     else:
-        text = _nothing_missing(status, job, list(rows))
-    if unread:
-        return f"{text}. {format_list(unread)} could not be read, and may hold other splits."
-    return f"{text}."
+        although = ", although the network is partitioned" if is_cut else ""
+        sentences = [f"{_nothing_missing(job, rows)}{although}."]
+    if is_cut and not job["ended"] and any(row["action"] == "adopted" for row in job["repairs"]):
+        sentences.append("Hosts fill their holes by adopting and recounting each other's splits.")
+    if unread := format_list(name for name in status["replicas"] if name not in rows):
+        sentences.append(f"{unread} could not be read, and may hold other splits.")
+    return " ".join(sentences)
 
 
-def _cause(status: Status, name: str, unread: list[str]) -> tuple[str, ...]:
-    """Say why splits do not reach a replica, once for a single replica and once for several."""
+def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:
+    by_cause = defaultdict[tuple[str, ...], dict[str, Counter[str]]](dict)
+    for name in sorted(behind, key=lambda name: -job["missing"][name]):
+        by_cause[_cause(status, job, name)][name] = behind[name]
+    text = "; ".join(
+        _missing(rows) + (f" because {cause[len(rows) > 1]}" if cause else "")
+        for cause, rows in by_cause.items()
+    )
+    if any(by_cause):
+        return f"{text}."
+    links = [reached for row in status["reachability"].values() for reached in row.values()]
+    if links and all(links):
+        text = f"The network is connected, but {text}"
+    if job["repair"] == "manual":
+        return f"{text}. Automatic repair is off, so run `fab read-repair` to copy them."
+    return f"{text}. Background repair will copy them."
+
+
+def _cause(status: Status, job: JobStatus, name: str) -> tuple[str, ...]:
+    """Say why splits do not reach a replica, if that is known, in the singular and the plural."""
     if status["replicas"][name]["refuses"]:
         return "it rejects writes", "they reject writes"
-    reaches = status["reachability"]
+    reaches, unread = status["reachability"], status["replicas"].keys() - job["missing"].keys()
     cut = [host for host, row in reaches.items() if not row.get(name, True) and host not in unread]
     if not (hosts := format_list(cut)):
         return ()
     if name in cut or any(reaches.get(name, {}).get(host, True) for host in cut):
-        return (
-            f"the workers on {hosts} cannot reach it",
-            f"the workers on {hosts} cannot reach them",
-        )
-    return f"it cannot reach {hosts}", f"they cannot reach {hosts}"
+        return tuple(f"the workers on {hosts} cannot reach {it}" for it in ("it", "them"))
+    return tuple(f"{it} cannot reach {hosts}" for it in ("it", "they"))
 
 
-def _missing(names: list[str], splits: int, retractions: int, cause: tuple[str, ...]) -> str:
-    numbers = {"split": splits, "retraction": retractions}
-    what = format_list([plural(number, noun) for noun, number in numbers.items() if number])
-    text = f"{format_list(names)} {'are each' if len(names) > 1 else 'is'} missing {what}"
-    return f"{text} because {cause[len(names) > 1]}" if cause else text
+def _missing(rows: Totals) -> str:
+    """Return a phrase like `h3 is missing 8 splits, and h1 and h2 are each missing 4 splits`."""
+    names = defaultdict(list)
+    for name, row in rows.items():
+        numbers = {"split": row["missing"], "retraction": row["missing_retraction"]}
+        names[format_list(plural(n, noun) for noun, n in numbers.items() if n)].append(name)
+    *parts, last = (
+        f"{format_list(who)} {'are each' if len(who) > 1 else 'is'} missing {what}"
+        for what, who in names.items()
+    )
+    return ", ".join([*parts, f"and {last}"]) if parts else last
 
 
-def _awaiting_repair(status: Status, job: JobStatus, missing: str) -> str:
-    links = [reached for row in status["reachability"].values() for reached in row.values()]
-    start = "The network is connected, but " if links and all(links) else ""
-    if job["repair"] == "manual":
-        return f"{start}{missing}. Automatic repair is off, so run `fab read-repair` to copy them"
-    return f"{start}{missing}. Background repair will copy them"
-
-
-def _nothing_missing(status: Status, job: JobStatus, names: list[str]) -> str:
+def _nothing_missing(job: JobStatus, rows: Totals) -> str:
     union = totals_of(job["rows"]["union"])
     splits = plural(union["held"], "split")
     if union["retracted"]:
         splits += f" (not counting {union['retracted']:,} retracted)"
-    if len(names) == 1:
-        return f"{names[0]} holds {splits}"
+    if len(rows) == 1:
+        return f"{format_list(rows)} holds {splits}"
     if job["disputed"]:
         return "The replicas hold the same splits, but disagree about their counts"
-    if any(totals_of(row)["arriving"] for row in job["rows"]["replicas"].values()):
-        text = "No replica is missing a split, but new ones were still arriving when they were read"
-    else:
-        text = f"{format_list(names)} hold the same {splits}"
-    is_cut = any(not status["reachability"].get(a, {}).get(b, True) for a in names for b in names)
-    if is_cut and not job["ended"] and any(row["action"] == "adopted" for row in job["repairs"]):
-        return f"{text}, because each side of the partition also counts the other side's splits"
-    return f"{text}, although the network is partitioned" if is_cut else text
+    if any(row["arriving"] or row["retracted"] != union["retracted"] for row in rows.values()):
+        return "No replica is missing a split, but new ones were still arriving when they were read"
+    return f"{format_list(rows)} hold the same {splits}"

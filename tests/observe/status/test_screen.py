@@ -43,6 +43,7 @@ STATUS: dict[str, Any] = {
         "dead": {},
         "needs_repair": False,
         "ended": False,
+        "missing": {"h1": 0, "h2": 0},
         "repair": "auto",
         "repairs": [],
         "copies": [],
