@@ -47,6 +47,8 @@ log = logging.getLogger(__name__)
 SEARCH_SECONDS = 0.1
 #: How often to look for a stream's expired leases, even if new splits cut every search short.
 TAKEOVER_SECONDS = 1.0
+#: How long a worker waits for another host's workers to make the first claim on their own queue.
+HEAD_START_SECONDS = 2.0
 
 Request = Callable[[WorkQueue], list[Claim]]
 
@@ -87,6 +89,7 @@ class Stepper:
         self._background = BackgroundCall("commit")
         self._search_at = 0.0  # monotonic seconds
         self._takeover_at: dict[str, float] = {}  # stream -> monotonic seconds
+        self._first_seen: dict[str, float] = {}  # job -> monotonic seconds
         self._refused = WaitNote(config.jobs, self._worker)
         self._work = WorkLog(config.jobs, self._worker)
 
@@ -149,6 +152,9 @@ class Stepper:
         are shared, it then tries the other hosts. As a last resort, it runs a speculative copy of a
         straggler.
 
+        For the first HEAD_START_SECONDS, it only helps hosts that have started on their own splits.
+        Otherwise, the first workers to wake up could count all of a small job by themselves.
+
         During a stream, workers look for splits very often, so they usually check only the local
         queue. They run the full search every SEARCH_SECONDS, or after claiming a full batch. A
         search ends at the first split that it finds, so once every TAKEOVER_SECONDS it is repeated
@@ -171,11 +177,14 @@ class Stepper:
             yield homes[0][0], lambda q: q.claim(self._name, spec.batch, homes[0][1])
             return
         self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
+        age = time.monotonic() - self._first_seen.setdefault(spec.name, time.monotonic())
+        defers = age < HEAD_START_SECONDS and host in ring and not (spec.stream or spec.workers)
         for number, (replica, queues) in enumerate(homes):
             # Ping first, because a claim that hangs on a partitioned link would delay local files.
             if number == 1 and spec.stream:
                 self._replicas.ping()
-            yield replica, methodcaller("claim", self._name, spec.batch, queues)
+            claim = "join" if defers and replica.name != host else "claim"
+            yield replica, methodcaller(claim, self._name, spec.batch, queues)
             if spec.stream:
                 self._takeover_at[spec.name] = time.monotonic() + TAKEOVER_SECONDS
             yield replica, methodcaller("takeover", self._name, lease_ms, spec.batch, limit, queues)

@@ -37,6 +37,7 @@ from wc.jobs import wakeup_pipe
 from wc.replication import anti_entropy
 from wc.stream import recorder
 from wc.worker import daemon as worker
+from wc.worker.step import HEAD_START_SECONDS
 
 #: The default step of the simulated clock while the whole cluster runs, in seconds.
 TICK = 0.1
@@ -61,7 +62,8 @@ class Worker(Process):
         """Count splits until there is nothing left to claim."""
         self.resume()
         self.run()
-        self.clock.advance(worker.IDLE_SECONDS)  # wake the worker if it was already sleeping
+        # Wake the worker if it was already sleeping, and let it claim from every host.
+        self.clock.advance(max(worker.IDLE_SECONDS, HEAD_START_SECONDS) + TICK)
         self.run()
 
 

@@ -109,6 +109,11 @@ class WorkQueue:
         reply = self._redis.fcall("wc_claim", len(names), *names, consumer, limit, *origins)
         return [self._claim(row, 1) for row in reply]
 
+    def join(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
+        """Like ``claim``, but only once a worker has started on the splits of this queue's host."""
+        has_begun = self._redis.exists(self.keys.started(self.home), self.keys.applied(self.home))
+        return self.claim(consumer, limit, origins) if has_begun else []
+
     def _claim(self, row: Sequence[bytes], deliveries: int) -> Claim:
         origin, entry = row[0].decode(), row[1].decode()
         split = split_from_json(row[3])
