@@ -15,6 +15,7 @@ from wc.jobs.spec import JobSpec
 ORIGINS = ["h1", "h2", "h3"]
 SPEC = JobSpec("job", "/in/*", "whitespace", "strict", 1, 1, tuple(ORIGINS), True, 1.0)
 DONE = {"phase": "done", "outcome": {"complete": True, "away": [], "dead": {}}}
+FIGURES = {"splits": 2, "applied": 2, "bytes": 30, "counted": 30}
 
 
 class Hosts:
@@ -24,6 +25,9 @@ class Hosts:
         self._updates = updates
         self.inventory = SimpleNamespace(host=lambda name: SimpleNamespace(name=name))
 
+    def on_all(self, work: Any, hosts: list[Any]) -> dict[str, Any]:
+        return {host.name: work(host) for host in hosts if host.name in self._updates}
+
     def origins(self, spec: JobSpec) -> list[Any]:
         return [self.inventory.host(name) for name in spec.origins]
 
@@ -31,6 +35,12 @@ class Hosts:
         if host.name not in self._updates:
             raise HostError(host.name, "no such host")
         yield self._updates[host.name]
+
+    def ask(self, host: Any, *words: str, **_: Any) -> dict[str, Any]:
+        """Report on h3's splits, of which only h2 has a list."""
+        if (host.name, words[-1]) != ("h2", "h3"):
+            raise HostError(host.name, "no copy of the manifest")
+        return {"phase": "converging", **FIGURES}
 
 
 def test_a_host_is_reported_as_lost_if_it_fails_before_confirming_completion(
@@ -48,3 +58,12 @@ def test_a_host_is_not_reported_as_lost_if_the_job_finished_without_it() -> None
     hosts: Any = Hosts({"h1": away, "h2": away})
     progress = job_progress.follow(hosts, SPEC, lambda _: None)
     assert (progress.away, progress.lost_contact) == (["h3"], [])
+
+
+def test_the_totals_include_the_splits_of_a_lost_host() -> None:
+    away = {"phase": "done", "outcome": DONE["outcome"] | {"away": ["h3"]}, **FIGURES}
+    hosts: Any = Hosts({"h1": away, "h2": away})
+    followed = job_progress.follow(hosts, SPEC, lambda _: None)
+    for progress in (followed, job_progress.current_progress(hosts, SPEC)):
+        assert (progress.settled, progress.splits, progress.bytes) == (6, 6, 90)
+        assert (progress.phase, progress.away) == ("done", ["h3"])

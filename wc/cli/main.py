@@ -160,6 +160,9 @@ def parser() -> argparse.ArgumentParser:  # noqa: PLR0915
     merge.add_argument("--target", action="append", help="Merge into this replica (repeatable).")
     for sub in (save, merge):
         sub.add_argument("--job", default="", help="Job name (default: all jobs).")
+    progress = command("progress", "Print how many of another host's splits have been counted.")
+    progress.add_argument("--job", required=True, help="Job name.")
+    progress.add_argument("--origin", required=True, help="The host that queues the splits.")
     for name, text in (SIMPLE_COMMANDS | TASK_COMMANDS | APP_COMMANDS).items():
         command(name, text)
     for name in ("watch", "work", "findings", "expect-output"):

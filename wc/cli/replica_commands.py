@@ -34,6 +34,7 @@ from wc.replication.bases.delta_archive import Archive
 from wc.replication.bases.delta_search import unretractable_splits
 from wc.replication.job_deletion import delete
 from wc.replication.merged_view import UnreadableCounts
+from wc.replication.progress import ProgressReader
 from wc.replication.repair_jobs import repair_jobs
 from wc.transfer.export import export
 from wc.transfer.merge import merge_file
@@ -218,6 +219,14 @@ def _count(cfg: Config, options: argparse.Namespace) -> Answer:
     return {"host": replica.name, **count(replica.job(spec.name), spec, words)}
 
 
+def _progress(cfg: Config, options: argparse.Namespace) -> Answer:
+    """Return the progress of another host's splits, using the local copy of its manifest."""
+    store = own_replica(cfg).job(options.job)
+    if not (copy := store.manifest_copy(options.origin)):
+        raise NoSuchJob(f"This host has no copy of {options.origin}'s manifest.")
+    return ProgressReader(options.origin, manifest_file.unpack(copy[1])).read(store)
+
+
 def _recount(cfg: Config, options: argparse.Namespace) -> Answer:
     replica = _own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
@@ -313,6 +322,7 @@ ANSWERS: dict[str, Callable[[Config, argparse.Namespace], Answer | Iterator[Answ
     "windows": _windows,
     "dropped": _dropped,
     "count": _count,
+    "progress": _progress,
     "recount": _recount,
     "compare": _compare,
     "state": _state,

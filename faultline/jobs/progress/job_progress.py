@@ -1,7 +1,8 @@
 """Follow a job's progress on all of its hosts until it finishes.
 
 Each host is watched by a separate thread. If a host stops responding, it is shown as unreachable
-and the thread keeps retrying. The job runs whether or not anyone is watching.
+and the thread keeps retrying. Meanwhile, the other hosts report on its splits. The job runs whether
+or not anyone is watching.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -28,7 +30,7 @@ STATE_SECONDS = 3.0
 #: How long to wait for an unreachable origin after all other origins have finished, in seconds.
 LAST_SECONDS = 10.0
 
-#: The phases that an origin goes through. A job's phase is that of its slowest origin.
+#: The phases that an origin goes through. A job is in the phase of its slowest reachable origin.
 PHASES = ("waiting", "unreachable", "enqueueing", "counting", "converging", "publishing", "done")
 
 
@@ -89,8 +91,10 @@ class Progress:
 
     @property
     def phase(self) -> str:
-        phases = [PHASES.index(origin["phase"]) for origin in self.origins.values()]
-        return PHASES[min(phases, default=0)]
+        phases = {origin["phase"] for origin in self.origins.values()}
+        if phases > {"unreachable"} and self.settled < self.splits:
+            phases.add("counting")  # the other hosts may have finished their own splits
+        return min(phases - {"unreachable"} or phases, key=PHASES.index, default="waiting")
 
     @property
     def figures(self) -> tuple[str, int, int]:
@@ -166,7 +170,7 @@ def follow(
                     progress.state = state
 
     def follow_origin(origin: str) -> None:
-        _follow_origin(cluster, hosts[origin], spec.name, progress, stop)
+        _follow_origin(cluster, hosts[origin], spec, progress, stop)
         ended.set()
 
     threads = [
@@ -200,6 +204,7 @@ def follow(
         raise JobDeleted(f"Job {spec.name} was deleted by `fab delete-job` or `fab cancel-job`.")
     progress.state = None
     progress.seconds = time.monotonic() - started
+    _fill_in(cluster, spec, progress)
     report(progress)
     return progress
 
@@ -212,16 +217,35 @@ def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:
 
     answers = cluster.on_all(ask_origin, cluster.origins(spec))
     states = {name: a for name, a in answers.items() if not isinstance(a, HostError)}
-    return Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec.origins})
+    progress = Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec.origins})
+    _fill_in(cluster, spec, progress)
+    return progress
+
+
+def _fill_in(cluster: JobHosts, spec: JobSpec, progress: Progress) -> None:
+    """Update the figures of the unreachable hosts, so that the totals cover the whole job."""
+    for origin in progress.unreachable:
+        progress.origins[origin] |= _ask_others(cluster, spec, progress, origin)
+
+
+def _ask_others(cluster: JobHosts, spec: JobSpec, progress: Progress, origin: str) -> Answer:
+    """Return an unreachable host's figures from another replica, or {} if none has them."""
+    for host in cluster.origins(spec):
+        if host.name not in {origin, *progress.unreachable}:
+            with suppress(HostError):  # older hosts do not have this command
+                words = ("progress", "--job", spec.name, "--origin", origin)
+                answer: Answer = cluster.ask(host, *words, timeout=LAST_SECONDS)
+                return answer | {"phase": "unreachable"}
+    return {}
 
 
 def _follow_origin(
-    cluster: JobHosts, host: Host, job: str, progress: Progress, stop: threading.Event
+    cluster: JobHosts, host: Host, spec: JobSpec, progress: Progress, stop: threading.Event
 ) -> None:
-    origins = progress.origins
+    origins, ask_at = progress.origins, 0.0
     while not stop.is_set():
         try:
-            for update in cluster.stream(host, "watch", "--job", job):
+            for update in cluster.stream(host, "watch", "--job", spec.name):
                 if update["phase"] == "deleted":
                     progress.deleted = True
                     return
@@ -233,5 +257,11 @@ def _follow_origin(
                 if update["phase"] == "done" or stop.is_set():
                     return
         except HostError as error:
-            origins[host.name] |= {"phase": "unreachable", "error": error.reason, "troubles": {}}
+            figures = {}
+            if (asked := time.monotonic()) >= ask_at:  # a large manifest takes seconds to read
+                figures = _ask_others(cluster, spec, progress, host.name)
+                ask_at = asked + pacing.BACKOFF_FACTOR * (time.monotonic() - asked)
+            if not stop.is_set():  # otherwise, `follow` may have newer figures
+                failure = {"phase": "unreachable", "error": error.reason, "troubles": {}}
+                origins[host.name] |= figures | failure
         stop.wait(RETRY_SECONDS)

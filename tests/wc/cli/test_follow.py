@@ -99,3 +99,15 @@ def test_the_last_progress_update_includes_every_split_and_byte(stepped):
         assert last["phase"] == "done"
         assert last["applied"] == last["splits"] == 2
         assert last["counted"] == last["bytes"] == path.stat().st_size
+
+
+def test_a_host_reports_the_progress_of_a_lost_host(stepped):
+    job = submit_job(stepped, split_bytes=100)
+    job.enqueue()
+    stepped.node("h3").power_off()
+    before = job.ask("h2", "progress", "--origin", "h3")
+    stepped.worker("h1")
+    job.wait("h1", "h2")
+    after = job.ask("h2", "progress", "--origin", "h3")
+    assert (before["applied"], before["splits"], after["applied"]) == (0, 2, 2)
+    assert before["bytes"] == after["counted"] == job.paths[2].stat().st_size
