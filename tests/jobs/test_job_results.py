@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from rich.console import Console
+from rich.text import Text
 
 from faultline.counts.verify import verdict_lines
 from faultline.counts.words import absence_lines, title
@@ -14,6 +15,7 @@ from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.job_results import figures, summary_lines
 from faultline.jobs.progress.word_table import word_table
+from faultline.jobs.state.job_state import JobState
 from provision.reporting.formats import format_duration, format_size
 from wc.jobs.spec import JobSpec
 
@@ -97,15 +99,49 @@ def test_the_rate_excludes_bytes_that_were_counted_before_the_command_attached()
     assert progress_bar.line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
 
 
-def test_the_progress_line_names_unreachable_hosts() -> None:
-    progress = Progress({"h1": update("unreachable", error="timed out")})
-    assert progress_bar.line(progress).startswith("unreachable: 4/10 splits")
-    assert progress_bar.line(progress).endswith("h1 is unreachable: timed out")
+GONE = "The namespace fl-lab-h3 does not exist. Run `fab provision`."
 
 
-def test_a_multiline_error_is_shown_on_one_line() -> None:
-    progress = Progress({"h1": update("unreachable", error="no banner\nconnection closed")})
-    assert progress_bar.line(progress).endswith("no banner; connection closed")
+def without_h3(*, stalled: bool) -> Progress:
+    troubles = {"replica h3": "Timeout", "h1/driver": "the disk\nis " + "very " * 30 + "full"}
+    origins = {
+        "h1": update("counting", troubles=troubles),
+        "h3": update("unreachable", error=GONE),
+    }
+    waits = ("6 splits from h1 to be counted", f"h3 to respond: {GONE}", troubles["h1/driver"])
+    state = JobState("books", "counting", waits, {}, {}, {"h3": GONE})
+    return Progress(origins, seconds=2.0, state=state if stalled else None)
+
+
+@pytest.mark.parametrize("stalled", [False, True])
+@pytest.mark.parametrize(("is_terminal", "width"), [(False, 100), (True, 80), (True, 50)])
+def test_progress_says_what_is_wrong_without_long_lines_or_advice_to_provision(
+    monkeypatch: pytest.MonkeyPatch, stalled: bool, is_terminal: bool, width: int
+) -> None:
+    monkeypatch.setenv("COLUMNS", str(width))
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr(out := StringIO(), "isatty", lambda: is_terminal)
+    with progress_bar.reporter(out) as report:
+        report(without_h3(stalled=stalled))
+    text = Text.from_ansi(out.getvalue()).plain
+    assert max(map(len, text.splitlines())) <= width
+    for fact in ("counting: 8/20 splits", "h3 is unreachable", "the disk is very", "full"):
+        assert fact in text
+    assert "provision" not in text
+    assert "Timeout" not in text
+
+
+def test_a_job_is_counting_until_the_splits_of_a_lost_host_are_counted() -> None:
+    progress = Progress({"h1": update("converging", applied=10), "h3": update("unreachable")})
+    assert progress_bar.line(progress).startswith("counting: 14/20 splits")
+
+
+def test_piped_progress_does_not_repeat_its_notes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress_bar, "LINE_SECONDS", -1.0)
+    with progress_bar.reporter(out := StringIO()) as report:
+        report(without_h3(stalled=True))
+        report(without_h3(stalled=True))
+    assert (out.getvalue().count("8/20"), out.getvalue().count("unreachable")) == (2, 1)
 
 
 def outcome(**changes: Any) -> dict[str, Any]:

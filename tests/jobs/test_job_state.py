@@ -8,7 +8,7 @@ import pytest
 
 from faultline.counts.words import title
 from faultline.jobs.progress.job_progress import Progress
-from faultline.jobs.progress.progress_bar import line
+from faultline.jobs.progress.progress_bar import line, notes
 from faultline.jobs.state.job_state import job_state, merge_wait_reasons
 
 
@@ -168,7 +168,7 @@ def test_fab_top_and_fab_start_job_agree_on_what_a_job_is_waiting_for() -> None:
     # The job's state takes precedence over the outdated phase of a partitioned driver.
     progress = Progress({"h1": {"phase": "counting"}}, state=found)
     assert line(progress).startswith("converging: ")
-    assert line(progress).endswith(", waiting for h2 to receive the job")
+    assert notes(progress) == ["waiting for h2 to receive the job"]
 
 
 def test_an_unknown_job_has_no_state() -> None:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
 from faultline.jobs.progress.job_progress import Progress
-from faultline.jobs.state.job_state import format_wait
+from faultline.jobs.state.job_state import format_wait, silent_steps
 from provision.reporting.formats import format_duration, format_size, plural
-from provision.reporting.output import with_program_name
+from provision.reporting.output import folded, with_program_name
 
 #: The interval between progress lines when the output is not a terminal.
 LINE_SECONDS = 5.0
+#: The maximum width of a line when the output is not a terminal, in columns.
+PIPED_WIDTH = 100
+#: The limits on the bar's width, in columns. It shrinks to leave room for the text.
+SHORTEST_BAR, LONGEST_BAR = 5, 30
 
 
 def line(progress: Progress) -> str:
@@ -30,13 +34,30 @@ def line(progress: Progress) -> str:
         parts.append(f"{format_size(rate)}/s")
     if left > 0 and not state and progress.phase in ("enqueueing", "counting"):
         parts.append(f"about {format_duration(left)} left")
+    return ", ".join(parts)
+
+
+def notes(progress: Progress) -> list[str]:
+    """Return what is holding up the job, to be shown below the progress line.
+
+    An unreachable host's error is left to `fab status`. It usually says how to bring the host back,
+    which the job may not need.
+    """
+    state, errors = progress.state, progress.errors
     if state and state.waits_for:
-        parts.append(state.waiting)
+        errors = state.silent
+        waits = [format_wait(step) for step in state.waits_for if step not in silent_steps(errors)]
     else:
-        parts += [f"{host} is unreachable: {reason}" for host, reason in progress.errors.items()]
-        parts += [f"{subject}: {reason}" for subject, reason in progress.wait_reasons.items()]
-    text = ", ".join(part.removesuffix(".") for part in parts)
-    return with_program_name("; ".join(text.splitlines()))  # SSH errors can span several lines
+        known = {f"replica {host}" for host in errors}
+        waits = [
+            f"{what}: {why}" for what, why in progress.wait_reasons.items() if what not in known
+        ]
+    return [*(f"{host} is unreachable (run `fab status` for details)" for host in errors), *waits]
+
+
+def indented(texts: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:
+    """Indent notes, and wrap them to ``width`` columns."""
+    return [folded(f"  {with_program_name(' '.join(text.split()))}", width) for text in texts]
 
 
 def repair_notice(progress: Progress) -> str:
@@ -48,11 +69,15 @@ def repair_notice(progress: Progress) -> str:
 
 
 class Lines:
-    """Prints a progress line at the start of each phase, and then every LINE_SECONDS."""
+    """Prints a progress line at the start of each phase, and then every LINE_SECONDS.
+
+    The notes below the line are only repeated if they have changed.
+    """
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
         self._last_line = ("", 0.0)
+        self._notes: list[str] = []
 
     def __call__(self, progress: Progress) -> None:
         if progress.phase == "waiting":  # no host has responded yet
@@ -60,7 +85,9 @@ class Lines:
         phase, printed = self._last_line
         if progress.phase != phase or time.monotonic() - printed > LINE_SECONDS:
             self._last_line = (progress.phase, time.monotonic())
-            print(line(progress), file=self._out, flush=True)
+            earlier, self._notes = self._notes, indented(notes(progress))
+            changed = self._notes if self._notes != earlier else []
+            print(line(progress), *changed, sep="\n", file=self._out, flush=True)
 
 
 @contextmanager
@@ -70,19 +97,18 @@ def reporter(out: TextIO) -> Iterator[Callable[[Progress], None]]:
         yield Lines(out)
         return
     # These modules are slow to import and only needed on a terminal.
-    from rich.console import Console  # noqa: PLC0415
-    from rich.progress import BarColumn, TextColumn  # noqa: PLC0415
-    from rich.progress import Progress as Bar  # noqa: PLC0415
+    from rich.console import Console, Group  # noqa: PLC0415
+    from rich.live import Live  # noqa: PLC0415
+    from rich.progress_bar import ProgressBar  # noqa: PLC0415
+    from rich.table import Table  # noqa: PLC0415
+    from rich.text import Text  # noqa: PLC0415
 
-    columns = BarColumn(30), TextColumn("{task.description}", markup=False)
-    with Bar(*columns, console=Console(file=out)) as bar:
-        task, shown = bar.add_task("", total=None), ""
+    with Live(console=Console(file=out), refresh_per_second=10) as live:
 
         def show(progress: Progress) -> None:
-            nonlocal shown
-            if (text := repair_notice(progress)) and text != shown:  # too long to fit in the bar
-                bar.console.print(shown := text, markup=False, highlight=False)
-            total = max(1, progress.bytes)
-            bar.update(task, total=total, completed=progress.counted, description=line(progress))
+            text, width, row = line(progress), live.console.width, Table.grid(padding=(0, 1))
+            room = max(SHORTEST_BAR, min(LONGEST_BAR, width - len(text) - 1))
+            row.add_row(ProgressBar(max(1, progress.bytes), progress.counted, room), Text(text))
+            live.update(Group(row, *map(Text, indented(notes(progress), width))))
 
         yield show

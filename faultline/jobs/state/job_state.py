@@ -190,11 +190,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
     ):
         if pending:
             state = phase
-            reasons = [
-                *pending,
-                *(f"{host} to respond: {reason}" for host, reason in silent.items()),
-            ]
-            reasons += _blocked_steps(answers, jobs, silent)
+            reasons = [*pending, *silent_steps(silent), *_blocked_steps(answers, jobs, silent)]
             break
     missing = drift.missing(jobs)
     is_manual = any(job.get("manual_repair") for job in jobs.values())
@@ -211,6 +207,11 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
         bool(manual_steps),
         stream,
     )
+
+
+def silent_steps(silent: Mapping[str, str]) -> list[str]:
+    """Return the pending step for each host that does not respond, given the hosts' errors."""
+    return [f"{host} to respond: {reason}" for host, reason in silent.items()]
 
 
 def _manual_steps(

@@ -12,12 +12,13 @@ from contextlib import contextmanager
 from typing import Any, TextIO
 
 from faultline.jobs.progress.job_progress import Progress
-from faultline.jobs.progress.progress_bar import repair_notice
+from faultline.jobs.progress.progress_bar import PIPED_WIDTH, indented, repair_notice
 from faultline.runs.seconds import PERCENTILES, merged, percentile
 from faultline.wc_client.hosts import JobHosts
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
 from provision.reporting.formats import format_size, plural
+from provision.reporting.output import folded
 from wc.core.flow import pacing
 from wc.jobs.spec import JobSpec
 
@@ -94,16 +95,16 @@ class StreamView:
         return f"{passed:.0f} s of {schedule.seconds:g} s"
 
     def line(self) -> str:
-        """Format the stream's progress on one line, without listing faults."""
+        """Format the stream's progress on one line, followed by anything that is holding it up."""
         now = self.figures()
         parts = [f"{now['in']:,.0f}/s in", f"{now['out']:,.0f}/s out"]
         if now["shed"]:
             parts.append(f"{now['shed']:,.0f}/s shed")
         parts.append(f"{now['lag']:,} in flight")
         parts += [f"{name} {in_ms(now[name])}" for name in ("p50", "p99", "max")]
-        parts += [f"blocked on {now['waits'].removesuffix('.')}"] if now["waits"] else []
-        parts += filter(None, [self._notice])
-        return f"{self._progress()}: {', '.join(parts)}"
+        notes = filter(None, [now["waits"] and f"blocked on {now['waits']}", self._notice])
+        text = folded(f"{self._progress()}: {', '.join(parts)}", PIPED_WIDTH)
+        return "\n".join([text, *indented(notes)])
 
     def lines(self) -> list[str]:
         """Format the live display for an 80-column terminal."""
