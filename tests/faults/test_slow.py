@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from unittest.mock import Mock
 
@@ -55,6 +56,25 @@ def test_the_slow_command_explains_why_cpu_usage_is_far_below_the_limit(
     output, errors = slow_worker(measurement, cpu=20)
     assert remark in output
     assert not errors
+
+
+@pytest.mark.parametrize(
+    ("limit", "share", "idle", "suggested"),
+    [
+        (50, 21.0, 0.0, ["5"]),
+        (50, 21.0, 100.0, ["5"]),
+        (50, 48.0, 0.0, ["12"]),  # the limit is reached, but other workers may get no more
+        (50, 2.0, 0.0, ["1"]),
+        (50, 48.0, 100.0, []),
+        (12, 11.8, 0.0, []),
+        (1, 0.5, 0.0, []),
+    ],
+)
+def test_the_slow_command_suggests_a_limit_that_shows_on_a_busy_machine(
+    slow_worker, limit, share, idle, suggested
+):
+    output, _ = slow_worker({"limit": limit, "share": share, "idle": idle}, cpu=limit)
+    assert re.findall(r"`--cpu (\d+)`", output) == suggested
 
 
 def test_the_slow_command_fails_if_cpu_usage_is_far_above_the_limit(slow_worker):

@@ -28,6 +28,12 @@ SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_a
 TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
 #: A measurement below this fraction of the limit needs an explanation.
 SHORTFALL = 0.8
+#: On a machine with no CPU time to spare, unlimited processes often get as little as this
+#: percentage of one core, so a higher limit may make no difference even if it is reached.
+CROWDED_PERCENT = 25.0
+#: The suggested limit is this fraction of the measured share. Workers that count at the same time
+#: each get less than the probe did, so half would not be enough.
+SUGGESTED_FRACTION = 0.25
 
 
 def slow(
@@ -42,7 +48,7 @@ def slow(
         until = time.monotonic() + fault.seconds
         fault.begin({target: _plan(target, limit) for target, limit in limits.items()})
 
-        def measure(target: Target) -> tuple[Measured, str] | None:
+        def measure(target: Target) -> tuple[Measured, str, int | None] | None:
             try:
                 return _measure(fault.hosts, target)
             except NoEffectError:
@@ -50,15 +56,22 @@ def slow(
                     raise
                 return None
 
+        suggestions = []
         for target, found in ({} if unmeasured else fault.each(measure, fault.begun)).items():
             if found:
-                effect, text = found
+                effect, text, lower = found
+                suggestions += [lower] if lower else []
                 fault.answer.setdefault("measured", []).append(effect)
                 fault.say(f"{target.label}: measured {text}")
             else:
                 fault.say(
                     f"{target.label}: effect unknown (the limit expired during the measurement)"
                 )
+        if suggestions:
+            fault.say(
+                "The machine is busy, so this limit may have no visible effect. "
+                f"Try `--cpu {min(suggestions)}` instead."
+            )
         return fault.finish()
 
 
@@ -99,8 +112,11 @@ def _probe(hosts: Hosts, target: Target) -> CpuShare:
     return hosts.call(target.host, MeasureCpu(program=target.name, group=target.group))
 
 
-def _measure(hosts: Hosts, target: Target) -> tuple[Measured, str]:
-    """Measure and describe the target's CPU share. Raises NoEffectError if it is not limited."""
+def _measure(hosts: Hosts, target: Target) -> tuple[Measured, str, int | None]:
+    """Measure and describe the target's CPU share, and suggest a lower limit if it needs one.
+
+    Raises NoEffectError if the target is not limited.
+    """
     probed = _probe(hosts, target)
     effect = Measured(
         host=target.host.name,
@@ -122,7 +138,15 @@ def _measure(hosts: Hosts, target: Target) -> tuple[Measured, str]:
             f"The limit does not apply to {probed['escaped']}, which runs outside its cgroup. Run"
             f" `fab logs --host {target.host.name} --process {target.name}` to see why."
         )
-    return effect, f"{effect['percent']:g}% of one core under load{_shortfall(probed, limit)}"
+    text = f"{effect['percent']:g}% of one core under load{_shortfall(probed, limit)}"
+    return effect, text, _visible_limit(probed, limit)
+
+
+def _visible_limit(probed: CpuShare, limit: float) -> int | None:
+    """Suggest a lower limit if the machine is too busy for this one to have a visible effect."""
+    is_crowded = CROWDED_PERCENT < limit < 100 and probed.get("idle", limit) < limit / 2
+    lower = max(1, int(SUGGESTED_FRACTION * min(100.0, probed["share"])))
+    return lower if (is_crowded or _shortfall(probed, limit)) and lower < limit else None
 
 
 def _shortfall(probed: CpuShare, limit: float) -> str:
