@@ -115,7 +115,7 @@ def start_job(
         from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - see above
 
         answer |= ended(progress, found)
-        if job.attached and progress.had_ended:
+        if job.attached and progress.had_ended and request.input:  # the user may expect a recount
             listener.say(
                 f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
                 "recount from scratch."

@@ -119,6 +119,7 @@ def test_repeating_start_job_attaches_to_the_existing_job(one_host, known):
     shown = one_host.fab("start-job", "--name", "known", *known).stdout
     assert "job known: attached" in shown
     assert "already finished, so nothing was counted" in shown
+    assert "nothing was counted" not in one_host.fab("start-job", "--name", "known").stdout
 
 
 @pytest.mark.parametrize("mode", [(), ("--update",)], ids=["attach", "update"])
