@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import re
 import signal
 import subprocess
 from pathlib import Path
@@ -47,6 +48,20 @@ def test_the_output_comparison_ignores_only_numbers_and_omitted_text():
     assert matches("h1: why", "h1: ...")
 
 
+@pytest.mark.parametrize("pages", [["docs/guide.md"], ["README.md", "docs/guide.md"]])
+def test_each_example_names_the_sample_job_that_was_started_last(pages):
+    """Sample jobs are numbered per cluster, and `matches` cannot tell their numbers apart."""
+    started = 0
+    for page in pages:
+        for block in shell_blocks(page, (CHECKOUT / page).read_text()):
+            for line in f"{block.script}\n{block.output}".splitlines():
+                command = line.partition("#")[0].strip()
+                if command == "fab destroy --yes":
+                    started = 0
+                started += bool(re.fullmatch(r"fab start-job( --repair \w+)?", command))
+                assert set(re.findall(r"sample-(\d+)", line)) <= {str(started)}, block.location
+
+
 @pytest.mark.cluster
 def test_the_quickstart_can_be_interrupted_and_run_again(cluster, public):
     def start():
@@ -86,7 +101,6 @@ def examples(cluster, public):
         "/var/lib/faultline/lab": f"/var/lib/faultline/{cluster.name}",
         "fl-lab": f"fl-{cluster.name}",
         "cluster lab": f"cluster {cluster.name}",
-        "pause-worker --all --for 30": "pause-worker --all --for 4",
     }
     blocks = []
     for page in PAGES:
