@@ -169,7 +169,10 @@ def kills(timeline: Timeline) -> list[float]:
 
 
 def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
-    """Return a (color, start, end) band per fault, merging overlapping faults of the same kind."""
+    """Return a (color, start, end) band per fault, merging overlapping faults of the same kind.
+
+    The bands are in drawing order, with partitions last so that no other fault covers them.
+    """
     by_kind: dict[str, list[list[float]]] = defaultdict(list)
     for event in timeline.events:
         spans = by_kind[event["kind"]]
@@ -179,7 +182,13 @@ def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
             spans[-1][1] = max(spans[-1][1], event["until"])
         else:
             spans.append([event["at"], event["until"]])
-    return [(colour(kind), at, until) for kind, spans in by_kind.items() for at, until in spans]
+    found = [(colour(kind), at, until) for kind, spans in by_kind.items() for at, until in spans]
+    return sorted(found, key=lambda band: (band[0] == BANDS["cuts"], band[1]))
+
+
+def tint(colour: str) -> str:
+    """Return a pale fill for a band. It is opaque, because translucent bands would mix."""
+    return "#" + bytes(255 - (255 - part) // 6 for part in bytes.fromhex(colour[1:])).hex()
 
 
 @dataclass(frozen=True)

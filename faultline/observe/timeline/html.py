@@ -60,8 +60,12 @@ def draw(timeline: Timeline) -> str:
     figure.update_xaxes(title_text=_literal(timeline.axis), row=len(heights))
     top = 1 - heights[0] / height  # the panels start below the events
     across = {"xref": axis, "yref": "paper", "y0": 0, "y1": top, "layer": "below"}
-    for colour, at, until in chart.bands(timeline):
-        figure.add_shape(x0=at, x1=until, fillcolor=colour, opacity=0.13, line_width=0, **across)
+    bands = chart.bands(timeline)
+    for colour, at, until in bands:
+        figure.add_shape(x0=at, x1=until, fillcolor=chart.tint(colour), line_width=0, **across)
+    # The outline still shows where a fault starts and ends if another band covers it.
+    for colour, at, until in bands:
+        figure.add_shape(x0=at, x1=until, line={"color": colour, "width": 0.6}, **across)
     for at in chart.kills(timeline):
         figure.add_shape(
             type="line", x0=at, x1=at, line={"color": chart.RED, "dash": "dot"}, **across

@@ -91,7 +91,9 @@ def _log_ticks(low: float, high: float) -> Locator:
 
 def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
     for colour, at, until in chart.bands(timeline):
-        axes.axvspan(at, until, color=colour, alpha=0.13, linewidth=0)
+        axes.axvspan(at, until, color=chart.tint(colour), linewidth=0, zorder=0)
+        # The outline still shows where a fault starts and ends if another band covers it.
+        axes.axvspan(at, until, color=colour, fill=False, linewidth=0.6)
     for at in chart.kills(timeline):
         axes.axvline(at, color=chart.RED, linewidth=1.2, linestyle=":")
     for line in panel.lines:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from itertools import combinations
 from typing import Any
 
-from faultline.observe.timeline import chart, html
+from matplotlib.image import imread
+
+from faultline.observe.timeline import chart, html, png
 from faultline.observe.timeline.reading import Timeline
 
 
@@ -33,7 +36,16 @@ def test_a_fault_on_several_hosts_is_drawn_as_one_band() -> None:
     found = chart.bands(
         timeline(band(1, 5), band(2, 6, "h2"), band(4, 5, kind="slow-worker"), band(8, 9))
     )
-    assert found == [(partition, 1, 6), (partition, 8, 9), (slow, 4, 5)]
+    assert found == [(slow, 4, 5), (partition, 1, 6), (partition, 8, 9)]
+
+
+def test_a_partition_keeps_its_colour_where_another_fault_overlaps_it() -> None:
+    def middle_of_panel(*events: dict[str, Any]) -> list[float]:
+        picture = imread(BytesIO(png.draw(timeline(*events, second=[100], answered=[1]))))
+        return list(picture[-100, 700])
+
+    partition, slow = band(10, 90), band(20, 80, kind="slow-worker")
+    assert middle_of_panel(partition, slow) == middle_of_panel(partition) != middle_of_panel(slow)
 
 
 def test_a_fault_has_the_same_style_whichever_process_it_targets() -> None:
