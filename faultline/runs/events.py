@@ -77,7 +77,8 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
             text = plural(int(taken), "split taken over", "splits taken over")
             yield event(host, "takeover", text, row["at"])
     for first, last in _spans(rows, lambda before, row: _increase(before, row, "waited") > 0):
-        text = f"sending blocked for {_increase(first, last, 'waited'):.1f} s"
+        share = _increase(first, last, "waited") / max(last["at"] - first["at"], 0.001)
+        text = f"files held back {min(max(share, 0.01), 1):.0%} of the time"
         yield event(host, "backpressure", text, first["at"], last["at"])
 
 

@@ -53,8 +53,8 @@ def test_takeovers_are_reported_when_their_counter_increases() -> None:
 def test_each_period_of_backpressure_is_one_event() -> None:
     waited = [{"waited": seconds} for seconds in (0, 0, 0.5, 1.5, 1.5, 1.7)]
     assert events_of(*waited) == [
-        ("backpressure", 1, 3, "sending blocked for 1.5 s"),
-        ("backpressure", 4, 5, "sending blocked for 0.2 s"),
+        ("backpressure", 1, 3, "files held back 75% of the time"),
+        ("backpressure", 4, 5, "files held back 20% of the time"),
     ]
 
 

@@ -142,10 +142,14 @@ BANDS = {
     "kills": RED,
     "stops": RED,
     "redis-away": RED,
-    "backpressure": SKY,
     "witness": RED,
     "lost": RED,
 }
+#: Kinds of events that are not faults, and so do not shade the panels.
+UNSHADED = ("backpressure", "wait", "witness", "lost")
+#: Backpressure is drawn as a thin line under its label, so that it does not look like a fault. This
+#: is the line's distance from the middle of its lane, in lanes.
+UNDERLINE = 0.38
 
 
 def mark(event: Mapping[str, Any]) -> Mark:
@@ -176,7 +180,7 @@ def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
     by_kind: dict[str, list[list[float]]] = defaultdict(list)
     for event in timeline.events:
         spans = by_kind[event["kind"]]
-        if event["until"] is None or event["kind"] in ("wait", "witness", "lost"):
+        if event["until"] is None or event["kind"] in UNSHADED:
             continue
         if spans and event["at"] <= spans[-1][1]:
             spans[-1][1] = max(spans[-1][1], event["until"])
@@ -196,6 +200,7 @@ class Label:
     """A labeled event bar, placed in a lane where it does not overlap other bars."""
 
     event: Mapping[str, Any]
+    text: str
     lane: int
     text_at: float
     """The position of the text: the start of the bar, or its end if the text does not fit inside.
@@ -208,7 +213,8 @@ class Label:
 class Lanes:
     """The layout of a timeline's event panel, which is divided into horizontal lanes.
 
-    Each host has one lane for instantaneous events, followed by lanes for events with a duration.
+    Each host has one lane for instantaneous events, followed by lanes for events with a duration,
+    and one for backpressure if there was any.
     """
 
     first: dict[str, int]
@@ -227,9 +233,9 @@ def lanes(timeline: Timeline, character: float) -> Lanes:
     for host in timeline.hosts:
         first[host] = count
         free: list[float] = []  # when each lane becomes free
-        for event in timeline.events:
-            if event["host"] != host or event["until"] is None:
-                continue
+        own = [e for e in timeline.events if e["host"] == host and e["until"] is not None]
+        pressure = [event for event in own if event["kind"] == "backpressure"]
+        for event in (event for event in own if event["kind"] != "backpressure"):
             width = character * timeline.length * (len(event["text"]) + 2)
             begin, end = event["at"], event["until"]
             text_at = begin if begin + width <= end else end
@@ -239,8 +245,13 @@ def lanes(timeline: Timeline, character: float) -> Lanes:
                 begin -= width
             lane = next((n for n, until in enumerate(free) if until <= begin), len(free))
             free[lane : lane + 1] = [max(end, text_at if is_before else text_at + width)]
-            labels.append(Label(event, count + 1 + lane, text_at, is_before))
+            labels.append(Label(event, event["text"], count + 1 + lane, text_at, is_before))
         count += 1 + len(free)
+        for event in pressure:  # these often come in bursts, so shorten the labels to fit
+            room = (event["until"] - event["at"]) / (character * timeline.length)
+            text = next((text for text in (event["text"], "backpressure") if len(text) < room), "")
+            labels.append(Label(event, text, count, event["at"], is_before=False))
+        count += bool(pressure)
     return Lanes(first, labels, count)
 
 

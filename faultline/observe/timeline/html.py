@@ -101,20 +101,33 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
     """
     # An invisible point keeps the lanes visible when there are no events.
     figure.add_trace(Scatter(x=[0], y=[0], opacity=0, hoverinfo="skip", showlegend=False), 1, 1)
+    pressure_x: list[float | None] = []
+    pressure_y: list[float] = []
     for label in lanes.labels:
         event = label.event
         # Add a point every second (or pixel), so that hovering works along the whole bar.
         steps = range(0, int(event["until"] - event["at"]) + 1, 1 + int(timeline.length / 2000))
         x = [*(event["at"] + step for step in steps), event["until"]]
         text = [""] * len(x)
-        text[0 if label.text_at == event["at"] else -1] = _literal(event["text"])
+        text[0 if label.text_at == event["at"] else -1] = _literal(label.text)
         # plotly 6 rejects the shorter #rrggbbaa notation.
         red, green, blue = bytes.fromhex(chart.colour(event["kind"]).removeprefix("#"))
+        bar = {"color": f"rgba({red}, {green}, {blue}, 0.47)", "width": 15}
+        if event["kind"] == "backpressure":
+            bar["width"] = 0  # this trace only provides the label and the hover text
+            pressure_x += [event["at"], event["until"], None]
+            pressure_y += [label.lane + chart.UNDERLINE] * 3
         figure.add_trace(
             Scatter(x=x, y=[label.lane] * len(x), mode="lines+text", text=text, showlegend=False,
                     textposition="middle left" if label.is_before else "middle right",
-                    line={"color": f"rgba({red}, {green}, {blue}, 0.47)", "width": 15},
-                    hovertemplate=_literal(event["text"]), name=_literal(event["host"])),
+                    line=bar, hovertemplate=_literal(event["text"]), name=_literal(event["host"])),
+            1, 1,
+        )  # fmt: skip
+    if pressure_x:
+        figure.add_trace(
+            Scatter(x=pressure_x, y=pressure_y, mode="lines+markers", marker_symbol="line-ns-open",
+                    line={"color": chart.BLUE, "width": 1.2}, cliponaxis=False, hoverinfo="skip",
+                    name="backpressure", legendgroup="events", legendgrouptitle_text="events"),
             1, 1,
         )  # fmt: skip
     moments = [event for event in timeline.events if event["until"] is None]

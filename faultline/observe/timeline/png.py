@@ -52,13 +52,19 @@ def draw(timeline: Timeline) -> bytes:
 
 
 def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
+    legend = {}
     for label in lanes.labels:
         at, until = label.event["at"], label.event["until"]
-        colour = chart.colour(label.event["kind"])  # the outline keeps very short events visible
-        axes.barh(label.lane, until - at, 0.8, at, color=colour, edgecolor=colour, alpha=0.45)
-        side, text = "right" if label.is_before else "left", f" {label.event['text']} "
+        if label.event["kind"] == "backpressure":
+            y = [label.lane + chart.UNDERLINE] * 2
+            (legend["backpressure"],) = axes.plot(
+                [at, until], y, "|-", color=chart.BLUE, linewidth=1.2, clip_on=False
+            )
+        else:
+            colour = chart.colour(label.event["kind"])  # the outline keeps short events visible
+            axes.barh(label.lane, until - at, 0.8, at, color=colour, edgecolor=colour, alpha=0.45)
+        side, text = "right" if label.is_before else "left", f" {label.text} "
         axes.text(label.text_at, label.lane, text, va="center", ha=side, fontsize=9)
-    legend = {}
     for event in timeline.events:
         if event["until"] is None:
             mark = chart.mark(event)

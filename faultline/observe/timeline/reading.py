@@ -47,6 +47,12 @@ def read(run: Run) -> Timeline:
         event["at"] = min(length, max(0.0, event["at"] - start))
         if event["until"] is not None:
             event["until"] = min(length, max(0.0, event["until"] - start))
+        if event["kind"] == "backpressure":
+            # Older runs give the seconds spent blocked, which would contradict the bar's length.
+            share = f" ({event['text']})" if "%" in event["text"] else ""
+            event["text"] = (
+                f"backpressure for {format_duration(event['until'] - event['at'])}{share}"
+            )
     unit = {"stream": "file", "history": "operation"}.get(facts["kind"], "split")
     inputs = plural(int(facts["inputs"]), unit)
     verdict = "".join(f", {text}" for text in (run.verdict, *run.unseen) if text)

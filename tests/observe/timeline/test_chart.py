@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import json
 from io import BytesIO
 from itertools import combinations
+from pathlib import Path
 from typing import Any
 
+import pytest
 from matplotlib.image import imread
 
 from faultline.observe.timeline import chart, html, png
-from faultline.observe.timeline.reading import Timeline
+from faultline.observe.timeline.reading import Timeline, read
+from faultline.runs.run import Run
 
 
 def timeline(*events: dict[str, Any], **columns: list[float | None]) -> Timeline:
@@ -71,6 +75,32 @@ def test_event_labels_do_not_overlap() -> None:
     assert lanes.first == {"h1": 0, "h2": 4}
     assert lanes.count == 6
     assert {lane for lane, _, _ in taken} == {1, 2, 3, 5}
+
+
+def test_backpressure_has_one_lane_below_the_faults_and_shades_nothing() -> None:
+    spans = [band(at, until, kind="backpressure") for at, until in ((0, 2), (3, 4), (5, 90))]
+    run = timeline(*spans, band(10, 20))
+    assert chart.bands(run) == [(chart.colour("partition"), 10, 20)]
+    found = [(label.lane, label.text) for label in chart.lanes(run, 0.01).labels]
+    assert found == [(1, "10 letters"), (2, ""), (2, ""), (2, "10 letters")]
+
+
+@pytest.mark.parametrize(
+    ("stored", "detail"),
+    [
+        ("files held back 18% of the time", " (files held back 18% of the time)"),
+        ("sending blocked for 8.9 s", ""),  # from an older run
+    ],
+)
+def test_a_backpressure_label_gives_the_length_of_its_line(
+    stored: str, detail: str, tmp_path: Path
+) -> None:
+    event = band(10, 70, kind="backpressure") | {"text": stored}
+    (tmp_path / "events.jsonl").write_text(json.dumps(event))
+    (tmp_path / "samples.csv").touch()
+    facts = {"name": "a", "kind": "stream", "cluster": "lab", "inputs": 1, "hosts": {}}
+    (found,) = read(Run(tmp_path, facts | {"start": 0, "end": 60})).events
+    assert found["text"] == f"backpressure for 50.0 s{detail}"
 
 
 def test_a_translucent_bar_uses_an_rgba_colour() -> None:
