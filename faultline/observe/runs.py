@@ -89,10 +89,12 @@ def timeline(
     listener: Listener,
     *,
     show: bool,
+    everything: bool = False,
 ) -> Result[Timeline]:
     """Draw a run's timeline, and open it in a browser if ``show`` is true.
 
-    The default is the latest run of ``job``, or the latest run overall if no job is given.
+    The default is the latest run of ``job``, or the latest run overall if no job is given. Only
+    the main panels are drawn, unless ``everything`` is true.
     """
     selected = _run_of(open_inventory(), job) if job else find_run(run or LATEST, open_inventory)
     folder = RunFolders(selected.path.parent)
@@ -107,9 +109,8 @@ def timeline(
         ) from None
     with folder.as_owner():
         data = reading.read(selected)
-    path = folder.write(
-        selected.name, {"timeline.png": png.draw(data), "timeline.html": html.draw(data)}
-    ).absolute()
+    image, text = png.draw(data, everything=everything), html.draw(data, everything=everything)
+    path = folder.write(selected.name, {"timeline.png": image, "timeline.html": text}).absolute()
     picture, page = path / "timeline.png", path / "timeline.html"
     failed = ""
     if show and not webbrowser.open(page.as_uri()):

@@ -295,6 +295,7 @@ class ResultCommands(Commands):
         ] = None,
         job: Annotated[Text, "Plot this job's latest run, recording it first if necessary."] = None,
         open: Annotated[bool, "Open the page in a browser."] = False,
+        all: Annotated[bool, "Also plot input rates, backlog, memory and other details."] = False,
     ) -> "Result[Timeline]":
         """Plot a run's timeline as PNG and HTML.
 
@@ -305,4 +306,6 @@ class ResultCommands(Commands):
         if run and job:
             raise UsageError("--run and --job cannot be used together.")
         open_inventory = partial(self._open, reaches_hosts=bool(job))
-        return timeline(open_inventory, path_of(run), job, self._listener, show=open)
+        return timeline(
+            open_inventory, path_of(run), job, self._listener, show=open, everything=all
+        )

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from faultline.faults.table import KINDS
 from faultline.observe.timeline.reading import Timeline
+from provision.reporting.formats import plural
 
 NAN = float("nan")
 # A colorblind-safe palette (Okabe and Ito, 2008).
@@ -36,6 +37,8 @@ class Panel:
     title: str
     lines: tuple[Line, ...]
     logarithmic: bool = False
+    is_main: bool = False
+    """True if the panel is drawn even without `--all`."""
 
 
 PANELS = (
@@ -52,6 +55,7 @@ PANELS = (
             Line("unanswered", "failed or unknown", BLACK),
             Line("lost", "acknowledged, then lost", RED, is_filled=True),
         ),
+        is_main=True,
     ),
     Panel("input backlog", (Line("lag", "not yet counted", BLUE),)),
     Panel(
@@ -64,6 +68,7 @@ PANELS = (
             Line("max_ms", "max", GREY),
         ),
         logarithmic=True,
+        is_main=True,
     ),
     Panel(
         "p99 latency by stage (ms)",
@@ -85,30 +90,45 @@ PANELS = (
 HOSTS = (BLUE, ORANGE, GREEN, PINK, SKY, RED)
 
 
-def panels(timeline: Timeline) -> list[Panel]:
-    """Return the panels to draw, omitting lines and panels that have no data."""
+def panels(timeline: Timeline, *, everything: bool = False) -> list[Panel]:
+    """Return the main panels, followed by the others if ``everything`` is true.
+
+    Lines without data are left out, and so are secondary panels in which nothing changes.
+    """
     columns = timeline.columns
-    with_data = []
+    main: list[Panel] = []
+    others: list[Panel] = []
     for panel in (
-        PANELS[0],
-        _by_host("throughput per worker while busy (MB/s)", columns, "speed_", 1e6),
-        _by_host("missing splits per replica", columns, "lacks_"),
+        _by_host("missing splits per replica", columns, "lacks_", is_main=True),
+        _by_host("throughput per worker while busy (MB/s)", columns, "speed_", 1e6, is_main=True),
+        replace(PANELS[0], is_main=any(columns.get("shed", ()))),  # no other panel shows the loss
         *PANELS[1:],
         _by_host("Redis memory (MB)", columns, "redis_", 1e6),
     ):
         kept = tuple(line for line in panel.lines if any(columns.get(line.column, ())))
-        if kept:
-            with_data.append(Panel(panel.title, kept, panel.logarithmic))
-    return with_data
+        if kept and panel.is_main:
+            main.append(replace(panel, lines=kept))
+        elif any(len(set(columns[line.column])) > 1 for line in kept):
+            others.append(replace(panel, lines=kept))
+    return main + others if everything else main
 
 
-def _by_host(title: str, columns: Iterable[str], prefix: str, unit: float = 1.0) -> Panel:
+def caption(timeline: Timeline, drawn: list[Panel]) -> str:
+    """Return the label for the time axis, with a hint if there are more panels to see."""
+    more = len(panels(timeline, everything=True)) - len(drawn)
+    hint = f". Add --all to `fab timeline` to see {plural(more, 'more panel')}."
+    return timeline.axis + (hint if more else "")
+
+
+def _by_host(
+    title: str, columns: Iterable[str], prefix: str, unit: float = 1.0, *, is_main: bool = False
+) -> Panel:
     names = (name for name in columns if name.startswith(prefix))
     lines = (
         Line(name, name.removeprefix(prefix), HOSTS[number % len(HOSTS)], unit)
         for number, name in enumerate(names)
     )
-    return Panel(title, tuple(lines))
+    return Panel(title, tuple(lines), is_main=is_main)
 
 
 @dataclass(frozen=True)
@@ -149,7 +169,7 @@ BANDS = {
 UNSHADED = ("backpressure", "wait", "witness", "lost")
 #: Backpressure is drawn as a thin line under its label, so that it does not look like a fault. This
 #: is the line's distance from the middle of its lane, in lanes.
-UNDERLINE = 0.38
+UNDERLINE = 0.33
 
 
 def mark(event: Mapping[str, Any]) -> Mark:

@@ -12,9 +12,9 @@ from faultline.observe.timeline import chart
 from faultline.observe.timeline.reading import Timeline
 
 #: Heights in pixels of an event lane, a panel, the gap between panels, and the margins.
-LANE, PANEL, GAP, REST = 22, 140, 36, 150
+LANE, PANEL, GAP, REST = 22, 130, 52, 150
 #: The approximate width of one character in an event label, as a fraction of the time axis.
-CHARACTER = 1 / 190
+CHARACTER = 1 / 160
 PAGE = """<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>{title}</title></head>
 <body style="margin: 0">{body}</body></html>
@@ -26,16 +26,17 @@ def _literal(text: str) -> str:
     return escape(text, quote=False).replace("%{", "&#37;{")
 
 
-def draw(timeline: Timeline) -> str:
-    """Render a timeline and return the HTML."""
-    panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
+def draw(timeline: Timeline, *, everything: bool = False) -> str:
+    """Render a timeline and return the HTML. See `chart.panels` for ``everything``."""
+    panels = chart.panels(timeline, everything=everything)
+    lanes = chart.lanes(timeline, CHARACTER)
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     height = sum(heights) + GAP * len(panels)
     figure = make_subplots(
         rows=len(heights),
         shared_xaxes=True,
         row_heights=heights,
-        vertical_spacing=GAP / height,
+        vertical_spacing=GAP / height if panels else 0,
         subplot_titles=["", *(panel.title for panel in panels)],
     )
     _events(figure, timeline, lanes)
@@ -56,8 +57,14 @@ def draw(timeline: Timeline) -> str:
     # Share one time axis, so that hovering shows the values in every panel at once.
     axis = f"x{len(heights)}"
     figure.update_traces(xaxis=axis)
-    figure.update_xaxes(range=[0, timeline.length], hoverformat=".1f")
-    figure.update_xaxes(title_text=_literal(timeline.axis), row=len(heights))
+    # Repeat its labels under each panel. plotly only draws an axis that has a trace.
+    for row in range(1, len(heights)):
+        figure.add_trace(Scatter(x=[None], y=[None], showlegend=False), row, 1)
+        figure.update_xaxes(overlaying=axis, showgrid=False, zeroline=False, row=row)
+    figure.update_xaxes(
+        range=[0, timeline.length], hoverformat=".1f", showticklabels=True, ticksuffix=" s"
+    )
+    figure.update_xaxes(title_text=_literal(chart.caption(timeline, panels)), row=len(heights))
     top = 1 - heights[0] / height  # the panels start below the events
     across = {"xref": axis, "yref": "paper", "y0": 0, "y1": top, "layer": "below"}
     bands = chart.bands(timeline)
@@ -142,6 +149,9 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
                     hovertemplate="%{text}"),
             1, 1,
         )  # fmt: skip
+    for lane in list(lanes.first.values())[1:]:
+        figure.add_shape(type="line", xref="paper", x0=0, x1=1, y0=lane - 0.5, y1=lane - 0.5,
+                         line={"color": "#cccccc", "width": 0.8})  # fmt: skip
     figure.update_yaxes(
         tickvals=list(lanes.first.values()), ticktext=[*map(_literal, lanes.first)],
         range=[lanes.count - 0.5, -0.5], showgrid=False, zeroline=False, row=1,

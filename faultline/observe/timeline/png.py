@@ -13,7 +13,7 @@ from faultline.observe.timeline import chart
 from faultline.observe.timeline.reading import Timeline
 
 #: Sizes in inches: the image width, and the heights of an event lane, a panel and the margins.
-WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.55, 1.3
+WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.8, 1.3
 #: The approximate width of one character in an event label, as a fraction of the time axis.
 CHARACTER = 1 / 215
 #: Legends with more entries than this are omitted, because they would crowd out the panels. The
@@ -31,9 +31,10 @@ STYLE: Any = {
 }
 
 
-def draw(timeline: Timeline) -> bytes:
-    """Render a timeline and return the PNG data."""
-    panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
+def draw(timeline: Timeline, *, everything: bool = False) -> bytes:
+    """Render a timeline and return the PNG data. See `chart.panels` for ``everything``."""
+    panels = chart.panels(timeline, everything=everything)
+    lanes = chart.lanes(timeline, CHARACTER)
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     with mpl.rc_context(STYLE):
         figure = Figure(figsize=(WIDTH, sum(heights) + REST), dpi=100, layout="constrained")
@@ -44,8 +45,11 @@ def draw(timeline: Timeline) -> bytes:
         _events(rows[0, 0], timeline, lanes)
         for axes, panel in zip(rows[1:, 0], panels, strict=True):
             _panel(axes, panel, timeline)
+        for axes in rows[:, 0]:
+            axes.tick_params(labelbottom=True)
+            axes.xaxis.set_major_formatter("{x:,.10g} s")
         rows[-1, 0].set_xlim(0, timeline.length)
-        rows[-1, 0].set_xlabel(timeline.axis)
+        rows[-1, 0].set_xlabel(chart.caption(timeline, panels))
         picture = io.BytesIO()
         figure.savefig(picture)
     return picture.getvalue()

@@ -29,10 +29,31 @@ def test_panels_without_data_are_left_out() -> None:
     nothing: list[float | None] = [None, None]
     found = chart.panels(
         timeline(second=[1, 2], out=[3, 0], shed=[0, 0], p50_ms=nothing, redis_h1=[5, None],
-                 redis_h2=nothing)
+                 redis_h2=nothing),
+        everything=True,
     )  # fmt: skip
     shown = {panel.title: [line.label for line in panel.lines] for panel in found}
     assert shown == {"inputs per second": ["out"], "Redis memory (MB)": ["h1"]}
+
+
+def test_the_main_panels_come_first_and_the_others_only_on_request() -> None:
+    changing = ("second", "out", "p99_ms", "speed_h1/worker-0", "lacks_h1")
+    run = timeline(workers=[6, 6], **{name: [1, 2] for name in changing})
+    found = [panel.lines[0].column for panel in chart.panels(run, everything=True)]
+    assert found == ["lacks_h1", "speed_h1/worker-0", "p99_ms", "out"]
+    assert chart.panels(run) == chart.panels(run, everything=True)[:3]
+    assert "--all" in chart.caption(run, chart.panels(run))
+
+
+def test_a_history_shows_operations_and_latency_even_if_they_are_steady() -> None:
+    run = timeline(second=[1, 2], answered=[10, 10], p99_ms=[5, 5])
+    assert [panel.title for panel in chart.panels(run)] == ["operations per second", "latency (ms)"]
+    assert "--all" not in chart.caption(run, chart.panels(run))
+
+
+def test_dropped_files_are_always_shown() -> None:
+    (panel,) = chart.panels(timeline(second=[1, 2], out=[3, 3], shed=[0, 4]))
+    assert [line.label for line in panel.lines] == ["out", "shed"]
 
 
 def test_a_fault_on_several_hosts_is_drawn_as_one_band() -> None:

@@ -41,7 +41,7 @@ def test_latency_labels_in_the_image_do_not_overlap(
 
     monkeypatch.setattr(Figure, "savefig", measure_instead_of_saving)
     # Draw several panels, because the latency panel would be taller than usual on its own.
-    columns: Any = {name: [1, 2] for name in ("second", "out", "workers", "bytes", "lag")}
+    columns: Any = {name: [1, 2] for name in ("second", "lacks_h1", "speed_h1/worker-0")}
     png.draw(Timeline("run", "seconds", 2, ["h1"], columns | {"p99_ms": [low, high]}, []))
     assert len(boxes) >= 2
     assert not any(a.overlaps(b) for a, b in combinations(boxes, 2))

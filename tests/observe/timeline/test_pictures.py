@@ -50,9 +50,9 @@ def test_the_page_draws_the_whole_timeline_without_network_access(
     tmp_path: Path,
 ) -> None:
     page = tmp_path / "timeline.html"
-    page.write_text(html.draw(stream))
+    page.write_text(html.draw(stream, everything=True))
     browser.get(page.as_uri())
-    lines = sum(len(panel.lines) for panel in chart.panels(stream))
+    lines = sum(len(panel.lines) for panel in chart.panels(stream, everything=True))
     assert lines == 16
     lasting = sum(event["until"] is not None for event in stream.events)
     drawn = """
@@ -60,13 +60,28 @@ def test_the_page_draws_the_whole_timeline_without_network_access(
         return [...document.querySelectorAll(".scatterlayer .trace")]
             .filter(trace => [...trace.querySelectorAll(".js-line")].some(wide)).length
     """
-    poll(lambda: browser.execute_script(drawn) == lines + lasting)
+    poll(lambda: browser.execute_script(drawn) == lines + lasting + 1)  # 1 for backpressure
     text = browser.find_element("tag name", "body").text
     for shown in (stream.title, "no packets from h1, h2", "latency (ms)", "Redis started", "p99.9"):
         assert shown in text
     requests = "return performance.getEntriesByType('resource').map(entry => entry.name)"
     assert browser.execute_script(requests) == []
     assert browser.get_log("browser") == []
+
+
+def test_every_panel_on_the_page_has_a_time_axis_and_shows_values_under_the_pointer(
+    stream: Timeline,
+    browser: webdriver.Chrome,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    page = tmp_path / "timeline.html"
+    page.write_text(html.draw(stream))
+    browser.get(page.as_uri())
+    ticks = "//*[local-name() = 'text' and . = '100 s']"
+    poll(lambda: len(browser.find_elements("xpath", ticks)) == 1 + len(chart.panels(stream)))
+    top_panel = browser.find_element("css selector", ".nsewdrag[data-subplot$='y2']")
+    webdriver.ActionChains(browser).move_to_element(top_panel).perform()
+    poll(lambda: "p99.9" in browser.find_element("css selector", ".hoverlayer").text)
 
 
 def test_latency_labels_on_the_page_do_not_overlap(
