@@ -88,6 +88,9 @@ PANELS = (
     ),
 )
 HOSTS = (BLUE, ORANGE, GREEN, PINK, SKY, RED)
+#: Dash patterns for the lines in a panel, so that color is not the only difference between them.
+#: Each has the lengths of its dashes and gaps, in line widths.
+DASHES = ((), (4, 1.5), (1, 1), (4, 1, 1, 1), (8, 2), (1, 2.5), (6, 1, 1, 1, 1, 1))
 
 
 def panels(timeline: Timeline, *, everything: bool = False) -> list[Panel]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from html import escape
+from itertools import cycle
 
 from plotly import io as plotly_io  # type: ignore[import-untyped]
 from plotly.graph_objects import Figure, Scatter  # type: ignore[import-untyped]
@@ -41,11 +42,12 @@ def draw(timeline: Timeline, *, everything: bool = False) -> str:
     )
     _events(figure, timeline, lanes)
     for row, panel in enumerate(panels, 2):
-        for line in panel.lines:
+        for line, dashes in zip(panel.lines, cycle(chart.DASHES)):
+            dash = ",".join(f"{2 * length:g}px" for length in dashes) or "solid"
             x, y = chart.steps(line, timeline)
             figure.add_trace(
                 Scatter(x=x, y=y, name=_literal(line.label), mode="lines",
-                        line={"shape": "vh", "color": line.colour},
+                        line={"shape": "vh", "color": line.colour, "dash": dash},
                         fill="tozeroy" if line.is_filled else None, yhoverformat=",.3~r",
                         legendgroup=panel.title, legendgrouptitle_text=panel.title),
                 row, 1,

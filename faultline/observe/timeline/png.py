@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from itertools import cycle
 from typing import Any
 
 import matplotlib as mpl
@@ -106,10 +107,11 @@ def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
         axes.axvspan(at, until, color=colour, fill=False, linewidth=0.6)
     for at in chart.kills(timeline):
         axes.axvline(at, color=chart.RED, linewidth=1.2, linestyle=":")
-    for line in panel.lines:
+    for line, dashes in zip(panel.lines, cycle(chart.DASHES)):
         axes.plot(
             *chart.steps(line, timeline),
             color=line.colour,
+            dashes=dashes,
             label=line.label,
             drawstyle="steps-pre",
         )
@@ -131,5 +133,6 @@ def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
             bbox_to_anchor=(1, 0.5),
             frameon=False,
             labelspacing=0.15,
+            handlelength=3,
             ncols=1 + (len(panel.lines) - 1) // 6,
         )

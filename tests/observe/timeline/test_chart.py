@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from io import BytesIO
 from itertools import combinations
 from pathlib import Path
@@ -122,6 +123,11 @@ def test_a_backpressure_label_gives_the_length_of_its_line(
     facts = {"name": "a", "kind": "stream", "cluster": "lab", "inputs": 1, "hosts": {}}
     (found,) = read(Run(tmp_path, facts | {"start": 0, "end": 60})).events
     assert found["text"] == f"backpressure for 50.0 s{detail}"
+
+
+def test_the_lines_in_a_panel_differ_in_more_than_colour() -> None:
+    page = html.draw(timeline(second=[1], lacks_h1=[1], lacks_h2=[1], lacks_h3=[1]))
+    assert len(set(re.findall(r'"dash":"([^"]+)","shape":"vh"', page))) == 3
 
 
 def test_a_translucent_bar_uses_an_rgba_colour() -> None:
