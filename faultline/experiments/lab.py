@@ -205,7 +205,7 @@ class LabCluster(Bed):
             from faultline.observe.timeline import png  # noqa: PLC0415 - slow to import
 
             runs = RunFolders(Path(answer["run"]).parent)
-            self.timeline = png.draw(reading.read(runs.find(answer["run"])))
+            self.timeline = png.draw(reading.read(runs.find(answer["run"])), everything=True)
         self.end(name)
         return answer
 
