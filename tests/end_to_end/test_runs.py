@@ -31,8 +31,8 @@ def timeline(cluster, **options):
 
 @pytest.fixture
 def no_drawing(monkeypatch):
-    monkeypatch.setattr(png, "draw", lambda _: b"")
-    monkeypatch.setattr(html, "draw", lambda _: "")
+    monkeypatch.setattr(png, "draw", lambda _, everything: b"")
+    monkeypatch.setattr(html, "draw", lambda _, everything: f"{everything=}")
 
 
 def facts(run):
@@ -98,8 +98,9 @@ def test_a_timeline_is_drawn_from_samples_on_the_hosts_if_no_run_was_recorded(cl
         lines = "".join(f"{json.dumps(row)}\n" for row in rows) + '{"at": 17'
         (cluster.folder(host) / "jobs/unseen/samples.jsonl").write_text(lines)
 
-    answer = timeline(cluster, job="unseen")
+    answer = timeline(cluster, job="unseen", all=True)
     path = Path(answer["html"]).parent
+    assert (path / "timeline.html").read_text() == "everything=True"
     assert answer["run"] == path.name
     expected = seconds({host: rows_since(rows, created) for host, rows in samples.items()})
     assert (path / "samples.csv").read_text() == csv_text(expected)
