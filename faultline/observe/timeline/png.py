@@ -87,7 +87,7 @@ def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
     axes.set_ylim(lanes.count - 0.5, -0.5)
     axes.grid(axis="y", visible=False)
     if legend:
-        position = {"loc": "lower right", "bbox_to_anchor": (1, 1), "ncols": len(legend)}
+        position = {"loc": "lower right", "bbox_to_anchor": (1, 1), "ncols": 7}
         axes.legend(legend.values(), legend, frameon=False, **position)
 
 

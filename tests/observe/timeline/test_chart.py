@@ -130,6 +130,13 @@ def test_the_lines_in_a_panel_differ_in_more_than_colour() -> None:
     assert len(set(re.findall(r'"dash":"([^"]+)","shape":"vh"', page))) == 3
 
 
+def test_a_long_legend_stays_inside_the_image() -> None:
+    moments = [band(1, 2, kind=kind) | {"until": None} for kind in chart.MARKS]
+    picture = imread(BytesIO(png.draw(timeline(*moments, second=[100], answered=[1]))))
+    assert (picture[:, 0] == 1).all()  # the left edge is blank
+    assert (picture[-100, :200] < 1).any()  # the legend has not pushed the panels aside
+
+
 def test_a_translucent_bar_uses_an_rgba_colour() -> None:
     """Plotly 6 rejects hex colours that have an alpha channel."""
     assert ', 0.47)","width":15' in html.draw(timeline(band(1, 5)))
