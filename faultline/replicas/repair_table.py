@@ -1,7 +1,7 @@
 """The table that shows each replica before and after a read repair."""
 
 from faultline.wc_client import split_rows
-from provision.reporting.formats import columns, printable, short_digest
+from provision.reporting.formats import columns, plural, printable, short_digest
 from provision.reporting.result import Verbatim
 from wc.core.records import RepairResult
 
@@ -43,4 +43,8 @@ def repair_table(answer: RepairResult, job: str, *, check: bool) -> list[str]:
     scale = rows[shown[0][0]]
     pictures = [split_rows.heading(scale), *map(split_rows.text, drawn)]
     lines = columns([[*row, text] for row, text in zip(table, pictures, strict=True)], "<<>><<")
-    return [*map(Verbatim, lines), *filter(None, [split_rows.key(drawn, scale["per_box"])])]
+    notes = [split_rows.key(drawn, scale["per_box"])]
+    first, last = (split_rows.totals_of(rows[m]["union"]).total() for m, _ in (shown[0], shown[-1]))
+    if first and last > first:  # otherwise the extra splits would look like double counting
+        notes.append(f'"after" includes {plural(last - first, "split")} counted during the repair.')
+    return [*map(Verbatim, lines), *filter(None, notes)]

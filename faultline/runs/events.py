@@ -108,7 +108,7 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
         were_apart |= together is not None and at - together > DIVERGED_SECONDS
         if were_apart and digest in lasting:
             were_apart = False
-            yield from (event(name, "alike", "replicas converged", at) for name in latest)
+            yield from (event(name, "alike", "identical digests", at) for name in latest)
         together = at
 
 

@@ -87,7 +87,9 @@ class Observer:
         self._used: dict[int, tuple[float, float]] = {}  # process id -> time, CPU seconds
 
     def snapshot(self) -> Snapshot:
-        request, processes, state = self._request, self._processes(), self._state()
+        request, state = self._request, self._state()
+        # CPU usage is measured between two listings, so a single snapshot needs an extra one.
+        processes = [] if request.every else self._processes()
         again_at = time.time() + BETWEEN_SECONDS
         reaches = request.probe.run(folder := str(self._folder))
         if (earlier := state["job"]) and not earlier["published"]:
@@ -96,9 +98,10 @@ class Observer:
             again_at = max(again_at, time.time())
             again_at += -again_at % BETWEEN_SECONDS  # usually aligns the readings across hosts
             time.sleep(max(0.0, again_at - time.time()))
-            processes, state = self._processes(), self._state()
+            processes, state = [], self._state()
             if state["job"] and state["job"]["name"] == earlier["name"]:
                 state["job"]["earlier_dots"] = earlier.get("dots", {})
+        processes = processes or self._processes()
         records, log = Records(folder), self._log()
         not_ready = request.ready.run(folder) if processes else {}
         reasons = {name: why["reason"] for name, why in not_ready.items()}

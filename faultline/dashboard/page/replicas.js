@@ -85,7 +85,7 @@ function legend(rows) {
       item.append(text);
       return item;
     });
-  return [...items, make("span", `1 box = ${plural(rows.per_box, "split")}`)];
+  return [...items, make("span", `1 box = ${plural(rows.per_box, "split")} (a split is a piece of the input)`)];
 }
 
 function showReplicas(status) {

@@ -117,7 +117,7 @@ class StreamView:
             f"rate      in {now['in']:,.0f}/s   out {now['out']:,.0f}/s{shed}",
             f"lag       {plural(now['lag'], 'file')} in flight, oldest {now['oldest']:.2f} s",
             f"latency   {latency}",
-            f"pressure  {name} (sending blocked {now['pressure']:.0%} of the time)",
+            f"pressure  {name} (files held back {now['pressure']:.0%} of the time)",
             f"cluster   {plural(now['workers'], 'worker')}, Redis {format_size(now['memory'])}",
         ]
         if now["waits"]:

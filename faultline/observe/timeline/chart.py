@@ -153,7 +153,7 @@ MARKS = {
     "adoption": Mark("adoption", BLUE, "s", "square"),
     "repair": Mark("repair", GREEN, ".", "circle-open"),
     "read-repair": Mark("read repair", GREEN, "*", "star"),
-    "alike": Mark("replicas converged", PINK, "P", "cross"),
+    "alike": Mark("identical digests", PINK, "P", "cross"),
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }
 #: Band colors, keyed by effect for faults and by kind for other events.

@@ -15,7 +15,7 @@ CHECKPOINT = """\
 def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
     (tmp_path / "log").mkdir()
     probe = Probe(targets={}, seconds=1)
-    request = TakeSnapshots(counting=False, probe=probe, ready=AwaitReady(checks={}))
+    request = TakeSnapshots(counting=False, probe=probe, ready=AwaitReady(checks={}), every=1)
     observer = Observer(request, str(tmp_path))
     failure = "7:M 30 Dec 2026 00:04:03.000 # Background saving error"
     (tmp_path / "log/redis.log").write_text(f"{failure}\n{CHECKPOINT * LOG_LINES}")

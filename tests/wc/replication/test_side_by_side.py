@@ -105,6 +105,14 @@ def test_replicas_are_reported_as_identical_despite_constant_commits(make_job, c
         assert answer["missing"] == 0
 
 
+def test_the_report_says_how_many_splits_were_counted_during_the_repair(make_job):
+    job = make_job()
+    job.keep_committing()
+    answer, lines = job.repair()
+    before, after = (max(row["splits"] for row in rows(answer, m)) for m in ("before", "after"))
+    assert f'"after" includes {after - before} splits counted during the repair.' in lines
+
+
 def test_new_commits_do_not_hide_a_missing_split(make_job):
     job = make_job()
     job.commit("h3", ["h1", "h2"])
