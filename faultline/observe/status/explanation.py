@@ -74,11 +74,11 @@ def _missing(rows: Totals) -> str:
     for name, row in rows.items():
         numbers = {"split": row["missing"], "retraction": row["missing_retraction"]}
         names[format_list(plural(n, noun) for noun, n in numbers.items() if n)].append(name)
-    *parts, last = (
+    parts = [
         f"{format_list(who)} {'are each' if len(who) > 1 else 'is'} missing {what}"
         for what, who in names.items()
-    )
-    return ", ".join([*parts, f"and {last}"]) if parts else last
+    ]
+    return format_list(parts) if len(parts) == len(rows) else ", and ".join(parts)
 
 
 def _nothing_missing(job: JobStatus, rows: Totals) -> str:
