@@ -49,6 +49,7 @@ def _row(run: Run) -> dict[str, Any]:
     facts = {key: run.facts[key] for key in ("name", "kind", "start", "end", "inputs")}
     missing = run.facts.get("missing", {})  # not set for chaos runs
     seen = {"verdict": run.verdict, "missing": missing, "unseen": run.unseen}
+    facts["has_all_inputs"] = run.facts.get("has_all_inputs", not missing)
     return {"run": run.name, **facts, **seen, "size": run.size}
 
 
@@ -70,7 +71,7 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
             row["kind"],
             format_age(time.time() - row["start"]),
             format_duration(row["end"] - row["start"]),
-            f"{inputs}{' + ?' if row['missing'] else ''}",
+            f"{inputs}{'' if row['has_all_inputs'] else ' + ?'}",
             row["verdict"] or "-",
             format_size(row["size"]),
         )

@@ -31,6 +31,8 @@ class Figures(TypedDict, total=False):
     - ``revised``: True if the job was revised. Both durations then describe the latest revision.
     - ``revision``: the number of the latest revision. Only present if the job was revised.
     - ``away``: the hosts that were unavailable when the job finished. Both durations exclude them.
+    - ``includes_away``: True if ``splits`` and ``bytes`` include those hosts' files anyway. Only
+      present if a host was unavailable.
     - ``later``: the hosts that republished the results afterward, each with a Unix timestamp.
       Republishing does not extend the durations.
     - ``published``: the size of the sorted set, as {"words", "distinct", "limit"}.
@@ -48,6 +50,7 @@ class Figures(TypedDict, total=False):
     stats: dict[str, int]
     losses: dict[str, int]
     away: list[str]
+    includes_away: bool
 
 
 def figures(spec: JobSpec, progress: Progress) -> Figures:
@@ -82,6 +85,8 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
     }
     if revision:
         totals["revision"] = revision
+    if progress.away:
+        totals["includes_away"] = all("bytes" in origin for origin in progress.origins.values())
     return totals
 
 

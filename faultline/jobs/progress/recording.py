@@ -99,7 +99,11 @@ def record(
         for part in ("total", *PARTS)
     }
     ends = [(host_rows[0], host_rows[-1]) for host_rows in rows.values()]
-    if inputs is None:
+    # An unreachable host's measurements are missing, but a finished job's size may still be known.
+    is_whole = figures.get("includes_away") and figures.get("complete") and not spec.stream
+    if has_all_inputs := bool(is_whole and not figures.get("revised")):
+        inputs = figures["splits"]
+    elif inputs is None:
         inputs = sum(last.get("committed", 0) - first.get("committed", 0) for first, last in ends)
         inputs = inputs or figures.get("splits", 0)
     elif figures.get("complete"):
@@ -113,6 +117,7 @@ def record(
         "end": end,
         "ended": ended,
         "inputs": inputs,
+        "has_all_inputs": has_all_inputs or not data.missing,
         "figures": figures,
         "options": json.loads(spec.to_json()) | {"input": without_secrets(spec.input)},
         "cluster": inventory.cluster.name,
