@@ -126,7 +126,8 @@ class Collector:
         - "log": the most recent log lines.
         - "top": the job's most frequent words according to one replica, or None. Its "at" is when
           they were read.
-        - "word", "counts": a word, and its count in each replica's row of splits, or None.
+        - "word", "counts": a word, and its count in each replica's row of splits, or None if that
+          is not known yet. Map-reduce jobs and hosts that run an older version have no counts.
         - "ages": how many seconds ago each host sent its snapshot.
         - "explanation", "latest_repair": sentences about the replicas.
         - "lanes": each worker's recent activity.
@@ -158,8 +159,9 @@ class Collector:
         status["top"] = self._top if self._top.get("job") == job else None
         hosts = {name: answer for name, answer in answers.items() if isinstance(answer, dict)}
         status["counts"] = {
-            name: facts.get("counts", {}).get(status["word"])
+            name: facts["counts"].get(status["word"])
             for name, facts in facts_of(job, {n: h["state"] for n, h in hosts.items()}).items()
+            if "counts" in facts
         }
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
 

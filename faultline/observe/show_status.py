@@ -80,5 +80,6 @@ def _screen(everything: bool, _: TextIO) -> Iterator[Callable[[Status], None]]:
     """Yield a function that redraws the status in place."""
     from rich.live import Live  # noqa: PLC0415 - as above
 
-    with Live(auto_refresh=False) as live:
+    # rich's stand-in for standard output would hide the terminal's encoding.
+    with Live(auto_refresh=False, redirect_stdout=False) as live:
         yield lambda current: live.update(next(_text(current, everything, True)), refresh=True)

@@ -17,6 +17,8 @@ from wc.core import bitmap
 
 #: How many boxes fit in an 80-column terminal, next to the other columns.
 TERMINAL_BOXES = 36
+#: A row of this many columns fits in any of the tables.
+SHORT_ROW = 24
 #: For each look that a box can have in a terminal: its block character, its plain one and its name.
 LOOKS = {
     "held": ("▇", "#", "present"),
@@ -24,7 +26,7 @@ LOOKS = {
     "partial": ("▄", "+", "partly missing"),
     "retracted": ("░", "x", "retracted"),
     "missing_retraction": ("▚", "!", "retraction missing"),
-    "empty": ("·", ".", "not yet counted"),
+    "empty": ("·", ".", "not counted"),
 }
 
 #: How many of a box's splits are in each state (see `drift.compare`), leaving out zeros. Splits
@@ -104,22 +106,28 @@ def holes(row: Row) -> int:
 
 def heading(rows: Rows) -> str:
     """Return the names of the origins, aligned with their groups of boxes."""
-    names = (
-        (f"from {origin}" if len(origin) + 5 <= len(boxes) else origin).ljust(len(boxes))
-        for origin, boxes in rows["union"].items()
-        if boxes
-    )
+    names = []
+    for origin, width in _widths(rows["union"]).items():
+        # Host names usually differ at the end, so that is the part to keep.
+        fitting = (name for name in (f"from {origin}", origin) if len(name) <= width)
+        names.append(next(fitting, f"~{origin[1 - width :]}").ljust(width))
     return " ".join(names)
 
 
 def text(row: Row) -> str:
     """Draw a row with block characters, or in plain ASCII if the output is not a terminal."""
-    groups = (
-        "".join(_character(_look(box)) for box in boxes).ljust(len(origin))
-        for origin, boxes in row.items()
-        if boxes
+    return " ".join(
+        "".join(_character(_look(box)) for box in row[origin]).ljust(width)
+        for origin, width in _widths(row).items()
     )
-    return " ".join(groups)
+
+
+def _widths(row: Row) -> dict[str, int]:
+    """Return each group's width in columns. A short row is padded to fit the origins' names."""
+    padded = {origin: max(len(boxes), len(origin)) for origin, boxes in row.items() if boxes}
+    if sum(padded.values()) <= SHORT_ROW:
+        return padded
+    return {origin: max(len(row[origin]), 2) for origin in padded}
 
 
 def key(rows: Iterable[Row], per_box: int) -> str:
@@ -139,5 +147,6 @@ def _look(box: Box) -> str:
 
 
 def _character(look: str) -> str:
-    has_blocks = sys.stdout and sys.stdout.isatty() and sys.stdout.encoding.lower() == "utf-8"
+    out = sys.stdout
+    has_blocks = out and out.isatty() and (out.encoding or "").lower() == "utf-8"
     return LOOKS[look][0 if has_blocks else 1]

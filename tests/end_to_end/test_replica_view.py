@@ -76,6 +76,7 @@ def test_the_holes_and_counts_match_the_replicas_before_and_after_repair(
         until(lambda: holes() == [2, 2, 4])
         until(lambda: browser.execute_script(READ_VIEW) == contents(cluster, "the"))
         until(lambda: "missing 4 splits because it cannot reach h1 and h2" in text("explanation"))
+        assert text("origins").split() == ["h1", "h2", "h3"]  # "splits from h1" would not fit
         for name in ("six", "network", "replicas", "working"):
             box = browser.find_element(By.ID, name).rect
             assert box["x"] + box["width"] <= 1366

@@ -73,6 +73,14 @@ def test_the_boxes_fit_and_account_for_every_split(seed):
     assert split_rows.holes(row) == sum(len(held["b"][o] - held["a"][o]) for o in totals)
 
 
+def test_long_host_names_are_shortened_instead_of_widening_the_rows():
+    origins = [f"warehouse-{number}" for number in range(5)]
+    dots = encode(dict.fromkeys(origins, DotSets(bitmap.bits_up_to(50))))
+    rows = SplitRows(29).of("job", dict.fromkeys(origins, 50), {"a": {"dots": dots}})
+    assert split_rows.heading(rows) == "~se-0 ~se-1 ~se-2 ~se-3 ~se-4"
+    assert texts(rows)["a"] == "##### ##### ##### ##### #####"
+
+
 def test_a_new_split_is_only_missing_if_the_replica_is_cut_off():
     ahead = replica([1, 2]) | {"earlier_dots": replica([1])["dots"]}
     replicas = {"a": ahead, "b": replica([1]), "c": replica([1]) | {"is_cut_off": True}}

@@ -66,7 +66,7 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
             facts["copies"] = repairs.latest_copies(config.jobs / spec.name)
             if reading:
                 facts["dots"] = dot_sets.encode(reading.dots)
-                if word:
+                if word and not spec.tasks:
                     facts["counts"] = {word.word: word.of(store, spec, reading)}
     except Unavailable as error:
         answer["error"] = str(error)

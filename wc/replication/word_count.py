@@ -46,7 +46,8 @@ class WordCount:
         if status.lost:
             return None
         is_published = status.published == status.digest
-        if not spec.has_deltas or (is_published and word in reading.published):
+        is_listed = word in reading.published or (reading.extent and reading.extent.complete)
+        if not spec.has_deltas or (is_published and is_listed):
             return reading.published.get(word, 0)
         # A recount can change a split's counts, so it needs a new sum.
         if self._sum_of != (job := (spec.name, spec.created, status.stats.get("recounted", 0))):

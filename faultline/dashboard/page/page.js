@@ -112,14 +112,14 @@ function formatWait(step) {
   return `waiting for ${step}`;
 }
 
-function showJob(job) {
+function showJob({job, explanation}) {
   const line = element("job");
   if (job) {
     const splits =
       job.total == null ? plural(job.applied, "split") : `${job.applied}/${job.total} splits`;
     line.textContent = `${job.name}: ${job.headline}, ${splits}`;
   } else {
-    line.textContent = "no jobs yet";
+    line.textContent = explanation ? "job unknown" : "no jobs yet";
   }
   line.title = (job?.waits_for ?? []).map(formatWait).join("\n");
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
@@ -316,7 +316,7 @@ function show(status) {
   document.querySelectorAll("[data-counts]").forEach((node) => { node.hidden = !hasReplicas(status); });
   showState(status);
   showHelp(status);
-  showJob(status.job);
+  showJob(status);
   showReplicas(status);
   showWords(status);
   showWorkers(status);

@@ -35,8 +35,17 @@ function boxesOf(row, perBox) {
     for (const state of states) node.appendChild(make("i", "", state)).style.flexGrow = box[state];
     const [first, last] = [index * perBox + 1, (index + 1) * perBox].map((seq) => `${origin}/${seq}`);
     const contents = states.map((state) => `${number(box[state])} ${STATES[state]}`).join(", ");
-    node.title = `${perBox === 1 ? first : `${first} to ${last}`}: ${contents || "not yet counted"}`;
+    node.title = `${perBox === 1 ? first : `${first} to ${last}`}: ${contents || "not counted"}`;
   }));
+}
+
+function countCell(count) {
+  if (Number.isInteger(count)) return make("td", number(count), "count");
+  const cell = make("td", count === null ? "not known yet" : "not available", "count weak");
+  cell.title = count === null
+    ? "A large job takes a while to add up."
+    : "This is a map-reduce job, or the host runs an older version of faultline.";
+  return cell;
 }
 
 function replicaRow(name, status) {
@@ -52,13 +61,11 @@ function replicaRow(name, status) {
   }
   const missing = inState(row, "missing", "missing_retraction");
   const count = replica.digest ? status.counts[name] : 0;
-  const pending = make("td", "not known yet", "count weak");
-  pending.title = "A large job takes a while to add up. Hosts that run an older version cannot count at all.";
   node.appendChild(make("td")).append(boxesOf(row, rows.per_box));
   node.append(
     make("td", number(inState(row, "held", "filled", "missing_retraction")), "splits"),
     make("td", number(missing), missing ? "holes bad" : "holes"),
-    count == null ? pending : make("td", number(count), "count"),
+    countCell(count),
     make("td", replica.short_digest, "weak"),
   );
   return node;
@@ -90,6 +97,8 @@ function legend(rows) {
 
 function showReplicas(status) {
   const rows = status.job?.rows;
+  const names = Object.keys(status.replicas);
+  element("theory").hidden = names.length < 2;
   element("rows").hidden = element("legend").hidden = !rows;
   element("explanation").textContent =
     status.explanation || "Start a job to see each replica's splits here.";
@@ -98,8 +107,7 @@ function showReplicas(status) {
   // The heading names the word that was counted, even while the user is typing another one.
   element("counted").textContent = `count of “${status.word}”`;
   element("origins").replaceChildren(
-    groups(rows.union, (group, origin) => { group.textContent = `splits from ${origin}`; }));
-  const names = Object.keys(status.replicas);
+    groups(rows.union, (group, origin) => group.append(make("span", "splits from ", "optional"), origin)));
   const union = names.length > 1 ? [unionRow(rows)] : [];
   update("replica-rows", [...names.map((name) => replicaRow(name, status)), ...union]);
   update("legend", legend(rows));

@@ -17,9 +17,10 @@ Totals = Mapping[str, Counter[str]]
 
 
 def explain(status: Status) -> str:
-    """Return the explanation for the status's job, or "" if there is no job."""
+    """Return the explanation for the status's job, or "" if there is certainly no job."""
     if not (job := status["job"]):
-        return ""
+        silent = format_list(n for n, one in status["replicas"].items() if not one["reachable"])
+        return silent and f"{silent} could not be read, so it is not known whether there is a job."
     rows = {name: totals_of(row) for name, row in job["rows"]["replicas"].items()}
     if not rows:
         return "The replicas did not report their splits. Run `fab doctor` to see why."
@@ -29,9 +30,9 @@ def explain(status: Status) -> str:
         sentences = [_why_behind(status, job, behind)]
     else:
         although = ", although the network is partitioned" if is_cut else ""
-        sentences = [f"{_nothing_missing(job, rows)}{although}."]
+        sentences = [f"{_nothing_missing(status, job, rows)}{although}."]
     if is_cut and not job["ended"] and any(row["action"] == "adopted" for row in job["repairs"]):
-        sentences.append("Hosts fill their holes by adopting and recounting each other's splits.")
+        sentences.append("In a long partition, each side adopts and recounts the other's splits.")
     if unread := format_list(name for name in status["replicas"] if name not in rows):
         sentences.append(f"{unread} could not be read, and may hold other splits.")
     return " ".join(sentences)
@@ -41,18 +42,22 @@ def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:
     by_cause = defaultdict[tuple[str, ...], dict[str, Counter[str]]](dict)
     for name in sorted(behind, key=lambda name: -job["missing"][name]):
         by_cause[_cause(status, job, name)][name] = behind[name]
-    text = "; ".join(
-        _missing(rows) + (f" because {cause[len(rows) > 1]}" if cause else "")
-        for cause, rows in by_cause.items()
-    )
+    clauses = []
+    for cause, rows in by_cause.items():
+        # A restart may have lost splits too, so the cause is then not the only possible one.
+        link = ", and" if rows.keys() & job["restarted"] else " because"
+        clauses.append(_missing(rows) + (f"{link} {cause[len(rows) > 1]}" if cause else ""))
+    text, is_manual = "; ".join(clauses), job["repair"] == "manual"
     if any(by_cause):
-        return f"{text}."
+        return f"{text}. Once that is fixed, run `fab read-repair`." if is_manual else f"{text}."
     links = [reached for row in status["reachability"].values() for reached in row.values()]
     if links and all(links):
         text = f"The network is connected, but {text}"
-    if job["repair"] == "manual":
+    if is_manual:
         return f"{text}. Automatic repair is off, so run `fab read-repair` to copy them."
-    return f"{text}. Background repair will copy them."
+    if not status["repair"]:  # background repair is disabled, or has not started yet
+        return f"{text}. Run `fab read-repair` to copy them now."
+    return f"{text}. The replicas will catch up automatically."
 
 
 def _cause(status: Status, job: JobStatus, name: str) -> tuple[str, ...]:
@@ -81,11 +86,13 @@ def _missing(rows: Totals) -> str:
     return format_list(parts) if len(parts) == len(rows) else ", and ".join(parts)
 
 
-def _nothing_missing(job: JobStatus, rows: Totals) -> str:
+def _nothing_missing(status: Status, job: JobStatus, rows: Totals) -> str:
     union = totals_of(job["rows"]["union"])
     splits = plural(union["held"], "split")
     if union["retracted"]:
         splits += f" (not counting {union['retracted']:,} retracted)"
+    if len(status["replicas"]) == 1:  # it may be served by any of several hosts
+        return f"The only replica holds {splits}"
     if len(rows) == 1:
         return f"{format_list(rows)} holds {splits}"
     if job["disputed"]:

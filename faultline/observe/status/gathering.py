@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Container, Mapping
 from typing import Any, NotRequired, TypedDict
 
@@ -65,6 +66,8 @@ class JobStatus(StateFigures):
 
     - ``rows``: which splits each replica has (see faultline/wc_client/split_rows.py).
     - ``disputed``: True if replicas with the same splits have different digests.
+    - ``restarted``: the replicas whose Redis has restarted, and so may have lost splits, since the
+      job began.
     - ``copies``: what the latest repair copied (see faultline/wc_client/drift.py).
     """
 
@@ -81,6 +84,7 @@ class JobStatus(StateFigures):
     repairs: list[dict[str, Any]]
     rows: Rows
     disputed: bool
+    restarted: list[str]
     copies: list[dict[str, Any]]
 
 
@@ -277,5 +281,12 @@ def _job(
         "repairs": drift.repairs(by_host),
         "rows": rows,
         "disputed": drift.is_disputed(by_host),
+        "restarted": [
+            host
+            for host, state in states.items()
+            # Redis rounds its uptime down, and the hosts were read a moment ago.
+            if (redis := state.get("redis"))
+            and redis["uptime"] + 3 < time.time() - jobs[0]["created"]
+        ],
         "copies": drift.latest_copies(by_host),
     }

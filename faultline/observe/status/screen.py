@@ -43,8 +43,8 @@ def render(status: Status, height: int = 24) -> RenderableType:
     parts = _sections(status, is_short=True)
     room, sizes = height - PROMPT_LINES, {name: len(lines) for name, lines in parts.items()}
     while sum(sizes.values()) > room and (long := [name for name in sizes if sizes[name] > 2]):
-        # The replicas matter most, so they may keep two lines more than the other sections.
-        sizes[max(long, key=lambda name: sizes[name] - 2 * (name == "replicas"))] -= 1
+        # The replicas matter most, so first shorten the other sections to three lines.
+        sizes[max(long, key=lambda name: 3.5 if name == "replicas" else sizes[name])] -= 1
     has_gaps, screen = sum(sizes.values()) + len(parts) - 1 <= room, list[Text]()
     for name, lines in parts.items():
         if screen and has_gaps:

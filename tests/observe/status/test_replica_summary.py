@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+import io
+import sys
 import time
 import zlib
 from dataclasses import replace
@@ -13,14 +15,17 @@ import pytest
 from faultline.counts.words import with_job_state
 from faultline.dashboard.collector import Collector
 from faultline.jobs.state.job_state import job_state
+from faultline.observe import show_status
 from faultline.observe.status import gathering, screen
 from faultline.observe.status.explanation import explain
 from provision.inventory.model import load
+from provision.reporting.printer import Printer
 from tests.jobs.test_job_state import answer, origin
 from tests.netns import CHECKOUT
 from wc.core import bitmap
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
+WITHOUT_ROOT = replace(INVENTORY, cluster=replace(INVENTORY.cluster, connection="loopback"))
 HOSTS = ("h1", "h2", "h3")
 
 
@@ -69,14 +74,45 @@ def test_replicas_differ_if_they_have_the_same_splits_but_different_digests():
     [
         ("h1:h3 h2:h3 h3:h1 h3:h2", "h3 is missing 6 splits because it cannot reach h1 and h2."),
         ("h1:h3", "h3 is missing 6 splits because the workers on h1 cannot reach it."),
-        ("h3:h1", "h3 is missing 6 splits. Background repair will copy them."),
-        ("", "The network is connected, but h3 is missing 6 splits. Background repair"),
+        ("h3:h1", "h3 is missing 6 splits. Run `fab read-repair`"),
+        ("", "The network is connected, but h3 is missing 6 splits."),
     ],
 )
 def test_only_links_that_lead_to_a_replica_are_blamed_for_its_missing_splits(cuts, text):
     status = status_of(snapshot(10), snapshot(10), snapshot(4))
     status["reachability"] = {a: {b: f"{a}:{b}" not in cuts for b in HOSTS} for a in HOSTS}
     assert explain(status).startswith(text)
+
+
+def test_a_partition_is_not_blamed_for_splits_that_a_restart_may_have_lost():
+    wiped = snapshot(0)
+    wiped["state"]["redis"] = {"uptime": 5}
+    status = status_of(snapshot(10), snapshot(10), wiped)
+    status["reachability"], status["job"]["repair"] = {"h1": {"h3": False}}, "manual"
+    assert explain(status) == (
+        "h3 is missing 10 splits, and the workers on h1 cannot reach it. Once that is fixed, run"
+        " `fab read-repair`."
+    )
+
+
+def test_the_explanation_does_not_claim_that_there_is_no_job_if_no_replica_can_be_read():
+    down = snapshot(0) | {"state": {"reachable": False, "job": None}}
+    assert "not known whether there is a job" in explain(status_of(down, down, down))
+
+
+def test_fab_status_watch_draws_the_splits_on_a_terminal(monkeypatch):
+    def press_ctrl_c(_):
+        raise KeyboardInterrupt
+
+    terminal = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
+    terminal.isatty = lambda: True
+    monkeypatch.setattr(sys, "stdout", terminal)
+    status = status_of(snapshot(10), snapshot(10), snapshot(4))
+    monkeypatch.setattr(show_status, "gather", lambda *_: status)
+    monkeypatch.setattr(show_status.time, "sleep", press_ctrl_c)
+    monkeypatch.setenv("TERM", "xterm")
+    show_status.status(WITHOUT_ROOT, "", Printer(), every=1, everything=False)
+    assert "▇▄▁" in terminal.buffer.getvalue().decode()
 
 
 def test_a_replica_that_has_lost_the_whole_job_is_missing_every_split():
@@ -115,8 +151,7 @@ def test_the_dashboard_does_not_show_a_replica_as_behind_just_because_its_snapsh
     monkeypatch.setattr(Collector, "_follow", lambda *_: None)
     monkeypatch.setattr(time, "monotonic", lambda: clock)
     clock = 100.0
-    without_namespaces = replace(INVENTORY.cluster, connection="loopback")  # needs no root
-    collector = Collector(replace(INVENTORY, cluster=without_namespaces))
+    collector = Collector(WITHOUT_ROOT)
     for host, splits in (("h1", 10), ("h2", 10), ("h3", 4)):
         collector.receive(host, snapshot(splits))
     clock += 1
