@@ -15,7 +15,7 @@ from wc.core.records import JobFacts
 from wc.core.repairs import GAP_SECONDS
 
 #: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/core/records.py).
-#: "is_cut_off" is true if some workers cannot reach the replica.
+#: "cut_off_from" lists the hosts whose workers cannot reach the replica.
 Dots = Mapping[str, Any]
 #: A bitmap of the splits in each state.
 States = dict[str, bytes]
@@ -33,7 +33,7 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States
     - "missing": only other replicas have the split.
     - "missing_retraction": the replica still includes a split that others have retracted.
     - "arriving": only other replicas have the split, but it is so new that it may be on its way.
-      Nothing is on its way to a replica that is cut off.
+      Nothing is on its way to a replica that is cut off from the origin.
     """
     keys = origin, f"{origin}/retracted"
     now = {name: [_bits(one["dots"].get(key)) for key in keys] for name, one in replicas.items()}
@@ -44,7 +44,8 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States
     states = {}
     for name, (has, has_retracted) in now.items():
         live = bitmap.difference(has, has_retracted)
-        expected = bitmap.union([due, known]) if replicas[name].get("is_cut_off") else due
+        is_cut_off = origin in replicas[name].get("cut_off_from", ())
+        expected = bitmap.union([due, known]) if is_cut_off else due
         states[name] = {
             "held": bitmap.difference(live, due_retracted),
             "retracted": has_retracted,

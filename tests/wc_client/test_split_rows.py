@@ -81,9 +81,10 @@ def test_long_host_names_are_shortened_instead_of_widening_the_rows():
     assert texts(rows)["a"] == "##### ##### ##### ##### #####"
 
 
-def test_a_new_split_is_only_missing_if_the_replica_is_cut_off():
+def test_a_new_split_is_only_missing_if_the_replica_is_cut_off_from_its_origin():
     ahead = replica([1, 2]) | {"earlier_dots": replica([1])["dots"]}
-    replicas = {"a": ahead, "b": replica([1]), "c": replica([1]) | {"is_cut_off": True}}
+    replicas = {"a": ahead, "b": replica([1]) | {"cut_off_from": ["h2"]}}
+    replicas["c"] = replica([1]) | {"cut_off_from": ["h1"]}
     rows = SplitRows().of("job", {"h1": 0}, replicas)["replicas"]
     assert [rows[name]["h1"][1] for name in "abc"] == [{"held": 1}, {"arriving": 1}, {"missing": 1}]
 

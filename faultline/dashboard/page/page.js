@@ -4,7 +4,9 @@
 const token = new URLSearchParams(location.search).get("token");
 const program = document.documentElement.dataset.program;
 const element = (id) => document.getElementById(id);
-const plural = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+const NUMBERS = new Intl.NumberFormat("en");
+const number = (value) => NUMBERS.format(value);
+const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
 const points = [];
 const FAULT_SECONDS = 60;
@@ -116,7 +118,7 @@ function showJob({job, explanation}) {
   const line = element("job");
   if (job) {
     const splits =
-      job.total == null ? plural(job.applied, "split") : `${job.applied}/${job.total} splits`;
+      job.total == null ? plural(job.applied, "split") : `${number(job.applied)}/${number(job.total)} splits`;
     line.textContent = `${job.name}: ${job.headline}, ${splits}`;
   } else {
     line.textContent = explanation ? "job unknown" : "no jobs yet";
@@ -135,7 +137,7 @@ function tableRow(cell, contents, kind = "") {
 function showWords({top, replicas, at}) {
   const shown = (word) => (word === "" ? "(empty word)" : word.slice(0, 60));
   const rows = (top?.words ?? []).map(
-    ([word, count]) => tableRow("td", [count.toLocaleString("en"), shown(word)]));
+    ([word, count]) => tableRow("td", [number(count), shown(word)]));
   if (rows.length) {
     const caption = make("caption", `most frequent words on ${top.host}`);
     const basis = `${Math.round(at - top.at)} s ago, in ${plural(top.applied, "split")}`;
@@ -155,7 +157,7 @@ function showWorkers(status) {
     const label = make("span", name);
     label.append(age(status, one.host));
     return tableRow("td", [
-      label, one.splits ?? "?", figure(one.speed, " MB/s", 1e6, 1), figure(one.cpu, "%"),
+      label, one.splits === null ? "?" : number(one.splits), figure(one.speed, " MB/s", 1e6, 1), figure(one.cpu, "%"),
       figure(one.memory, " MB", 1e6), one.faults.join("; "), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
@@ -167,8 +169,8 @@ function showWorkers(status) {
 function showLinks(status) {
   const names = Object.keys(status.hosts);
   const [centre, radius] = names.length === 3 ? [92, 70] : [75, 54]; // a triangle needs less room below
-  const place = (number) => {
-    const angle = (2 * Math.PI * number) / names.length - Math.PI / 2;
+  const place = (index) => {
+    const angle = (2 * Math.PI * index) / names.length - Math.PI / 2;
     return [120 + 92 * Math.cos(angle), centre + radius * Math.sin(angle)];
   };
   const picture = element("picture");
@@ -196,8 +198,8 @@ function showLinks(status) {
       links.append(node);
     }
   }));
-  names.forEach((name, number) => {
-    const [cx, cy] = place(number);
+  names.forEach((name, index) => {
+    const [cx, cy] = place(index);
     draw("circle", {cx, cy, r: 19, class: status.hosts[name].error ? "away" : ""});
     draw("text", {x: cx, y: cy}, name);
     const trouble = status.hosts[name].error ? "no response" : isRedisDown(name) && "no Redis";

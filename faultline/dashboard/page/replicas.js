@@ -11,7 +11,6 @@ const STATES = {
   missing: "missing",
 };
 const ORIGIN_COLOURS = 6;
-const number = (value) => value.toLocaleString("en");
 const inState = (row, ...states) =>
   Object.values(row).flat().reduce((sum, box) => states.reduce((n, s) => n + (box[s] ?? 0), sum), 0);
 

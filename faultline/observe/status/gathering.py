@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NotRequired, TypedDict
 
 from faultline.faults.network import reachability
@@ -173,8 +173,8 @@ def compose(
                 rows[host.name] = answer["reaches"]
     newest = latest(states.values())
     reached = reachability.reached_by_host(rows)
-    cut_off = {name for row in reached.values() for name in row if not row[name]}
-    job = _job(newest, {n: states[n] for n in states if n in with_redis}, split_rows, cut_off)
+    cuts = [(source, to) for source, row in reached.items() for to in row if not row[to]]
+    job = _job(newest, {n: states[n] for n in states if n in with_redis}, split_rows, cuts)
     missing = job["missing"] if job else {}
     replicas = {n: _replica(states[n], newest, missing.get(n)) for n in states if n in with_redis}
     repairing = {host.name for host in inventory.repairing}
@@ -248,9 +248,9 @@ def _job(
     name: str,
     states: dict[str, HostState],
     split_rows: SplitRows | None = None,
-    cut_off: Container[str] = (),
+    cuts: Sequence[tuple[str, str]] = (),
 ) -> JobStatus | None:
-    """Return the job's status across all replicas."""
+    """Return the job's status across all replicas. ``cuts`` are the blocked links."""
     job_status = job_state(name, states)
     if job_status is None:
         return None
@@ -259,7 +259,10 @@ def _job(
     totals = {o: max(job["origins"][o]["total"] or 0 for job in jobs) for o in job_status.origins}
     # A replica that does not know the job, for example after a wipe, has none of its splits.
     dots: dict[str, drift.Dots] = {
-        host: {**by_host.get(host, {"dots": {}}), "is_cut_off": host in cut_off}
+        host: {
+            **by_host.get(host, {"dots": {}}),
+            "cut_off_from": [source for source, to in cuts if to == host],
+        }
         for host, state in states.items()
         if state["reachable"] and not state.get("error")
     }
