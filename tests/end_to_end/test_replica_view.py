@@ -98,7 +98,7 @@ def test_the_holes_and_counts_match_the_replicas_before_and_after_repair(
         until(lambda: list(browser.execute_script(READ_VIEW).values()) == [repaired] * 3)
         copied = "4 splits from h1 to h3, and 2 from h3 to each of h1 and h2"
         until(lambda: copied in text("latest-repair"))
-        until(lambda: "Copied 4 splits" in text("typed"))
+        until(lambda: " compared " in text("typed"))  # the command has finished
         assert browser.get_log("browser") == []
     until(lambda: "connection lost, showing figures from" in text("state"))
     wait_for_job(cluster, JOB)
