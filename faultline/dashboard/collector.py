@@ -86,7 +86,7 @@ class Collector:
             self._closed.wait(RETRY_SECONDS)
 
     def _follow_word(self, host: Host, word: str) -> bool:
-        """Receive a host's snapshots. Returns True as soon as another word must be counted."""
+        """Receive a host's snapshots until they stop. Returns True if the word changed first."""
         connector = self._cluster.connector(host)
         with closing(snapshot.follow(connector, self.inventory, SECONDS, word)) as answers:
             for answer in answers:
@@ -98,9 +98,7 @@ class Collector:
     def receive(self, host: str, answer: Snapshot) -> None:
         """Take note of a host's newest snapshot."""
         now = time.monotonic()
-        # A new monitoring process repeats the end of supervisord's log.
-        lines = [f"{host} {line}" for line in answer["log"]]
-        self._log.extend([line for line in lines if line not in list(self._log)])
+        self._log.extend(f"{host} {line}" for line in answer["log"])
         if job := answer["state"]["job"]:
             self._jobs[host].append((now, job))
         self._latest[host] = now, answer

@@ -24,9 +24,10 @@ REPAIRERS = {"read-repair": "read repair", "repair": "background repair", "impor
 
 
 def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States], States]:
-    """Compare the replicas' splits from one origin. Returns each one's states, and their union's.
+    """Compare the replicas' splits from one origin.
 
-    A split that any replica knows of is in exactly one of these states on each replica:
+    Returns the states of the splits on each replica, and in the union of all replicas. On each
+    replica, every known split is in exactly one of these states:
 
     - "held": the replica includes the split in its counts.
     - "retracted": the replica knows that the split has been retracted (it is in N).

@@ -19,7 +19,7 @@ from wc.core import bitmap
 TERMINAL_BOXES = 36
 #: A row of this many columns fits in any of the tables.
 SHORT_ROW = 24
-#: For each look that a box can have in a terminal: its block character, its plain one and its name.
+#: How a box is drawn in a terminal, as (block character, ASCII character, label in the key).
 LOOKS = {
     "held": ("▇", "#", "present"),
     "missing": ("▁", "_", "missing"),
@@ -30,9 +30,9 @@ LOOKS = {
 }
 
 #: How many of a box's splits are in each state (see `drift.compare`), leaving out zeros. Splits
-#: that are present now but were missing a moment ago are "filled" rather than "held".
+#: that are present now but were missing earlier are "filled" rather than "held".
 Box = dict[str, int]
-#: The boxes for each origin. Box i covers the splits after number i * per_box.
+#: The boxes for each origin. The first covers splits 1 to ``per_box``, and so on.
 Row = dict[str, list[Box]]
 
 
@@ -138,7 +138,7 @@ def key(rows: Iterable[Row], per_box: int) -> str:
 
 
 def _look(box: Box) -> str:
-    """Choose a box's look. A single missing split must show, however many are present."""
+    """Return the entry in LOOKS for a box. Even one missing split takes priority."""
     present = box.keys() & {"held", "filled"}
     if "missing" in box:
         return "partial" if present else "missing"

@@ -84,6 +84,7 @@ class Observer:
         # Read supervisord's log from its beginning, to count all restarts.
         self._read[self._folder / "log/supervisord.log"] = 0
         self._starts: deque[str] = deque(maxlen=STARTS)
+        self._log()  # count the restarts so far, without reporting their lines as new
         self._used: dict[int, tuple[float, float]] = {}  # process id -> time, CPU seconds
 
     def snapshot(self) -> Snapshot:
@@ -178,7 +179,7 @@ class Observer:
 
     @cached_property
     def _word_count(self) -> list[Any]:
-        """The counter for the requested word, unless there is none or the host is too old."""
+        """The counter for the requested word, in a list that is empty if there is none."""
         if self._request.word is not None:
             with suppress(ImportError):
                 from wc.replication.word_count import WordCount

@@ -17,7 +17,7 @@ Totals = Mapping[str, Counter[str]]
 
 
 def explain(status: Status) -> str:
-    """Return the explanation for the status's job, or "" if there is certainly no job."""
+    """Describe how the job's replicas compare. Returns "" if the cluster has no jobs."""
     if not (job := status["job"]):
         silent = format_list(n for n, one in status["replicas"].items() if not one["reachable"])
         return silent and f"{silent} could not be read, so it is not known whether there is a job."
@@ -44,7 +44,7 @@ def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:
         by_cause[_cause(status, job, name)][name] = behind[name]
     clauses = []
     for cause, rows in by_cause.items():
-        # A restart may have lost splits too, so the cause is then not the only possible one.
+        # A restart can also lose splits, so do not say "because" if there has been one.
         link = ", and" if rows.keys() & job["restarted"] else " because"
         clauses.append(_missing(rows) + (f"{link} {cause[len(rows) > 1]}" if cause else ""))
     text, is_manual = "; ".join(clauses), job["repair"] == "manual"
@@ -61,7 +61,10 @@ def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:
 
 
 def _cause(status: Status, job: JobStatus, name: str) -> tuple[str, ...]:
-    """Say why splits do not reach a replica, if that is known, in the singular and the plural."""
+    """Return why splits cannot reach a replica, worded for one replica and for several.
+
+    Returns an empty tuple if nothing is blocking them.
+    """
     if status["replicas"][name]["refuses"]:
         return "it rejects writes", "they reject writes"
     reaches, unread = status["reachability"], status["replicas"].keys() - job["missing"].keys()

@@ -44,7 +44,8 @@ def render(status: Status, height: int = 24) -> RenderableType:
     room, sizes = height - PROMPT_LINES, {name: len(lines) for name, lines in parts.items()}
     while sum(sizes.values()) > room and (long := [name for name in sizes if sizes[name] > 2]):
         # The replicas matter most, so first shorten the other sections to three lines.
-        sizes[max(long, key=lambda name: 3.5 if name == "replicas" else sizes[name])] -= 1
+        others = [name for name in long if name != "replicas" and sizes[name] > 3]
+        sizes[max(others or long, key=sizes.__getitem__)] -= 1
     has_gaps, screen = sum(sizes.values()) + len(parts) - 1 <= room, list[Text]()
     for name, lines in parts.items():
         if screen and has_gaps:

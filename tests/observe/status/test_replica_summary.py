@@ -7,6 +7,7 @@ import io
 import sys
 import time
 import zlib
+from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -158,6 +159,14 @@ def test_the_dashboard_does_not_show_a_replica_as_behind_just_because_its_snapsh
     collector.receive("h1", snapshot(20))
     assert collector.snapshot()["job"]["missing"] == {"h1": 0, "h2": 0, "h3": 6}
     collector.close()
+
+
+def test_the_dashboard_shows_a_log_line_every_time_that_a_program_prints_it(monkeypatch):
+    monkeypatch.setattr(Collector, "_follow", lambda *_: None)
+    with closing(Collector(WITHOUT_ROOT)) as collector:
+        for _ in range(2):
+            collector.receive("h1", snapshot(1) | {"log": ["node: retrying"]})
+        assert collector.snapshot()["log"] == ["h1 node: retrying"] * 2
 
 
 def test_word_counts_are_marked_incomplete_if_the_replica_has_just_lost_splits():

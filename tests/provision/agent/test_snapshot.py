@@ -12,11 +12,22 @@ CHECKPOINT = """\
 """
 
 
-def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
-    (tmp_path / "log").mkdir()
+def observer_of(folder):
     probe = Probe(targets={}, seconds=1)
     request = TakeSnapshots(counting=False, probe=probe, ready=AwaitReady(checks={}), every=1)
-    observer = Observer(request, str(tmp_path))
+    return Observer(request, str(folder))
+
+
+def test_old_lines_count_as_restarts_but_are_not_reported_as_new(tmp_path):
+    (tmp_path / "log").mkdir()
+    (tmp_path / "log/supervisord.log").write_text("spawned: 'node' with pid 7\n")
+    snapshot = observer_of(tmp_path).snapshot()
+    assert (snapshot["starts"], snapshot["log"]) == (["spawned: 'node' with pid 7"], [])
+
+
+def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
+    (tmp_path / "log").mkdir()
+    observer = observer_of(tmp_path)
     failure = "7:M 30 Dec 2026 00:04:03.000 # Background saving error"
     (tmp_path / "log/redis.log").write_text(f"{failure}\n{CHECKPOINT * LOG_LINES}")
     assert observer.snapshot()["log"] == [f"redis: {failure}"]
