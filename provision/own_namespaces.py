@@ -25,8 +25,8 @@ from pathlib import Path
 from socket import gethostname
 
 from cgroups import dispositions, scopes
+from cgroups.common.wording import sentence
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import sentence
 from provision.reporting.output import sudo_command
 
 #: How long to wait for the holder to start, in seconds.

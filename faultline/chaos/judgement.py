@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, NotRequired, TypedDict, cast
 
+from cgroups.common.wording import plural
 from faultline.chaos import checkers
 from faultline.history import operation as history
 from faultline.history.evidence import Evidence
 from faultline.history.verdict import UNKNOWN, VALID
 from faultline.runs.run import HISTORY
-from provision.reporting.formats import plural
 
 #: Maximum number of findings to print for each checker.
 SHOWN = 5

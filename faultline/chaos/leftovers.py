@@ -7,13 +7,14 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar, cast
 
+from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.past_faults import WHILE_FULL, exit_lines
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.reporting.exit_codes import FAILED, CommandError
-from provision.reporting.formats import format_not_ready, sentence
+from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener
 
 A = TypeVar("A")

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+from cgroups.common.wording import sentence
 from faultline.chaos import leftovers
 from faultline.chaos.leftovers import even_if_failed
 from faultline.chaos.nemesis import Nemesis
@@ -23,7 +24,7 @@ from faultline.tasks.command import Error
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_not_ready, sentence
+from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener
 
 #: The interval between reads of a replica, and the timeout for each read.

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from cgroups.common.wording import plural
 from faultline.chaos.checkers import READY
 from faultline.chaos.judgement import Judgement, judged
 from faultline.chaos.run import ChaosRun
@@ -22,7 +23,6 @@ from faultline.runs.folder import RunFolders, folder_name
 from faultline.runs.run import HISTORY, VERDICT
 from provision.build.cache import version
 from provision.inventory.model import Inventory
-from provision.reporting.formats import plural
 from provision.reporting.result import Listener
 
 SCENARIO, SMALLEST = "scenario.toml", "smallest.toml"

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, Required, TypedDict, cast
 
 import msgspec
 
+from cgroups.common.wording import plural, sentence
 from faultline.history import verdict as verdicts
 from faultline.jobs.mapreduce import verifying
 from faultline.jobs.planning import revisions
@@ -31,7 +32,7 @@ from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
-from provision.reporting.formats import format_list, format_size, plural, sentence
+from provision.reporting.formats import format_list, format_size
 from provision.reporting.result import reasons
 from wc.core.records import HostState
 from wc.jobs.spec import JobSpec

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from cgroups.common.wording import plural, sentence
 from faultline.counts.file_formats import BY_EXTENSION, CSV, TSV, Format
 from faultline.counts.words import Counts, heading, host_states, with_job_state
 from faultline.jobs.state.job_state import facts_of, job_state
@@ -14,7 +15,6 @@ from faultline.wc_client.hosts import HostError, JobHosts
 from faultline.wc_client.word_stream import WordStream, word_stream
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import plural, sentence
 from provision.reporting.output import BROKEN_PIPE
 from provision.reporting.result import Listener, Result
 from provision.user_files import user_file

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
+from cgroups.common.wording import plural
 from faultline.counts import comparison as verifying
 from faultline.counts.comparison import Verdict
 from faultline.history import verdict as verdicts
@@ -15,7 +16,7 @@ from faultline.jobs.stream import sample
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration, format_list, plural, quote_word
+from provision.reporting.formats import format_duration, format_list, quote_word
 from provision.reporting.result import Listener, Result
 
 

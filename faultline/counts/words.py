@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NotRequired, cast
 
+from cgroups.common.wording import plural
 from faultline.counts import each_replica
 from faultline.jobs.progress.top_words import ask_top, table
 from faultline.jobs.state.job_state import JobState, ask, format_wait, job_state, latest
@@ -14,7 +15,7 @@ from faultline.replicas.read_repair import Repair, repair_lines
 from faultline.wc_client.hosts import JobHosts
 from faultline.wc_client.word_stream import counts_of
 from provision.inventory.model import Host, Inventory
-from provision.reporting.formats import format_list, plural, quote_word
+from provision.reporting.formats import format_list, quote_word
 from provision.reporting.result import Result, reasons
 from wc.core.records import HostState, Words
 

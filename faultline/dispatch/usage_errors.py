@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
-from provision.reporting.formats import sentence
+from cgroups.common.wording import sentence
 
 #: Options that select a command's target, and options that go by another name in some commands.
 SELECTORS = ("--job", "--host", "--run", "--name")

@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Any, Self
 from zlib import crc32
 
+from cgroups.common.wording import plural
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import write_inventory
 from faultline.experiments import text
@@ -21,7 +22,6 @@ from faultline.experiments.background_load import Meter
 from faultline.wc_client.hosts import Answer
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import plural
 from wc.core.worker_files import live_workers
 
 #: The CPU limit for each worker in a slow cluster, as a percentage of one core.

@@ -13,6 +13,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
+from cgroups.common.wording import sentence
 from faultline.dispatch.temporary_cluster import enter_place_of_hosts
 from faultline.experiments import custom
 from faultline.experiments import report as pages
@@ -23,7 +24,6 @@ from faultline.experiments.model import Experiment, all_experiments
 from faultline.experiments.running import answers, as_dict, run, stored
 from faultline.experiments.theory import explanation
 from provision.reporting.exit_codes import CommandError, UsageError, handle_hangup
-from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, reasons
 from provision.reporting.result import Result as Outcome
 from provision.system_programs import is_linux

@@ -10,12 +10,12 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import Kind
 from faultline.faults.table import KINDS
 from faultline.runs.run import Run
 from faultline.wc_client.hosts import Answer
-from provision.reporting.formats import plural
 
 #: What each kind of run calls its inputs.
 UNITS = {"job": "split", "stream": "file"}

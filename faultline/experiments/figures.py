@@ -8,9 +8,10 @@ from dataclasses import dataclass, field, fields
 from math import ceil, comb, inf
 from typing import Any, Literal, NamedTuple, Self, TypedDict
 
+from cgroups.common.wording import plural, sentence
 from faultline.experiments.divergence import Divergence
 from faultline.experiments.labels import UNITS, arm_name
-from provision.reporting.formats import format_list, plural, sentence
+from provision.reporting.formats import format_list
 
 Yes = Literal["higher", "lower", "right"]
 #: The target confidence level for intervals. Reaching it takes at least six runs.

@@ -11,6 +11,7 @@ from itertools import groupby
 from pathlib import Path
 from textwrap import fill
 
+from cgroups.common.wording import plural
 from faultline.experiments import plots
 from faultline.experiments.figures import (
     Result,
@@ -22,7 +23,7 @@ from faultline.experiments.figures import (
     verdicts_by_arm,
 )
 from faultline.experiments.theory import explanation
-from provision.reporting.formats import format_times, plural
+from provision.reporting.formats import format_times
 from provision.reporting.output import with_program_name
 
 PAGE = """<!DOCTYPE html>

@@ -22,6 +22,7 @@ from typing import Any
 
 import psutil
 
+from cgroups.common.wording import sentence
 from faultline.experiments.background_load import Meter
 from faultline.experiments.figures import BUSY, Result, answer, format_share
 from faultline.experiments.lab import FaultMissed, LabCluster
@@ -29,7 +30,7 @@ from faultline.experiments.labels import is_older_wording
 from faultline.experiments.model import Experiment, Measure, groups
 from faultline.experiments.theory import agrees, explanation
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_duration, format_size, sentence
+from provision.reporting.formats import format_duration, format_size
 from provision.user_files import user_file
 
 #: The maximum number of times that one command repeats a run because of background load.

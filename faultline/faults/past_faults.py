@@ -6,11 +6,12 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, TypedDict
 
+from cgroups.common.wording import plural
 from faultline.faults.recorded_faults import Exit, checked_history, exits
 from provision.agent.records.history import Lost
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Host, Inventory
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result, reasons
 
 WHILE_FULL = "while the disk was full, which may or may not be the cause"

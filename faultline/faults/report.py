@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Generic, TypeVar
 
+from cgroups.common.wording import sentence
 from faultline.faults.answers import Answer, Failure
 from provision.connect.agent import AgentError
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import split_results
 from provision.reporting.exit_codes import Interrupted
-from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
 
 A = TypeVar("A", bound=Answer)

@@ -13,11 +13,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Protocol
 
+from cgroups.common.wording import sentence
 from faultline.grader.judge import CORRECT, RunVerdict, judge
 from faultline.grader.miscounted import list_files
 from faultline.grader.replica_causes import is_unrecognizable
 from faultline.grader.sandbox.task import NO_FAULTS, Outcome
-from provision.reporting.formats import sentence
 
 Expected = Mapping[str, Counter[str]]
 MAY_STALL = (

@@ -6,11 +6,12 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
+from cgroups.common.wording import plural, sentence
 from faultline.grader import hints
 from faultline.grader.miscounted import miscounted
 from faultline.grader.sandbox.task import TIMED_OUT, Outcome
 from faultline.grader.tokenizers import describe_tokenizer
-from provision.reporting.formats import format_times, plural, sentence
+from provision.reporting.formats import format_times
 
 #: Words with a wrong count: {word: (expected, found)}.
 Wrong = Mapping[str, tuple[int, int]]

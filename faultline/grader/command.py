@@ -12,6 +12,7 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cgroups.common.wording import sentence
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.settings import FEEDBACK, GRADES, Settings
 from faultline.grader.sandbox.task import DEFAULT_FAULTS, FAULTS, LABS
@@ -20,7 +21,7 @@ from provision.build.extras import install_command
 from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list, sentence
+from provision.reporting.formats import format_list
 from provision.reporting.output import sudo_command
 from provision.reporting.result import Listener, Result
 

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
+from cgroups.common.wording import plural, sentence
 from faultline.grader import replica_causes
 from faultline.grader.causes import Wrong, cause
 from faultline.grader.miscounted import SHOWN
 from faultline.grader.sandbox.task import MISSES, Outcome
-from provision.reporting.formats import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
 #: The safety factor applied to the estimated run time when suggesting a --timeout.

@@ -11,7 +11,8 @@ from heapq import nsmallest
 
 import numpy as np
 
-from provision.reporting.formats import format_list, plural
+from cgroups.common.wording import plural
+from provision.reporting.formats import format_list
 
 #: How many of each file's rarest words to use in the fit, and the most files to attempt it for.
 WORDS, MAX_FILES = 20, 1000

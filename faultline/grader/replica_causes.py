@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
+from cgroups.common.wording import plural, sentence
 from faultline.grader import hints
 from faultline.grader.causes import Wrong, located_exception, tokenizer_difference
 from faultline.grader.miscounted import list_files
 from faultline.grader.sandbox.task import Outcome
-from provision.reporting.formats import format_list, format_times, plural, sentence
+from provision.reporting.formats import format_list, format_times
 
 Expected = Mapping[str, Counter[str]]
 TWICE = (

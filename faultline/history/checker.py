@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from cgroups.common.wording import plural
 from faultline.history import inconclusive
 from faultline.history.counters.totals import is_increment_seen
 from faultline.history.errors import quote_errors
@@ -13,7 +14,7 @@ from faultline.history.evidence import Circumstances, Evidence, Fault, gather
 from faultline.history.keys import Keys, check_keys, group_by_key
 from faultline.history.operation import COUNTERS, FAIL, KINDS, OK, READS, REGISTERS, SETS, Operation
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 
 __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
+from cgroups.common.wording import plural
 from faultline.history.counters.totals import check_counter
 from faultline.history.errors import quote_errors
 from faultline.history.inconclusive import none_served, was_served
@@ -13,7 +14,7 @@ from faultline.history.operation import COUNTERS, KINDS, OK, READS, REGISTERS, S
 from faultline.history.sets import check_set
 from faultline.history.values import address_in, canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 
 #: A key's model (REGISTERS, SETS or COUNTERS) and its name.
 Key = tuple[tuple[str, ...], str]

@@ -11,9 +11,9 @@ from typing import Any
 
 import msgspec
 
+from cgroups.common.wording import plural, sentence
 from faultline.history.values import plain
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import plural, sentence
 
 #: Values of ``result``. A failed operation had no effect. An unknown operation may take effect at
 #: any later time.

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TypedDict
 
+from cgroups.common.wording import plural
 from faultline.jobs.state import job_list
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
-from provision.reporting.formats import format_age, format_size, plural
+from provision.reporting.formats import format_age, format_size
 from provision.reporting.result import Result, reasons
 
 

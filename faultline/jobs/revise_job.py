@@ -8,6 +8,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import TypedDict, cast
 
+from cgroups.common.wording import plural
 from faultline.jobs.planning import input_notes
 from faultline.jobs.planning.revisions import Revision
 from faultline.jobs.progress import progress_bar
@@ -19,7 +20,6 @@ from faultline.jobs.state import finding
 from faultline.wc_client.hosts import JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Inventory
-from provision.reporting.formats import plural
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec

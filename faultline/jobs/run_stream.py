@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypedDict, cast
 
+from cgroups.common.wording import sentence
 from faultline.jobs.planning import input_notes
 from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.progress import workers as worker_figures
@@ -25,7 +26,6 @@ from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import split_results
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Interrupted
-from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec

@@ -10,6 +10,7 @@ from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
+from cgroups.common.wording import plural
 from faultline.jobs.planning import commit_variants, input_notes, revisions, submission
 from faultline.jobs.planning.specifying import JobRequest, warn_of_ignored
 from faultline.jobs.progress import progress_bar
@@ -25,7 +26,6 @@ from faultline.wc_client import drift
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached
-from provision.reporting.formats import plural
 from provision.reporting.result import Listener, Result
 from wc.core.records import Words
 from wc.jobs.spec import JobSpec

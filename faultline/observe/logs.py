@@ -6,6 +6,7 @@ from contextlib import closing, contextmanager, suppress
 from shlex import quote
 from typing import NotRequired, TypedDict
 
+from cgroups.common.wording import sentence
 from faultline.wc_client.hosts import JobHosts
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
@@ -13,7 +14,6 @@ from provision.connect.hosts import split_results
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result, Verbatim
 
 

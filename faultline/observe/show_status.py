@@ -8,10 +8,11 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, TextIO
 
+from cgroups.common.wording import sentence
 from faultline.observe.status.gathering import Status, gather
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
-from provision.reporting.formats import format_not_ready, sentence
+from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:

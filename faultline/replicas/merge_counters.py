@@ -8,13 +8,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypedDict
 
+from cgroups.common.wording import plural
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline.replicas.read_repair import Repair, repair_replicas, unreachable_lines
 from faultline.wc_client.host_file import host_file
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import format_list, format_size, plural
+from provision.reporting.formats import format_list, format_size
 from provision.reporting.result import Listener, Result, reasons
 from provision.user_files import user_file
 

@@ -8,18 +8,12 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import NotRequired, TypeVar, cast
 
+from cgroups.common.wording import plural, sentence
 from faultline.replicas.repair_table import repair_table
 from faultline.wc_client.drift import copies_text
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Inventory
-from provision.reporting.formats import (
-    format_duration,
-    format_inputs,
-    format_list,
-    format_size,
-    plural,
-    sentence,
-)
+from provision.reporting.formats import format_duration, format_inputs, format_list, format_size
 from provision.reporting.result import Listener, Result
 from wc.core.records import RepairResult
 

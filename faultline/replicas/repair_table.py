@@ -1,7 +1,8 @@
 """The table that shows each replica before and after a read repair."""
 
+from cgroups.common.wording import plural
 from faultline.wc_client import split_rows
-from provision.reporting.formats import columns, plural, printable, short_digest
+from provision.reporting.formats import columns, printable, short_digest
 from provision.reporting.result import Verbatim
 from wc.core.records import RepairResult
 

@@ -8,8 +8,9 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.wc_client.hosts import Answer
-from provision.reporting.formats import format_age, format_list, plural
+from provision.reporting.formats import format_age, format_list
 from wc.core import bitmap
 from wc.core.records import JobFacts
 from wc.core.repairs import GAP_SECONDS

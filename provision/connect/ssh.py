@@ -18,6 +18,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Lock, Thread
 
+from cgroups.common.wording import sentence
 from provision import system_programs
 from provision.connect.contract import (
     OUTPUT_CHARACTERS,
@@ -36,7 +37,6 @@ from provision.connect.ssh_config import (
     target,
 )
 from provision.inventory.model import Host
-from provision.reporting.formats import sentence
 
 CONNECT_SECONDS = 10
 OPTIONS = {

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import replace
 from shlex import quote
 
+from cgroups.common.wording import sentence
 from provision import rosters
 from provision.agent.disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
@@ -29,7 +30,6 @@ from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
 from provision.report import Reporter, StepCounts
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import sentence
 
 #: Timeouts in seconds. Removing a host with thousands of jobs can take minutes on a busy machine.
 ROSTER_SECONDS, STEP_SECONDS = 60, 600

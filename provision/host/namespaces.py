@@ -18,11 +18,11 @@ from collections.abc import Iterable
 from typing import Any
 
 from cgroups import processes
+from cgroups.common.wording import sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.netns import NAMESPACES
 from provision.inventory.checks import switch_address
 from provision.inventory.model import Host, Inventory
-from provision.reporting.formats import sentence
 
 BRIDGE = "br0"
 KILL_SECONDS = 30  # large processes are slow to exit on a busy machine

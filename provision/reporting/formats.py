@@ -1,4 +1,4 @@
-"""Human-readable formatting of sizes, durations, plurals and tables."""
+"""Human-readable formatting of sizes, durations and tables."""
 
 from __future__ import annotations
 
@@ -58,11 +58,6 @@ def format_age(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def plural(count: int, singular: str, several: str = "") -> str:
-    """Return a number with its noun: `1 split`, `2 splits`."""
-    return f"{count:,} {singular if count == 1 else several or singular + 's'}"
-
-
 def format_times(count: int) -> str:
     """Format how often something happened: `once`, `twice`, `3 times`."""
     return {1: "once", 2: "twice"}.get(count, f"{count:,} times")
@@ -72,12 +67,6 @@ def format_list(items: Iterable[str], conjunction: str = "and") -> str:
     """Join items for use in a sentence: `h1, h2 and h3`."""
     *rest, last = list(items) or [""]
     return f"{', '.join(rest)} {conjunction} {last}" if rest else last
-
-
-def sentence(message: object) -> str:
-    """End a message with a period if it has none, so that another sentence can follow it."""
-    text = str(message).rstrip()
-    return text if not text or text.endswith((".", "?", "!")) else f"{text}."
 
 
 def format_checkpoint(checkpoint: dict[str, Any]) -> str:

@@ -11,8 +11,8 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Generic, TextIO, TypeVar
 
+from cgroups.common.wording import sentence
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import sentence
 
 A_co = TypeVar("A_co", bound=Mapping[str, object], covariant=True)
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from wc.core.messages import sentence
+from cgroups.common.wording import sentence
 from wc.core.versions import FORMAT
 
 

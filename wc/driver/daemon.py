@@ -19,11 +19,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from cgroups.common.wording import plural
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.config import Config
-from wc.core.messages import plural
 from wc.counts.delta import DeltaError
 from wc.driver.checkpoint_loop import CheckpointLoop
 from wc.driver.job_loop import JobRun

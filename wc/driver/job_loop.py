@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
+from cgroups.common.wording import plural
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
@@ -24,7 +25,6 @@ from wc.core import hold_points, repairs
 from wc.core.config import Config
 from wc.core.files import atomic_file
 from wc.core.flow import host_speed, pacing
-from wc.core.messages import plural
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
 from wc.driver.loss_watch import LostSplitCounter

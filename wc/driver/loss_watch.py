@@ -14,9 +14,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 
+from cgroups.common.wording import plural
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
-from wc.core.messages import plural
 from wc.crdt.status import OriginStatus
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder

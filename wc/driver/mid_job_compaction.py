@@ -12,10 +12,10 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from cgroups.common.wording import plural
 from wc.backends.api import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core.messages import plural
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.bases.compaction import compact

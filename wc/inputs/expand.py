@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection, Iterable
 from operator import itemgetter
 from pathlib import Path
 
+from cgroups.common.wording import plural, sentence
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import FILE, is_literal, unescape
-from wc.core.messages import plural, sentence
 from wc.inputs import beginning, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.expand_url import expand_url

@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
+from cgroups.common.wording import sentence
 from wc.core.files.links import is_link, without_secret
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import escape, unescape
-from wc.core.messages import sentence
 from wc.inputs import beginning, globs, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.storage import listing, s3

@@ -9,8 +9,8 @@ from __future__ import annotations
 import fcntl
 from pathlib import Path
 
+from cgroups.common.wording import sentence
 from wc.core.files import atomic_file
-from wc.core.messages import sentence
 from wc.counts import kernel
 from wc.inputs.expand import InputError
 

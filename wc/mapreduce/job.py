@@ -27,8 +27,8 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from cgroups.common.wording import sentence
 from wc.core.files import atomic_file, json_lines
-from wc.core.messages import sentence
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.tasks import VERSION

@@ -23,13 +23,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from cgroups.common.wording import plural
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config as configuration
 from wc.core import hold_points, host_program, logs, repairs
 from wc.core.config import Config, ConfigError
 from wc.core.flow.token_bucket import TokenBucket
-from wc.core.messages import plural
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from cgroups.common.wording import plural
 from wc.backends.api import Rejected, Unavailable
 from wc.backends.redis.reading import Reading
 from wc.backends.redis.replica import Replica
@@ -25,7 +26,6 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, hold_points
 from wc.core.flow.delta_batches import BATCH_BYTES, batches
 from wc.core.flow.token_bucket import TokenBucket
-from wc.core.messages import plural
 from wc.crdt.dot_sets import DotSets
 from wc.replication.bases.damaged_counts import verified_base, verified_deltas
 from wc.replication.bases.delta_archive import Archive

@@ -16,11 +16,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+from cgroups.common.wording import plural
 from wc.backends.redis.replica import Replica
 from wc.core import bitmap
 from wc.core.files import atomic_file
 from wc.core.flow.delta_batches import batches
-from wc.core.messages import plural
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.transfer.records import (

@@ -26,8 +26,8 @@ from tempfile import TemporaryFile
 from threading import Lock
 from typing import IO
 
+from cgroups.common.wording import sentence
 from wc.core.files.links import without_secret
-from wc.core.messages import sentence
 from wc.inputs import storage
 from wc.verify import serial_count, word_table
 from wc.verify.file_text import Part

@@ -18,10 +18,10 @@ from typing import Any
 
 import msgspec
 
+from cgroups.common.wording import sentence
 from wc.backends.api import Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.core.files.printable import printable
-from wc.core.messages import sentence
 from wc.counts.kernel import Tally
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest

@@ -12,10 +12,10 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from cgroups.common.wording import plural
 from wc.backends.api import Claim, Commit
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core.messages import plural
 from wc.worker.commit_variants import Deltas
 from wc.worker.crash_points import CrashPoints
 from wc.worker.wait_note import WaitNote

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from cgroups.common.wording import plural, sentence
 from wc.backends.api import Claim
 from wc.core.files.links import without_secret
 from wc.core.files.printable import printable
-from wc.core.messages import plural, sentence
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader

@@ -12,9 +12,9 @@ import threading
 from collections import defaultdict
 from collections.abc import Iterable
 
+from cgroups.common.wording import plural
 from wc.backends.api import Claim, Unavailable
 from wc.backends.replica_set import ReplicaSet
-from wc.core.messages import plural
 
 log = logging.getLogger(__name__)
 

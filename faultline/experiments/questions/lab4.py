@@ -6,11 +6,11 @@ import time
 from functools import partial
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, ratio
 from provision.named_inventory import open_inventory
-from provision.reporting.formats import plural
 
 #: Settings for a single Redis server that relies on checkpoints for durability.
 SINGLE: dict[str, Any] = {"replication": "single", "durability": "checkpoint"}

@@ -9,13 +9,14 @@ from functools import cache, lru_cache, partial
 from itertools import count as numbers
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.experiments.bed import HOSTS
 from faultline.experiments.figures import UNKNOWN, WORDS_COUNTED
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
 from faultline.wc_client.hosts import Answer
-from provision.reporting.formats import format_size, plural
+from provision.reporting.formats import format_size
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.transfer.records import Dots, read

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from cgroups.common.wording import sentence
 from faultline.faults.answers import LeftOpen
 from provision.agent.faults.interfaces import Device, Interfaces
 from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
-from provision.reporting.formats import format_list, sentence
+from provision.reporting.formats import format_list
 
 
 @dataclass

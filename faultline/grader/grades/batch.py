@@ -12,6 +12,7 @@ from functools import partial
 
 import psutil
 
+from cgroups.common.wording import plural
 from faultline.grader.baseline import BaselineChecker
 from faultline.grader.environment import Environment
 from faultline.grader.grades.records import GradeRecord, Store
@@ -20,7 +21,7 @@ from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.task import TIMED, Outcome
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration, plural
+from provision.reporting.formats import format_duration
 
 #: If Ctrl-C arrives just before a wait starts, Python does not notice it until the wait returns.
 WAIT_SECONDS = 1.0

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from cgroups.common.wording import plural
 from faultline.grader.bubblewrap import is_rootless
 from faultline.grader.environment import prepare
 from faultline.grader.grades import table
@@ -18,7 +19,7 @@ from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
 from faultline.grader.tweets import make_data
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 from provision.reporting.output import sudo_command
 from provision.reporting.result import Result
 

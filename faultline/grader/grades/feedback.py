@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 from textwrap import fill, indent
 
+from cgroups.common.wording import plural, sentence
 from faultline.grader.cells import plain
 from faultline.grader.grades.measurements import describe
 from faultline.grader.grades.points import earned, total
@@ -14,7 +15,7 @@ from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.task import FAULTS, WORDS, WORDS_QUESTION
-from provision.reporting.formats import format_list, plural, sentence
+from provision.reporting.formats import format_list
 from provision.reporting.output import with_program_name
 
 WIDTH = 100

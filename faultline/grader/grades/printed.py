@@ -8,13 +8,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, TypedDict
 
+from cgroups.common.wording import plural
 from faultline.grader.cells import cells, plain
 from faultline.grader.grades.common_failure import common_failure
 from faultline.grader.grades.measurements import describe
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import GradeRecord
 from faultline.grader.grading import GradedRun
-from provision.reporting.formats import format_duration, format_size, plural
+from provision.reporting.formats import format_duration, format_size
 from provision.reporting.result import Listener, Result, reasons
 
 #: How many lines to show from the end of the output.

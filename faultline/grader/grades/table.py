@@ -9,13 +9,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from cgroups.common.wording import sentence
 from faultline.grader.cells import cells
 from faultline.grader.grades.feedback import feedback
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import GradeRecord
 from faultline.grader.grades.settings import FEEDBACK, GRADES
 from faultline.grader.sandbox.task import WORDS
-from provision.reporting.formats import sentence
 from provision.user_files import user_file
 
 #: Characters and names that Windows does not allow in file names.

@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
 
+from cgroups.common.wording import plural, sentence
 from faultline.grader.cells import plain
 from faultline.grader.intake.archives import ARCHIVES, UNSUPPORTED, CannotUnpack, unpack
 from provision.build.cache import DATA
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import plural, sentence
 
 #: A directory that contains this file is a submission.
 WORKER = "worker.py"

@@ -10,12 +10,12 @@ from dataclasses import replace
 from itertools import accumulate
 from operator import attrgetter
 
+from cgroups.common.wording import plural
 from faultline.history.counters.convergence import disagreement, missing_reads
 from faultline.history.counters.sums import Sums
 from faultline.history.final_reads import late_reads
 from faultline.history.operation import FAIL, OK, READS, Operation, shortened
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
-from provision.reporting.formats import plural
 
 _INTEGER = re.compile(r"\s*([-+]?[0-9]{1,100})(\.0*)?\s*")
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
+from cgroups.common.wording import plural
 from faultline.history.errors import quote_errors
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.steps import (
@@ -26,7 +27,6 @@ from faultline.history.operation import FAIL, Operation, shortened
 from faultline.history.shrinking import shrink
 from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
-from provision.reporting.formats import plural
 
 #: A function that returns a non-linearizable subset of the given steps, or [].
 Checker = Callable[[Sequence[Step]], Sequence[Step]]

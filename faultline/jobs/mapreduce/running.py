@@ -15,6 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from cgroups.common.wording import sentence
 from faultline.jobs.mapreduce import output, resuming, shipping
 from faultline.jobs.mapreduce.hosts import ask, ask_host, is_output_local
 from faultline.jobs.mapreduce.request import MapReduceRequest
@@ -31,7 +32,6 @@ from faultline.runs import recorded
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.connect.contract import ConnectorError
 from provision.reporting.exit_codes import FAILED, CommandError
-from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 from wc.jobs.findings import Findings
 from wc.jobs.manifests.manifest import InputFile

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from provision.reporting.formats import plural
+from cgroups.common.wording import plural
 from provision.reporting.result import Listener
 from wc.core.files.links import without_secret
 from wc.core.files.printable import printable

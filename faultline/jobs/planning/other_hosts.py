@@ -11,13 +11,14 @@ import shlex
 from collections.abc import Callable, Sequence
 from urllib.parse import urlsplit
 
+from cgroups.common.wording import sentence
 from faultline.jobs.planning.deal_files import SIZE, Row
 from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.model import Host, Inventory
-from provision.reporting.formats import format_list, sentence
+from provision.reporting.formats import format_list
 from wc.core.files.links import is_link
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import FILE

@@ -12,13 +12,13 @@ from contextlib import contextmanager
 from typing import Any
 from zlib import crc32
 
+from cgroups.common.wording import plural
 from faultline.jobs.planning import other_hosts
 from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.planning.input_patterns import fits_argument
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.model import Host
-from provision.reporting.formats import plural
 from wc.core.files.links import without_secrets
 from wc.jobs.findings import Findings
 from wc.jobs.reading import Reading

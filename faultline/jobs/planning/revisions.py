@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import SIZE, Row, assign_files, files_per_split
 from faultline.jobs.planning.input_patterns import format_globs
@@ -26,7 +27,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
-from provision.reporting.formats import format_inputs, format_list, plural
+from provision.reporting.formats import format_inputs, format_list
 from wc.core.files.links import without_secrets
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec

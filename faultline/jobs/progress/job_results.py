@@ -7,10 +7,11 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, TypedDict
 
+from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import Answer
-from provision.reporting.formats import format_duration, format_list, format_size, plural
+from provision.reporting.formats import format_duration, format_list, format_size
 from wc.core.records import JobFacts
 
 if TYPE_CHECKING:  # slow to import, and `status` does not need them

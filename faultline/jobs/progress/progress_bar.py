@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
+from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.state.job_state import format_wait, silent_steps
-from provision.reporting.formats import format_duration, format_size, plural
+from provision.reporting.formats import format_duration, format_size
 from provision.reporting.output import folded, with_program_name
 
 #: The interval between progress lines when the output is not a terminal.

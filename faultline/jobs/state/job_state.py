@@ -11,10 +11,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
+from cgroups.common.wording import plural
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
 
 #: The states that a job goes through, in order. The last two are the possible final states.

@@ -13,6 +13,7 @@ from typing import TypedDict
 
 from msgspec import structs
 
+from cgroups.common.wording import plural
 from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.progress.job_progress import follow
 from faultline.jobs.state import job_list
@@ -24,7 +25,7 @@ from faultline.jobs.stream.view import in_ms
 from faultline.runs import recorded
 from faultline.runs.seconds import Row
 from faultline.wc_client.hosts import JobHosts
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener
 
 #: The initial rate in files per second, and the ratio between the upper and lower bounds at which

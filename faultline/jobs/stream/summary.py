@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, TypedDict
 
+from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.job_results import dead_lines, events, losses, uncounted_lines
 from faultline.jobs.stream.view import in_ms
@@ -13,7 +14,7 @@ from faultline.runs import recovery
 from faultline.runs.recorded import RunData
 from faultline.runs.seconds import PARTS, PERCENTILES, Row, merged, percentile, seconds
 from faultline.wc_client import drift
-from provision.reporting.formats import format_duration, format_list, plural
+from provision.reporting.formats import format_duration, format_list
 from wc.jobs.spec import JobSpec
 
 

@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
+from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.progress_bar import PIPED_WIDTH, indented, repair_notice
 from faultline.runs.seconds import PERCENTILES, merged, percentile
 from faultline.wc_client.hosts import JobHosts
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
-from provision.reporting.formats import format_size, plural
+from provision.reporting.formats import format_size
 from provision.reporting.output import folded
 from wc.core.flow import pacing
 from wc.jobs.spec import JobSpec

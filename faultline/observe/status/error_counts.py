@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from provision.reporting.formats import plural
+from cgroups.common.wording import plural
 from wc.core.records import HostState
 
 #: Errors older than this only appear in the JSON output.

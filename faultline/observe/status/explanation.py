@@ -6,8 +6,9 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from cgroups.common.wording import plural
 from faultline.wc_client.split_rows import totals_of
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 
 if TYPE_CHECKING:
     from faultline.observe.status.gathering import JobStatus, Status

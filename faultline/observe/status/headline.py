@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from rich.text import Text
 
+from cgroups.common.wording import plural
 from faultline.observe.status.gathering import HostStatus, Status
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 from provision.reporting.output import with_program_name
 
 

@@ -6,17 +6,12 @@ from typing import Any
 
 from rich.text import Text
 
+from cgroups.common.wording import plural
 from faultline.observe.status.error_counts import error_lines
 from faultline.observe.status.gathering import ReplicaStatus, Status
 from faultline.observe.status.headline import line
 from faultline.wc_client.drift import repair_texts
-from provision.reporting.formats import (
-    columns,
-    format_age,
-    format_checkpoint,
-    format_size,
-    plural,
-)
+from provision.reporting.formats import columns, format_age, format_checkpoint, format_size
 
 
 def details(status: Status) -> list[Text]:

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.faults.table import KINDS
 from faultline.observe.timeline.reading import Timeline
-from provision.reporting.formats import plural
 
 NAN = float("nan")
 # A colorblind-safe palette (Okabe and Ito, 2008).

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from textwrap import shorten
 from typing import Any
 
+from cgroups.common.wording import plural
 from faultline.runs.run import Run
-from provision.reporting.formats import format_duration, plural
+from provision.reporting.formats import format_duration
 
 #: The maximum length of a finding, so that it fits on one line of the image.
 FINDING = 150

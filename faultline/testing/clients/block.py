@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.environment import Environment
 from faultline.history.operation import read
@@ -33,7 +34,6 @@ from provision.connect.factory import connect_from_outside
 from provision.host.programs import isolation
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import sentence
 
 
 class Clients(History):

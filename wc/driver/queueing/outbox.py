@@ -12,11 +12,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
+from cgroups.common.wording import plural
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, hold_points
-from wc.core.messages import plural
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split

@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from cgroups.common.wording import sentence
 from wc.core.files.links import is_link, without_secret
 from wc.core.files.printable import printable
-from wc.core.messages import sentence
 
 S3 = ("s3://", "s3a://")
 #: Matches obstore's errors about a key that it cannot represent.

@@ -25,9 +25,9 @@ Outcome = Literal["result", "app error", "os error", "unusable", "exited"]
 #: The worker's name, the outcome, and a pickled result, an error message or an exit status.
 Reply = tuple[str, Outcome, Any]
 
-#: Imports `wc` from the given directory, in preference to any version that is installed.
+#: Imports our code from the given directory, in preference to any version that is installed.
 BOOTSTRAP = (
-    "import sys; sys.path.insert(0, sys.argv.pop()); import wc; del sys.path[0]; "
+    "import sys; sys.path.insert(0, sys.argv.pop()); import cgroups, wc; del sys.path[0]; "
     "from wc.mapreduce.engines.child import main; main(int(sys.argv.pop()))"
 )
 

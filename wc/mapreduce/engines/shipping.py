@@ -20,7 +20,7 @@ ROOT = str(HERE.parents[2])
 
 def archive(job: MapReduceJob) -> bytes:
     """Return a tar archive with this package, its requirements and the app's declared files."""
-    packages = {"wc": Path(ROOT, "wc")}
+    packages = {name: Path(ROOT, name) for name in ("wc", "cgroups/common")}
     if (packaging := find_spec("packaging")) and packaging.origin:  # checks the app's `pip` list
         packages[f"{FALLBACKS}/packaging"] = Path(packaging.origin).parent
     content = io.BytesIO()
@@ -28,6 +28,7 @@ def archive(job: MapReduceJob) -> bytes:
         for name, directory in packages.items():
             for path in directory.rglob("*.py"):
                 tar.add(path, f"{name}/{path.relative_to(directory)}")
+        tar.add(Path(ROOT, "cgroups/__init__.py"), "cgroups/__init__.py")
         if job.workspace.is_copy:
             tar.add(job.workspace.directory, APP)
         requirements = "\n".join(_requirements(job)).encode()

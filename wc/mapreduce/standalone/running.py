@@ -12,8 +12,8 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
+from cgroups.common.wording import plural, sentence
 from wc.core.files.user_paths import absolute
-from wc.core.messages import plural, sentence
 from wc.inputs import storage
 from wc.mapreduce import contents, mit_lab_files, summary
 from wc.mapreduce.engines import ENGINES

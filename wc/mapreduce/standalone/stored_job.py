@@ -18,7 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
 
-from wc.core.messages import sentence
+from cgroups.common.wording import sentence
 from wc.inputs import storage
 from wc.inputs.storage import s3, writing
 from wc.mapreduce import runs

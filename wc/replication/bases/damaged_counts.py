@@ -11,10 +11,10 @@ import logging
 from collections.abc import Sequence
 from functools import partial
 
+from cgroups.common.wording import plural
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.core.flow.delta_batches import Fetch, batches
-from wc.core.messages import plural
 from wc.counts.compressed import is_damaged
 from wc.crdt.dot_sets import DotSets
 

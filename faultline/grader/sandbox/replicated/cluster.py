@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 import psutil
 
+from cgroups.common.wording import plural
 from faultline.faults.network.topology import Cuts, isolate
 from faultline.grader.sandbox import library, submission
 from faultline.grader.sandbox.activity import processes
@@ -19,7 +20,7 @@ from faultline.grader.sandbox.redis_service import STREAM, Entries, RedisService
 from faultline.grader.sandbox.replicated.driver import Driver, Reply
 from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
 from faultline.grader.sandbox.task import TIMED_OUT, Task
-from provision.reporting.formats import format_list, plural
+from provision.reporting.formats import format_list
 
 HOSTS = tuple(ADDRESSES)
 #: The number of workers on each host, and of files that each host gets in one round.

@@ -1,9 +1,9 @@
-"""Helpers for writing messages on hosts, where provision.reporting.formats is not installed."""
+"""Helpers for writing messages."""
 
 
-def plural(count: int, noun: str) -> str:
+def plural(count: int, singular: str, several: str = "") -> str:
     """Return a number with its noun: `1 split`, `2 splits`."""
-    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
+    return f"{count:,} {singular if count == 1 else several or singular + 's'}"
 
 
 def sentence(message: object) -> str:
