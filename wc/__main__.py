@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from wc.cli import fork_client, hash_seed
+from wc.cli import fork_client
 from wc.core.versions import controller_mismatch
 
 
@@ -14,8 +14,7 @@ def main(arguments: list[str]) -> int:
         return 1
     code = fork_client.run(arguments)
     if code is None:
-        if arguments and arguments[0] in hash_seed.COMMANDS:
-            hash_seed.restart_with_fixed_seed()
+        fork_client.restart_with_fixed_seed()
         # This import takes longer than most commands, so defer it until it is needed.
         from wc.cli.main import main as run_here  # noqa: PLC0415
 

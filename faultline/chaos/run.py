@@ -26,9 +26,10 @@ from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener
+from wc.requests.word_requests import ReadSnapshot
 
-#: The interval between reads of a replica, and the timeout for each read.
-READ_SECONDS, ANSWER_SECONDS = 0.5, 10.0
+#: The interval between reads of a replica.
+READ_SECONDS = 0.5
 #: How many top words a client reads, and how many faults can be injected concurrently.
 WORDS, MAX_PARALLEL_FAULTS = 20, 8
 HEAL_TRIES = 5
@@ -125,9 +126,8 @@ class ChaosRun:
     def _snapshot(self, cluster: JobHosts, host: Host, kind: str, job: str, words: int) -> None:
         with self._history.operation(host.name, kind, job) as outcome:
             try:
-                command = ("snapshot", "--job", job, "--limit", str(words))
-                answer = cluster.ask(host, *command, timeout=ANSWER_SECONDS)
-                outcome.value = {key: answer[key] for key in ("dots", "words")}
+                reply = cluster.call(host, ReadSnapshot(job=job, limit=words))
+                outcome.value = {"dots": reply["dots"], "words": reply["words"]}
             except HostError as error:
                 outcome.result, outcome.value = FAIL, error.reason
 

@@ -27,15 +27,16 @@ from faultline.jobs.state.finding import all_origins, require
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.wc_client.host_file import HostFile, host_file
-from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
 from provision.reporting.formats import format_list, format_size
 from provision.reporting.result import reasons
-from wc.core.records import HostState
+from wc.core.records import ComparisonReply, HostState
 from wc.jobs.spec import JobSpec
+from wc.requests.word_requests import CompareCounts, Recount
 from wc.verify import word_table
 
 #: How long to wait for the replicas to converge and publish, and how often to poll, in seconds.
@@ -134,8 +135,11 @@ def verify(
         if isinstance(result, HostError):
             failures.append(str(result))
             continue
-        answer["replicas"][replica] = {key: result[key] for key in ("merged", "published")}
-        answer["replicas"][replica]["different"] = result["different"]
+        answer["replicas"][replica] = {
+            "merged": result["merged"],
+            "published": result["published"],
+            "different": result["different"],
+        }
         answer["differences"] += [[replica, *row] for row in result["differences"]]
     wrong = [name for name, result in answer["replicas"].items() if result["different"]]
     alike = len({result["different"] for result in answer["replicas"].values()}) == 1
@@ -277,8 +281,8 @@ def _recount_job(
         # This fails on an outdated host or if a manifest is missing. Fall back to the slower method
         # below, which also reports real errors.
         with suppress(HostError):
-            options = ["--out", table.path, "--sum", *spec.origins]
-            answer = _run_recount(cluster, spec, hosts[0], options, partial(report, ""))
+            request = Recount(job=spec.name, out=table.path, sum=spec.origins)
+            answer = cluster.call_with_progress(hosts[0], request, lambda n, _: report("", n))
             return _Recount(table, answer["words"], answer["tokens"])
     counts = recount(cluster, spec, report, hosts)
     return _Recount(b"".join(word_table.lines(counts)), len(counts), counts.total())
@@ -302,13 +306,16 @@ def recount(
         for origin in spec.origins
     }
 
+    def report_bytes(origin: str, done: int, _: int) -> None:
+        report(origin, done)
+
     def count(host: Host) -> list[bytes]:
         contents = []
         for origin in [origin for origin, counter in shares.items() if counter == host]:
             with host_file(cluster, host, "recount") as remote:
-                options = ["--out", remote.path, "--origin", origin]
+                request = Recount(job=spec.name, out=remote.path, origin=origin)
                 try:
-                    _run_recount(cluster, spec, host, options, partial(report, origin))
+                    cluster.call_with_progress(host, request, partial(report_bytes, origin))
                 except HostError as error:
                     stands_in = origin != host.name and isinstance(error.__cause__, CommandFailed)
                     if stands_in and (reason := _lost_input(cluster, spec, hosts)):
@@ -324,68 +331,43 @@ def recount(
     return total
 
 
-def _run_recount(
-    cluster: JobHosts, spec: JobSpec, host: Host, options: list[str], report: Callable[[int], None]
-) -> Answer:
-    answer: Answer = {}
-    for answer in cluster.stream(host, "recount", "--job", spec.name, *options):
-        if "done" in answer:
-            report(int(answer["done"]))
-    return answer
-
-
 def _compare_table(
     cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
-) -> dict[str, Answer | HostError]:
+) -> dict[str, ComparisonReply | HostError]:
     """Compare each replica with the expected counts in ``table``.
 
-    Hosts that run an older version of faultline are sent the counts as JSON instead.
+    A host that cannot read tables is sent the counts as JSON instead.
     """
-    compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
+    compared = _run_compare(cluster, spec, table, limit, hosts, is_table=True)
     outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
     if earlier := [host for host in hosts if host.name in outdated]:
         content = table if isinstance(table, bytes) else table.get()
         expected = word_table.add(Counter(), content.splitlines())
-        compared |= compare(cluster, spec, expected, limit, earlier)
+        compared |= _run_compare(cluster, spec, json.dumps(expected).encode(), limit, earlier)
     return compared
-
-
-def compare(
-    cluster: JobHosts, spec: JobSpec, expected: Counter[str], limit: int, hosts: Sequence[Host]
-) -> dict[str, Answer | HostError]:
-    """Compare each replica's counts with ``expected``, and return a result per replica.
-
-    Each result has these keys:
-
-    - "merged": the number of words compared with the sum of the per-split counts, or None if the
-      job does not store counts per split.
-    - "published": the number of words compared with the published totals.
-    - "different": the number of mismatches.
-    - "differences": a list of up to ``limit`` mismatches.
-    """
-    content = json.dumps(expected).encode()
-    return _run_compare(cluster, spec, content, ["--limit", str(limit)], hosts)
 
 
 def _run_compare(
     cluster: JobHosts,
     spec: JobSpec,
     expected: bytes | HostFile,
-    options: list[str],
+    limit: int,
     hosts: Sequence[Host],
-) -> dict[str, Answer | HostError]:
+    *,
+    is_table: bool = False,
+) -> dict[str, ComparisonReply | HostError]:
     # Each comparison loads a whole replica into memory, so limit how many run on one machine.
     is_local = cluster.inventory.cluster.connection in LOCAL
     turn = Semaphore(1 + (os.cpu_count() or 1) if is_local else len(hosts))
 
-    def on(host: Host) -> Any:
+    def on(host: Host) -> ComparisonReply:
         with turn, ExitStack() as files:
             if isinstance(expected, HostFile):
                 file = expected
             else:
                 file = files.enter_context(host_file(cluster, host, "expected"))
                 file.put(expected)
-            words = ("--job", spec.name, "--expected", file.path, *options)
-            return cluster.ask(host, "compare", *words, timeout=None)
+            request = CompareCounts(job=spec.name, expected=file.path, limit=limit, table=is_table)
+            return cluster.call(host, request)
 
     return cluster.on_all(on, hosts)

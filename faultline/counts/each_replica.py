@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
@@ -13,6 +12,7 @@ from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from faultline.wc_client.word_stream import counts_of, groups_of
 from provision.inventory.model import Host
 from wc.core.records import Words
+from wc.requests.word_requests import CountWords
 
 
 def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> dict[str, Answer]:
@@ -35,9 +35,7 @@ def count(
     Each replica's result has the keys "applied" and "words", or the key "error" if the lookup
     failed.
     """
-    text = json.dumps(words)
-    answers = cluster.on_all(lambda h: cluster.ask(h, "count", "--job", job, stdin=text), hosts)
-    return _results(answers)
+    return _results(cluster.call_each(hosts, CountWords(job=job, words=list(words))))
 
 
 def _results(answers: Mapping[str, Words | HostError]) -> dict[str, Answer]:

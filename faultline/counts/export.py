@@ -18,6 +18,8 @@ from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.output import BROKEN_PIPE
 from provision.reporting.result import Listener, Result
 from provision.user_files import user_file
+from wc.requests.job_requests import ReadSpec
+from wc.requests.word_requests import StreamTop
 
 STDOUT = "-"
 #: The number of rows that fit below the header in Excel and LibreOffice.
@@ -46,14 +48,14 @@ def export(
         show = stack.enter_context((Listener() if is_quiet else listener).activity(2))
         show("adding up the counts")
         name, states = host_states(cluster, job)
-        if cluster.first(lambda host: cluster.ask(host, "job", "--job", name), hosts).get("tasks"):
+        if cluster.call_first(hosts, ReadSpec(job=name)).get("tasks"):
             raise UsageError(
                 f"Job {name} is a map-reduce job, so its results are in its output directory. Use "
                 "--job to choose a word count."
             )
-        command = ("top", "--job", name, "--limit", str(limit), *(["--repair"] if repair else []))
+        request = StreamTop(job=name, limit=limit, repair=repair, groups=True)
         stream = cluster.first(
-            lambda host: stack.enter_context(word_stream(cluster, host, *command)), hosts
+            lambda host: stack.enter_context(word_stream(cluster, host, request)), hosts
         )
         if repair:
             states = host_states(cluster, name)[1]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NotRequired, cast
@@ -18,6 +17,7 @@ from provision.inventory.model import Host, Inventory
 from provision.reporting.formats import format_list, quote_word
 from provision.reporting.result import Result, reasons
 from wc.core.records import HostState, Words
+from wc.requests.word_requests import CountWords
 
 
 class Counts(Words):
@@ -50,8 +50,7 @@ def top(
     """
     with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
-        options = ["--repair"] if repair else []
-        words = ask_top(cluster, name, limit, hosts, *options)
+        words = ask_top(cluster, name, limit, hosts, repair=repair)
         answer = with_job_state(words, _state(cluster, name)[1] if repair else state)
         if each:
             answer["replicas"] = each_replica.top(cluster, name, limit, hosts)
@@ -64,8 +63,7 @@ def count(
     """Look up the counts of specific words. ``hosts`` and ``each`` work as in `top`."""
     with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
-        text = json.dumps(words)
-        found = cluster.first(lambda h: cluster.ask(h, "count", "--job", name, stdin=text), hosts)
+        found = cluster.call_first(hosts, CountWords(job=name, words=list(words)))
         answer = with_job_state(found, state)
         if each:
             answer["replicas"] = each_replica.count(cluster, name, words, hosts)

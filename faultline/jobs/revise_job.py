@@ -23,6 +23,7 @@ from provision.inventory.model import Inventory
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
+from wc.requests.job_requests import RetryFailedSplits
 
 
 class Retried(TypedDict):
@@ -68,7 +69,7 @@ def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
     with JobHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         name, hosts = spec.name, finding.all_origins(cluster, spec)
-        results = cluster.on_all(lambda host: cluster.ask(host, "retry-dead", "--job", name), hosts)
+        results = cluster.call_each(hosts, RetryFailedSplits(job=name))
     revived = sum(answer["revived"] for answer in results_or_raise(results).values())
     text = f"Job {name} has no failed splits."
     if revived:

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from cgroups.common.wording import plural
 from faultline.jobs.mapreduce import local_packages
-from faultline.jobs.planning.input_patterns import fits_argument
 from faultline.wc_client.hosts import JobHosts
 from provision.build.cache import DATA, PACKAGES
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached, UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
+from wc.requests.base import fits_argument
 
 if TYPE_CHECKING:  # slow to import, and only the cluster engine needs it
     from faultline.jobs.mapreduce.request import MapReduceRequest

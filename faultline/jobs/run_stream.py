@@ -29,6 +29,8 @@ from provision.reporting.exit_codes import Interrupted
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
+from wc.requests.input_requests import ExamineFiles
+from wc.requests.stream_requests import EndStream, ReadWindows
 
 
 class StreamResult(summary.StreamFigures, input_notes.InputNotes, total=False):
@@ -101,8 +103,8 @@ def stream(
 
 def _watched_findings(cluster: JobHosts, spec: JobSpec) -> Findings:
     findings, watcher = Findings(), cluster.origins(spec)[0]
-    with suppress(HostError):  # the host is down or too old, which does not affect the counts
-        findings.merge(cluster.ask(watcher, "findings", "--job", spec.name)["findings"])
+    with suppress(HostError):  # the host is down, which does not affect the counts
+        findings.merge(cluster.call(watcher, ExamineFiles(job=spec.name))["findings"])
     return findings
 
 
@@ -170,13 +172,13 @@ def _end(cluster: JobHosts, spec: JobSpec) -> bool:
             f"Job {name} is not a stream. Run `fab cancel-job --job {name}` to stop and delete it."
         )
     hosts = finding.all_origins(cluster, spec)
-    answers = cluster.on_all(lambda host: cluster.ask(host, "end-stream", "--job", name), hosts)
+    answers = cluster.call_each(hosts, EndStream(job=name))
     if failed := [answer for answer in answers.values() if isinstance(answer, HostError)]:
         raise JobError(
             f"Stream {name} could not be stopped on every host. {' '.join(map(sentence, failed))} "
             f"Run `fab end-stream --job {name}` again when all hosts are reachable."
         )
-    return any(isinstance(a, HostError) or not a.get("had_ended") for a in answers.values())
+    return any(isinstance(a, HostError) or not a["had_ended"] for a in answers.values())
 
 
 def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
@@ -186,8 +188,8 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
     """
     with JobHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
-        words = ("windows", "--job", name)
-        answers, _ = split_results(results := cluster.ask_each(inventory.replicas, *words))
+        results = cluster.call_reachable(inventory.replicas, ReadWindows(job=name))
+    answers, _ = split_results(results)
     by_begin = {one["from"]: one for answer in answers.values() for one in answer["windows"]}
     found = [one | {"words": one["words"][:limit]} for _, one in sorted(by_begin.items())]
     silent = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Any, TypedDict
 
 from faultline.wc_client.hosts import HostError, JobHosts
@@ -11,6 +10,7 @@ from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_checkpoint
 from provision.reporting.result import Result, reasons
+from wc.requests.replica_requests import TakeCheckpoint
 
 #: What a manual checkpoint achieves under each durability setting.
 MEANING = {
@@ -36,9 +36,7 @@ def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoint
             " Every write is logged on a majority of the nodes before it is acknowledged."
         )
     with JobHosts(inventory) as cluster:
-        # There is no timeout, because a large checkpoint can take a long time.
-        ask = partial(cluster.ask, timeout=None)
-        answers = cluster.on_all(lambda redis: ask(redis, "checkpoint"), hosts)
+        answers = cluster.call_each(hosts, TakeCheckpoint())
     taken, failed = {}, {}
     for name, answer in answers.items():
         if isinstance(answer, HostError):

@@ -6,7 +6,7 @@ The merge itself runs on the hosts. This module uploads and downloads the state 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 
 from cgroups.common.wording import plural
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
@@ -18,6 +18,7 @@ from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.formats import format_list, format_size
 from provision.reporting.result import Listener, Result, reasons
 from provision.user_files import user_file
+from wc.requests.replica_requests import ExportState, ImportState
 
 
 class Transfer(TypedDict, total=False):
@@ -55,8 +56,7 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
     user_file.require_regular(path)
     host = inventory.host(source)
     with _with_file(inventory, path) as cluster, host_file(cluster, host, "state") as remote:
-        words = ("export", "--job", _stored_name(cluster, job), "--out", remote.path)
-        answer: Transfer = cluster.ask(host, *words, timeout=None)
+        answer = cluster.call(host, ExportState(job=_stored_name(cluster, job), out=remote.path))
         if len(content := remote.get()) != answer["bytes"]:
             reason = (
                 f"Expected a state file of {answer['bytes']} bytes, but received {len(content)}."
@@ -65,12 +65,12 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
         user_file.write(path, content)
     jobs = ", ".join(answer["jobs"])
     lines = [f"{jobs}: exported {plural(answer['dots'], 'split')} from {source} to {path}"]
-    if without := answer.get("without_deltas"):
+    if without := answer["without_deltas"]:
         lines.append(
             f"Skipped {format_list(without)}, because jobs without per-split counts cannot be"
             " merged."
         )
-    return Result(answer | {"file": str(path)}, lines)
+    return Result(cast(Transfer, {**answer, "file": str(path)}), lines)
 
 
 def merge_file(
@@ -145,8 +145,7 @@ def _import_file(
     def merge_on(host: Host, target: str) -> Answer:
         with host_file(cluster, host, "state") as remote:
             remote.put(content)
-            words = ("import", "--job", job, "--file", remote.path, "--target", target)
-            answer = cluster.ask(host, *words, timeout=None)
+            answer = cluster.call(host, ImportState(job=job, file=remote.path, target=[target]))
         return {"jobs": answer["jobs"], **answer["targets"][target]}
 
     def merge(host: Host) -> Answer:

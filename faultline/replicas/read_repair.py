@@ -4,7 +4,6 @@ The controller finds a host that can reach all replicas, runs the repair on that
 wc/replication/read_repair.py), and prints the result.
 """
 
-import json
 from collections.abc import Iterable, Sequence
 from typing import NotRequired, TypeVar, cast
 
@@ -16,6 +15,7 @@ from provision.inventory.model import Inventory
 from provision.reporting.formats import format_duration, format_inputs, format_list, format_size
 from provision.reporting.result import Listener, Result
 from wc.core.records import RepairResult
+from wc.requests.replica_requests import AllowAdoption, ReadRepair
 
 T = TypeVar("T")
 
@@ -73,16 +73,12 @@ def repair_replicas(
 
     Raises HostError if the repair command fails on every host.
     """
-    words = ["repair", "--job", job, *(["--check"] if check else [])]
-    for name in sources:
-        words += ["--source", name]
-    for name in targets:
-        words += ["--target", name]
+    request = ReadRepair(job=job, source=list(sources), target=list(targets), check=check)
     answers: list[RepairResult] = []
     asked, errors = [], []
     for host in cluster.inventory.replicas:
         try:
-            answers.append(answer := cluster.ask(host, *words, timeout=None))
+            answers.append(answer := cluster.call(host, request))
         except HostError as error:
             errors.append(error)
             continue
@@ -94,8 +90,8 @@ def repair_replicas(
         raise errors[0]
     total: Repair = {**_combine(answers), "adopting": []}
     if total["silent"] and not check:  # a host behind a partition counts its own splits
-        gone = json.dumps(dict.fromkeys(total["jobs"], total["silent"]))
-        told = cluster.on_all(lambda host: cluster.ask(host, "allow-adoption", stdin=gone), asked)
+        gone = dict.fromkeys(total["jobs"], total["silent"])
+        told = cluster.call_each(asked, AllowAdoption(origins=gone))
         jobs = (one["jobs"] for one in told.values() if not isinstance(one, HostError))
         total["adopting"] = sorted(set().union(*jobs))
     return total
@@ -106,14 +102,14 @@ def _combine(answers: list[RepairResult]) -> Repair:
     best = min(reversed(answers), key=lambda one: len(one["unreachable"]))
     total = cast(Repair, {**best})
     for key in ("missing", "copied", "bytes", "rounds", "lost"):
-        total[key] = sum(cast(int, answer.get(key, 0)) for answer in answers)
+        total[key] = sum(answer[key] for answer in answers)
     total["seconds"] = sum(answer["seconds"] for answer in answers)
-    total["copies"] = [row for answer in answers for row in answer.get("copies", ())]
-    total["before"] = _merged(answer.get("before", {}) for answer in reversed(answers))
-    total["dots_before"] = _merged(answer.get("dots_before", {}) for answer in reversed(answers))
+    total["copies"] = [row for answer in answers for row in answer["copies"]]
+    total["before"] = _merged(answer["before"] for answer in reversed(answers))
+    total["dots_before"] = _merged(answer["dots_before"] for answer in reversed(answers))
     # The verdict is the best host's, so its rows take precedence.
-    total["after"] = _merged(answer.get("after", {}) for answer in [*answers, best])
-    total["dots_after"] = _merged(answer.get("dots_after", {}) for answer in [*answers, best])
+    total["after"] = _merged(answer["after"] for answer in [*answers, best])
+    total["dots_after"] = _merged(answer["dots_after"] for answer in [*answers, best])
     groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
     total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
     total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
@@ -153,13 +149,13 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     """Format the result of a read repair."""
     names, seconds, lines = answer["jobs"], answer["seconds"], []
     jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no jobs yet"
-    for job in answer.get("before", {}):
+    for job in answer["before"]:
         lines += repair_table(answer, job, check=check)
-    if copies := answer.get("copies"):
+    if copies := answer["copies"]:
         lines.append(f"Copied {copies_text(copies)}.")
     did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
     if check:  # splits that every replica has lost cannot be copied
-        did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
+        did = f"would copy {'up to ' if answer['lost'] else ''}{answer['missing']:,}"
     elif answer["converged"] and (arrived := answer["missing"] - answer["copied"]) > 0:
         did += f", and {arrived:,} arrived in the meantime"
     took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
@@ -168,21 +164,20 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
         compared += " (each side separately)"
     lines.append(f"{jobs}: {compared} in {took}, found {answer['missing']:,} missing, {did}")
     lines += unreachable_lines(answer, "repair")
-    # Hosts running an older version do not report the following fields.
-    lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())
-    if lost := answer.get("lost"):
+    lines += (f"replica {name}: {why}" for name, why in answer["refused"].items())
+    if lost := answer["lost"]:
         lines.append(f"The replicas lost the counts for {plural(lost, 'split')}.")
-    if uncounted := answer.get("uncounted"):
+    if uncounted := answer["uncounted"]:
         lines.append(
             f"No reachable replica has the counts for {plural(uncounted, 'split')} yet."
             " Run `fab status` to check the job's progress."
         )
-    if disputed := answer.get("disputed"):
+    if disputed := answer["disputed"]:
         lines.append(
             f"The replicas have different counts for the same splits ({', '.join(disputed)})."
             " These splits will be recounted automatically."
         )
-    for base in answer.get("disputed_bases", ()):
+    for base in answer["disputed_bases"]:
         lines.append(
             f"The replicas disagree about splits from {base['origin']} that were already"
             " compacted. There is no way to tell which counts are correct, so restart the job with"
@@ -193,7 +188,7 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
 
 def _verdict(answer: Repair) -> list[str]:
     """Say whether the replicas are identical, in terms that agree with the table."""
-    tables = [rows.values() for rows in answer.get("after", {}).values()]
+    tables = [rows.values() for rows in answer["after"].values()]
     digests_differ = any(len({row["digest"] for row in rows}) > 1 for rows in tables)
     counts_differ = any(len({row["count"] for row in rows} - {None}) > 1 for rows in tables)
     if not answer["converged"]:
@@ -204,15 +199,13 @@ def _verdict(answer: Repair) -> list[str]:
                 "The replicas have the same splits, but their published counts differ. Run"
                 " `fab verify` to find out which are wrong."
             ]
-        return [
-            "The replicas are incomplete." if answer.get("uncounted") else "The replicas differ."
-        ]
+        return ["The replicas are incomplete." if answer["uncounted"] else "The replicas differ."]
     if digests_differ or counts_differ:
         return [
             "The replicas were identical when they were compared, but the hosts run an older"
             " version that reads the table at other moments. Run `fab provision` to upgrade them."
         ]
-    if newer := answer.get("newer"):
+    if newer := answer["newer"]:
         return [
             f"All replicas are identical, apart from {plural(newer, 'split')} counted while this"
             " command ran, which the comparison leaves out."

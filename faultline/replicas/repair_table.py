@@ -13,8 +13,8 @@ WIDTH, FEWEST_BOXES = 80, 15
 def repair_table(answer: RepairResult, job: str, *, check: bool) -> list[str]:
     """Format one job's table. If ``check`` is true, it shows only the current state."""
     moments = {
-        "before": (answer["before"][job], answer.get("dots_before", {}).get(job, {})),
-        "after": (answer["after"][job], answer.get("dots_after", {}).get(job, {})),
+        "before": (answer["before"][job], answer["dots_before"].get(job, {})),
+        "after": (answer["after"][job], answer["dots_after"].get(job, {})),
     }
     if check or not answer["after"][job]:
         moments = {"now": moments["after" if check else "before"]}
@@ -31,7 +31,6 @@ def repair_table(answer: RepairResult, job: str, *, check: bool) -> list[str]:
         figures = f"{row['splits']:,}", f"{row['count']:,}" if is_known else "-"
         table.append([moment * (name == min(sides)), name, *figures, short_digest(row["digest"])])
 
-    # Hosts running an older version do not report which splits they have.
     dots = {moment: {n: {"dots": d} for n, d in by.items()} for moment, (_, by) in moments.items()}
     everything = {f"{m} {name}": one for m, by in dots.items() for name, one in by.items()}
     origins = sorted({key for one in everything.values() for key in one["dots"] if "/" not in key})

@@ -1,6 +1,6 @@
-"""Run `python -m wc ...` on a cluster's hosts and parse the JSON output.
+"""Send requests to the word count on a cluster's hosts (see wc/requests/).
 
-All job state lives on the hosts. The commands run there as the worker user, so the controller does
+All job state lives on the hosts. The requests run there as the worker user, so the controller does
 not need a Redis connection or password.
 """
 
@@ -11,25 +11,24 @@ import shlex
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from faultline.wc_client import local_command
+from faultline.wc_client import local_command, old_hosts
 from faultline.wc_client.local_command import NoServer
-from provision.agent.protocol import OUTDATED
+from provision.agent.protocol import OUTDATED, Request
 from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
 from provision.connect.contract import CommandFailed, ConnectorError, ShellResult, run_as
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.host.layout import FORMAT
 from provision.inventory.model import Host, Inventory
 from provision.named_inventory import require_counting
+from wc.requests.base import WordCountRequest
 
 if TYPE_CHECKING:  # slow to import
     from wc.jobs.spec import JobSpec
 
-#: A response that has no dedicated type in wc/core/records.py.
+#: A JSON object that has no dedicated type.
 Answer = dict[str, Any]
 T = TypeVar("T")
 
-#: The default command timeout. Long-running commands, such as a recount, have no timeout.
-ANSWER_SECONDS = 120.0
 #: argparse's exit code for usage errors. `python -m wc` exits with 1 for all other errors.
 UNKNOWN_COMMAND = 2
 
@@ -44,7 +43,7 @@ class HostError(ConnectorError):
 
 
 class JobHosts(Hosts):
-    """Connections to a cluster's hosts, with methods for running `python -m wc` commands.
+    """Connections to a cluster's hosts, which accept the word count's requests too.
 
     Raises UsageError if word counting is disabled in the inventory. Set `may_only_run` to skip this
     check.
@@ -55,55 +54,41 @@ class JobHosts(Hosts):
             require_counting(inventory)
         super().__init__(inventory)
 
-    def ask(
-        self,
-        host: Host,
-        *words: str,
-        stdin: str | None = None,
-        timeout: float | None = ANSWER_SECONDS,
-    ) -> Any:
-        """Run ``python -m wc WORDS`` on a host and return its parsed output.
+    def call(self, host: Host, request: Request[T] | WordCountRequest[T], **options: Any) -> T:
+        """Send a request to a host's word count or agent, and return the reply.
 
-        The command runs as the worker user. `timeout` is in seconds. Raises HostError on failure.
+        Raises HostError if a request to the word count fails, or if the host is unreachable.
         """
-        connector = self.connector(host)
-        try:
-            try:
-                result = local_command.run(self.inventory, connector, [*words], stdin, timeout)
-            except NoServer:
-                command = self._command(host, *words)
-                result = connector.run(command, stdin=stdin, check=False, timeout=timeout)
-        except ConnectorError as error:
-            raise HostError(host.name, error) from error
+        if isinstance(request, Request):
+            return super().call(host, request, **options)
+        for version in old_hosts.versions_of(request):
+            result = self._run(host, version)
+            if result.exit_code != UNKNOWN_COMMAND:
+                break
         if result.exit_code != 0:
             raise _failure(host, result)
-        return json.loads(result.stdout.splitlines()[-1])
+        reply: T = old_hosts.upgrade(request.command, json.loads(result.stdout.splitlines()[-1]))
+        return reply
 
-    def stream(self, host: Host, *words: str) -> Generator[Answer, None, None]:
-        """Run a command and yield each JSON object as it is printed.
+    def call_with_progress(
+        self, host: Host, request: WordCountRequest[T], report: Callable[[int, int], None]
+    ) -> T:
+        """Like `call`, but call ``report(done, total)`` during the request. The total may be 0."""
+        for line in self._lines(host, request):
+            if "done" not in line:
+                reply: T = line
+            else:
+                report(line["done"], line.get("of", 0))
+        return reply
 
-        Raises HostError if the host is unreachable or the command fails.
+    def follow(
+        self, host: Host, request: WordCountRequest[Iterator[T]]
+    ) -> Generator[T, None, None]:
+        """Yield each part of a reply as it arrives. Closing the generator ends the request.
+
+        Raises HostError if the host is unreachable or the request fails.
         """
-        connector = self.connector(host)
-
-        def lines() -> Iterator[str]:
-            try:
-                yield from local_command.stream(self.inventory, connector, [*words])
-            except NoServer:
-                yield from connector.stream(self._command(host, *words))
-
-        try:
-            for line in (output := lines()):
-                if line.startswith("{"):
-                    try:
-                        yield json.loads(line)
-                    except json.JSONDecodeError:
-                        next(output, None)  # if the command has died, this raises the reason
-                        raise HostError(host.name, "The response was cut short.") from None
-        except CommandFailed as error:
-            raise _failure(host, error.result) from error
-        except ConnectorError as error:
-            raise HostError(host.name, error) from error
+        return self._lines(host, request)
 
     def on_all(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
@@ -123,16 +108,24 @@ class JobHosts(Hosts):
                 raise result
         return results
 
-    def ask_each(self, hosts: Iterable[Host], *words: str, **options: Any) -> dict[str, Any]:
-        """Run a command on each host, and return the results keyed by host name.
+    def call_each(
+        self, hosts: Iterable[Host], request: WordCountRequest[T]
+    ) -> dict[str, T | HostError]:
+        """Send a request to several hosts at once, and return each host's reply or error."""
+        return self.on_all(lambda host: self.call(host, request), hosts)
 
-        If the command fails on a host, that host's result is a HostError. If it fails on every
-        host, HostError is raised.
-        """
-        results = self.on_all(lambda host: self.ask(host, *words, **options), hosts)
+    def call_reachable(
+        self, hosts: Iterable[Host], request: WordCountRequest[T]
+    ) -> dict[str, T | HostError]:
+        """Like `call_each`, but raise HostError if the request fails on every host."""
+        results = self.call_each(hosts, request)
         if all(isinstance(result, HostError) for result in results.values()):
             results_or_raise(results)
         return results
+
+    def call_first(self, hosts: Iterable[Host], request: WordCountRequest[T]) -> T:
+        """Return the first host's reply, or try the next host if it fails. See `first`."""
+        return self.first(lambda host: self.call(host, request), hosts)
 
     def origins(self, spec: JobSpec) -> list[Host]:
         """Return the hosts that queue a job's splits, skipping any no longer in the inventory."""
@@ -152,6 +145,39 @@ class JobHosts(Hosts):
                 failed = failed or error
         assert failed is not None  # an inventory has hosts  # noqa: S101
         raise failed
+
+    def _run(self, host: Host, request: WordCountRequest[Any]) -> ShellResult:
+        connector, (words, stdin) = self.connector(host), request.command_line()
+        try:
+            try:
+                return local_command.run(self.inventory, connector, words, stdin, request.timeout)
+            except NoServer:
+                command = self._command(host, *words)
+                return connector.run(command, stdin=stdin, check=False, timeout=request.timeout)
+        except ConnectorError as error:
+            raise HostError(host.name, error) from error
+
+    def _lines(self, host: Host, request: WordCountRequest[Any]) -> Generator[Any, None, None]:
+        connector, (words, _) = self.connector(host), request.command_line()
+
+        def lines() -> Iterator[str]:
+            try:
+                yield from local_command.stream(self.inventory, connector, words)
+            except NoServer:
+                yield from connector.stream(self._command(host, *words))
+
+        try:
+            for line in (output := lines()):
+                if line.startswith("{"):
+                    try:
+                        yield old_hosts.upgrade(request.command, json.loads(line))
+                    except json.JSONDecodeError:
+                        next(output, None)  # if the command has died, this raises the reason
+                        raise HostError(host.name, "The response was cut short.") from None
+        except CommandFailed as error:
+            raise _failure(host, error.result) from error
+        except ConnectorError as error:
+            raise HostError(host.name, error) from error
 
     def _command(self, host: Host, *words: str) -> str:
         folder = self.inventory.folder(host)

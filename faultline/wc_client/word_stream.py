@@ -1,4 +1,4 @@
-"""Receive long lists of words from a host (wc/cli/top_groups.py)."""
+"""Receive long lists of words from a host (see StreamTop in wc/requests/word_requests.py)."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from provision.inventory.model import Host
 from provision.reporting.output import LongList
 from wc.core.records import TopWords
 from wc.core.word_groups import Group, grouped
+from wc.requests.word_requests import StreamTop, WordGroup
 
 
 class WordStream(NamedTuple):
@@ -25,25 +26,25 @@ class WordStream(NamedTuple):
 
 
 @contextmanager
-def word_stream(cluster: JobHosts, host: Host, *command: str) -> Iterator[WordStream]:
-    """Run a `top` command on a host for the duration of the block.
+def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[WordStream]:
+    """Receive a job's most frequent words from a host for the duration of the block.
 
     Raises HostError if the command fails, or if any of its output is missing.
     """
 
     def groups() -> Iterator[Group]:
         received = 0
-        for line in lines:
+        for line in cast(Iterator[WordGroup], lines):
             received += len(line["words"])
             yield line["count"], line["words"]
         if received != rows:
             reason = f"Expected {rows:,} words, but received {received:,}. Try again."
             raise HostError(host.name, reason)
 
-    with closing(cluster.stream(host, *command, "--groups")) as lines:
+    with closing(cluster.follow(host, request)) as lines:
         if (header := next(lines, None)) is None:
             raise HostError(host.name, "The command ended without a response. Try again.")
-        rows = header.pop("rows")
+        rows = cast(dict[str, int], header).pop("rows")
         yield WordStream(cast(TopWords, header), rows, groups())
 
 

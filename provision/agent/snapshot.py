@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import cached_property
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -169,7 +170,11 @@ class Observer:
                 if not self._request.every and (line := self._ask_fork_server(path)):
                     return cast("HostState", json.loads(line))
                 from wc.backends.modes import own_replica
-                from wc.cli.host_status import status
+
+                try:
+                    from wc.queries.host_status import status
+                except ImportError:  # this is the controller's agent, on an older host
+                    status = import_module("wc.cli.host_status").status
                 from wc.core.config import load
 
                 with closing(own_replica(config := load(path))) as replica:

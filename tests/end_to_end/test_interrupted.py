@@ -21,6 +21,7 @@ from tests.end_to_end.support import (
     until,
     write_texts,
 )
+from wc.requests.base import WordCountRequest
 
 pytestmark = pytest.mark.cluster
 
@@ -46,16 +47,16 @@ def files(folder):
 def test_a_half_submitted_job_completes_if_fab_start_job_is_run_again(
     cluster, files, monkeypatch, dies_before, started_hosts
 ):
-    name, ask = f"started-on-{started_hosts}", JobHosts.ask
+    name, ask = f"started-on-{started_hosts}", JobHosts.call
 
-    def ask_or_die(self, host, *words, **options):
-        if dies_before in words:
+    def ask_or_die(self, host, request, **options):
+        if isinstance(request, WordCountRequest) and dies_before in request.command_line()[0]:
             raise ControllerDied
-        return ask(self, host, *words, **options)
+        return ask(self, host, request, **options)
 
     command = ("start-job", "--input", files, "--name", name)
     with monkeypatch.context() as patch:
-        patch.setattr(JobHosts, "ask", ask_or_die)
+        patch.setattr(JobHosts, "call", ask_or_die)
         with pytest.raises(ControllerDied):
             cluster.call(*command)
     assert len(job_files(cluster, name, "spec.json")) == started_hosts

@@ -3,6 +3,7 @@
 import pytest
 
 from faultline.wc_client.hosts import HostError, JobHosts
+from provision.connect.contract import ShellResult
 from tests.netns import unique_name, write_inventory
 from tests.wc.stepping.cluster import stepped_cluster
 
@@ -14,11 +15,11 @@ class SteppedHosts(JobHosts):
         super().__init__(inventory)
         self.stepped = stepped
 
-    def ask(self, host, *words, stdin=None, timeout=None):
-        try:
-            return self.stepped.ask(self.stepped.node(host.name), *words, stdin=stdin or "")
-        except AssertionError as error:  # the command exited with an error
-            raise HostError(host.name, error) from error
+    def _run(self, host, request):
+        (command, *options), stdin = request.command_line()
+        config = self.stepped.node(host.name).config_path
+        done = self.stepped._run([command, "--config", str(config), *options], stdin or "")
+        return ShellResult(command, done.returncode, done.stdout, done.stderr)
 
     def each(self, work, hosts=None):
         results = {}

@@ -16,11 +16,11 @@ from faultline.jobs.planning.deal_files import (
     MANY,
     MANY_MAPS,
     SIZE,
-    Row,
     assign_files,
     files_per_split,
 )
 from wc.jobs.reading import Reading
+from wc.requests.input_requests import Row
 
 origin_names = st.integers(1, 7).map(lambda n: [f"h{i}" for i in range(1, n + 1)])
 size_lists = st.lists(st.integers(0, 1 << 40), max_size=60)

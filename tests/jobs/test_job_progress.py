@@ -31,14 +31,14 @@ class Hosts:
     def origins(self, spec: JobSpec) -> list[Any]:
         return [self.inventory.host(name) for name in spec.origins]
 
-    def stream(self, host: Any, *_: str) -> Iterator[dict[str, Any]]:
+    def follow(self, host: Any, _: Any) -> Iterator[dict[str, Any]]:
         if host.name not in self._updates:
             raise HostError(host.name, "no such host")
         yield self._updates[host.name]
 
-    def ask(self, host: Any, *words: str, **_: Any) -> dict[str, Any]:
+    def call(self, host: Any, request: Any) -> dict[str, Any]:
         """Report on h3's splits, of which only h2 has a list."""
-        if (host.name, words[-1]) != ("h2", "h3"):
+        if (host.name, getattr(request, "origin", "")) != ("h2", "h3"):
             raise HostError(host.name, "no copy of the manifest")
         return {"phase": "converging", **FIGURES}
 

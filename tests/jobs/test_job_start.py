@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
-import io
-import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,9 +11,10 @@ import pytest
 from faultline.jobs.planning import specifying, submission
 from faultline.jobs.state import finding, job_names
 from faultline.wc_client.hosts import HostError
-from wc.cli.file_commands import ANSWERS
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
+from wc.requests.job_requests import PrepareJob
+from wc.requests.local_host import LocalHost
 
 #: Host names. "peers" is also a key in the JSON request, so it could confuse the parser.
 HOSTS = ("h1", "peers", "h3")
@@ -24,7 +22,7 @@ HOSTS = ("h1", "peers", "h3")
 
 @pytest.mark.parametrize("shared", [True, False])
 def test_a_host_stores_the_file_lists_of_its_peers_only_if_files_are_shared(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
+    tmp_path: Path, shared: bool
 ) -> None:
     # The file names contain pieces of JSON that resemble the request itself.
     shares = {
@@ -33,11 +31,9 @@ def test_a_host_stores_the_file_lists_of_its_peers_only_if_files_are_shared(
     }
     spec = JobSpec("job", '", "peers": ', "whitespace", "strict", 9, 1, HOSTS, shared, 1.0)
     for host in HOSTS:
-        monkeypatch.setattr(
-            sys, "stdin", io.StringIO(submission.submission(spec, shares).request(host))
-        )
         config: Any = SimpleNamespace(jobs=tmp_path / host, host=host)
-        ANSWERS["prepare"](config, argparse.Namespace(activate=True))
+        text = submission.submission(spec, shares).request(host)
+        PrepareJob(submission=text, activate=True).run(LocalHost(config))
     for host in HOSTS:
         folder = JobFolder(tmp_path / host / "job")
         assert folder.spec() == spec

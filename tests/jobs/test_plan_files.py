@@ -32,17 +32,12 @@ def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> 
     class Cluster:
         inventory = INVENTORY
 
-        def first(self, ask: Any, hosts: Any) -> Any:
-            return ask(hosts[0].name)
-
-        def on_all(self, ask: Any, hosts: Any) -> dict[str, Any]:
-            return {"h1": ask("h1"), "h2": HostError("h2", "invalid choice: planning")}
-
-        def ask(self, host: str, command: str, *words: str, **_: object) -> Any:
-            if command == "planning":
-                return {"files": next(seen)}
+        def call_first(self, hosts: Any, _: Any) -> Any:
             assert enough.wait(60)
-            return {"host": host, "files": []}
+            return {"host": hosts[0].name, "files": [], "findings": {}}
+
+        def call_each(self, *_: Any) -> dict[str, Any]:
+            return {"h1": {"files": next(seen)}, "h2": HostError("h2", "invalid choice: planning")}
 
     def report(text: str) -> None:
         messages.append(text)
@@ -59,7 +54,7 @@ def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_planning_does_not_enable_a_disabled_garbage_collector() -> None:
-    cluster = SimpleNamespace(first=lambda *_: {"host": "h1", "files": []})
+    cluster = SimpleNamespace(call_first=lambda *_: {"host": "h1", "files": [], "findings": {}})
     cluster.inventory = INVENTORY
     gc.disable()
     try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +10,7 @@ import pytest
 
 from faultline.jobs.planning import revisions
 from faultline.jobs.state.job_names import JobError
+from faultline.wc_client.hosts import JobHosts
 from wc.jobs.spec import JobSpec
 
 HOSTS = ("h1", "h2", "h3")
@@ -25,7 +25,7 @@ class Hosts:
 
     def __init__(self, archived: dict[str, list[int]]) -> None:
         self.archived, self.asked = archived, list[str]()
-        self.inventory = SimpleNamespace(host=lambda name: SimpleNamespace(name=name))
+        self.inventory = SimpleNamespace(hosts=HOSTS, host=lambda name: SimpleNamespace(name=name))
 
     def origins(self, spec: JobSpec) -> list[Any]:
         return [self.inventory.host(name) for name in spec.origins]
@@ -33,15 +33,17 @@ class Hosts:
     def on_all(self, work: Any, hosts: Any = None) -> dict[str, Any]:
         return {name: work(SimpleNamespace(name=name)) for name in HOSTS}
 
-    def ask(self, host: Any, verb: str, *_: str, stdin: str = "") -> dict[str, Any]:
-        self.asked.append(verb)
+    call_each = JobHosts.call_each
+
+    def call(self, host: Any, request: Any) -> dict[str, Any]:
+        self.asked.append(verb := request.command)
         if verb == "files":
             return {"revision": 0, "files": [["/in/1.txt"]] if host.name == "h1" else []}
         if verb == "revise":
             return {"counted": 0, "retracts": [1, 2] if host.name == "h1" else []}
         if verb == "lacking":
             kept = self.archived.get(host.name, [])
-            return {o: sorted(set(seqs) - set(kept)) for o, seqs in json.loads(stdin).items()}
+            return {o: sorted(set(seqs) - set(kept)) for o, seqs in request.splits.items()}
         return {}
 
 
@@ -86,8 +88,8 @@ def test_an_interrupted_retraction_completes_when_it_is_repeated(
     """The first attempt activated the revision only on h1, which had the retracted file."""
 
     class Interrupted(Hosts):
-        def ask(self, host: Any, verb: str, *words: str, stdin: str = "") -> dict[str, Any]:
-            answer = super().ask(host, verb, *words, stdin=stdin)
+        def call(self, host: Any, request: Any) -> dict[str, Any]:
+            answer = super().call(host, request)
             return answer | {"revision": int(host.name == "h1"), "files": [], "retracts": []}
 
     hosts = Interrupted({})

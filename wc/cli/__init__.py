@@ -1,1 +1,1 @@
-"""The `python -m wc` commands, which the controller runs on hosts to manage jobs."""
+"""Command lines: `python -m wc`, its fork server, and the programs that administer Redis."""

@@ -26,6 +26,16 @@ def socket_path(config: str) -> str:
     return os.path.join(os.path.dirname(os.path.dirname(config)), "jobs", NAME)
 
 
+def restart_with_fixed_seed() -> None:
+    """Restart this program with PYTHONHASHSEED=0, unless it already has that seed.
+
+    Commands that run a map-reduce app need the same seed as the app's tasks.
+    """
+    if os.environ.get("PYTHONHASHSEED") != "0":
+        os.environ["PYTHONHASHSEED"] = "0"
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606
+
+
 def identity(user: int, environment: str) -> bytes:
     """Encode the user, Python environment and format version as a byte string.
 

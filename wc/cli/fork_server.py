@@ -7,16 +7,26 @@ server's user and root can access the socket. If the server is down, commands ru
 from __future__ import annotations
 
 import argparse
+import ast
 import os
 import signal
 import socket
 from contextlib import suppress
+from pathlib import Path
 
-from wc.cli import fork_client, hash_seed, main
+import msgspec
+
+from wc import requests
+from wc.cli import fork_client, main
 from wc.core import forks
+from wc.core.config import Config
+from wc.jobs.stream import Stream
+from wc.jobs.tasks import Tasks
 
 #: Maximum number of pending connections.
 BACKLOG = 64
+#: A module that is slow to import, and that few requests need.
+NOT_PRELOADED = "wc.stream.watched_folder"
 
 
 def serve(path: str) -> None:
@@ -33,13 +43,29 @@ def serve(path: str) -> None:
         forks.serve(listener, clients, _run, fork_client.own_identity(), signal.SIGKILL)
 
 
+def _preload() -> None:
+    """Do the work that nearly every command needs, once, on behalf of all children.
+
+    This does not read the host's configuration, which can change while the server is running.
+    """
+    for path in Path(requests.__file__).parent.glob("*.py"):  # find the imports in `run` methods
+        for node in ast.walk(ast.parse(path.read_bytes())):
+            if isinstance(node, ast.ImportFrom) and node.module and node.module != NOT_PRELOADED:
+                __import__(node.module, fromlist=[alias.name for alias in node.names])
+    "".encode("idna")  # the first connection to Redis would load this codec
+    # The parser is cached, and argparse compiles its regular expressions on first use.
+    main.parser().parse_args(["top", "--config", "wc.json", "--repair"])
+    for kind in (Config, Stream, Tasks):
+        msgspec.json.Decoder(kind)  # msgspec keeps its analysis of each type
+
+
 def _run(line: bytes) -> int:
     os.chdir("/")
     return main.main(line.decode(errors="surrogateescape").split("\0"))
 
 
 if __name__ == "__main__":
-    hash_seed.restart_with_fixed_seed()  # a new interpreter for each app check would add 0.1 s
+    fork_client.restart_with_fixed_seed()  # a new interpreter for each app check would add 0.1 s
     parser = argparse.ArgumentParser(
         prog="python -m wc.cli.fork_server",
         description=__doc__,
@@ -47,7 +73,5 @@ if __name__ == "__main__":
         epilog="example: python -m wc.cli.fork_server --config etc/wc.json",
     )
     parser.add_argument("--config", required=True, help="Path to the host's wc.json.")
-    from wc.cli.preload import preload  # slow to import, so wait until after the restart
-
-    preload()
+    _preload()
     serve(fork_client.socket_path(parser.parse_args().config))

@@ -6,14 +6,14 @@ Run this as root, because only root can read the admin password. The result is p
 from __future__ import annotations
 
 import sys
-import time
 from functools import partial
 from typing import Any
 
+from cgroups.common.waiting import attempts
 from wc.backends.api import Unavailable
 from wc.backends.raft.membership import Member
 from wc.backends.redis import functions
-from wc.cli.admin_exit import run_admin_action
+from wc.cli.redis_admin import run_admin_action
 from wc.core import host_program
 from wc.core.config import Config
 
@@ -40,14 +40,11 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
     The Raft log replicates the library to every node. Raises Unavailable if the node has not joined
     within ``wait_seconds``.
     """
-    deadline = time.monotonic() + wait_seconds
-    member = Member(config)
-    while missing := member.next_step():
-        if time.monotonic() > deadline:
-            raise Unavailable(member.name, missing)
-        time.sleep(POLL_SECONDS)
-    library = functions.SORTED_SETS
-    return {"changed": library.load(member.cluster.client), "library": library.version}
+    member, library = Member(config), functions.SORTED_SETS
+    for _ in attempts(wait_seconds, POLL_SECONDS):
+        if not (missing := member.next_step()):
+            return {"changed": library.load(member.cluster.client), "library": library.version}
+    raise Unavailable(member.name, missing)
 
 
 def main(argv: list[str] | None = None) -> int:

@@ -6,6 +6,7 @@ Run this as root, because only root can read the admin password. The result is p
 from __future__ import annotations
 
 import gc
+import json
 import os
 import pwd
 import shlex
@@ -19,11 +20,12 @@ from typing import Any
 
 import msgspec
 
+from cgroups.common.waiting import wait_until
 from wc.backends.api import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, functions, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
-from wc.cli.admin_exit import run_admin_action
+from wc.core import config as configuration
 from wc.core import host_program
 from wc.core.config import Config
 
@@ -118,14 +120,9 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
     try:
         if durability == "aof":
             replica.client.config_set("appendonly", "yes")
-            deadline = time.monotonic() + wait_seconds
-            while not _append_only_file_is_written(replica):
-                if time.monotonic() > deadline:
-                    raise Unavailable(
-                        replica.name,
-                        f"Writing the append-only file timed out after {wait_seconds:g} s.",
-                    )
-                time.sleep(POLL_SECONDS)
+            if not wait_until(lambda: _has_append_only_file(replica), wait_seconds, POLL_SECONDS):
+                reason = f"Writing the append-only file timed out after {wait_seconds:g} s."
+                raise Unavailable(replica.name, reason)
         else:
             _save(replica)
     except Unavailable:
@@ -156,14 +153,10 @@ def convert(
     # Send the output to standard error, so that the user can see startup errors.
     with subprocess.Popen(server, **other, umask=0o077, stdout=sys.stderr) as process:
         try:
-            deadline = time.monotonic() + wait_seconds
             # If supervisord also starts Redis, both use the same configuration and one exits.
-            while not check(config)["ping"]:
-                if time.monotonic() > deadline:
-                    raise Unavailable(
-                        config.host, f"Started `{shlex.join(server)}`, but it did not respond."
-                    )
-                time.sleep(POLL_SECONDS)
+            if not wait_until(lambda: check(config)["ping"], wait_seconds, POLL_SECONDS):
+                reason = f"Started `{shlex.join(server)}`, but it did not respond."
+                raise Unavailable(config.host, reason)
             return keep(config, durability, wait_seconds)
         finally:
             process.terminate()
@@ -175,10 +168,28 @@ def _save(replica: Replica) -> None:
         raise Unavailable(replica.name, "Redis cannot save its data. See its log for details.")
 
 
-def _append_only_file_is_written(replica: Replica) -> bool:
+def _has_append_only_file(replica: Replica) -> bool:
     info: Any = replica.client.info("persistence")
     busy = info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]
     return bool(info["aof_enabled"]) and not busy and info["aof_last_bgrewrite_status"] == "ok"
+
+
+def run_admin_action(path: Path, action: Callable[[Config], dict[str, Any]]) -> int:
+    """Run ``action`` with the configuration at ``path``, print its result and return an exit code.
+
+    The result is printed as JSON, and errors go to standard error. The exit code is 0 on success, 1
+    if Redis is unreachable or rejects a command, and 2 if the configuration is invalid.
+    """
+    try:
+        answer = action(configuration.load(path))
+    except configuration.ConfigError as error:
+        print(error, file=sys.stderr)
+        return 2
+    except Unavailable as error:
+        print(error, file=sys.stderr)
+        return 1
+    print(json.dumps(answer))
+    return 0
 
 
 def main(argv: list[str] | None = None) -> int:

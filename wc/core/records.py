@@ -182,17 +182,17 @@ class RepairResult(TypedDict):
     agreed: bool
     reached: list[str]
     unreachable: list[str]
-    newer: NotRequired[int]
-    lost: NotRequired[int]
-    uncounted: NotRequired[int]
-    refused: NotRequired[dict[str, str]]
-    disputed: NotRequired[list[str]]
-    disputed_bases: NotRequired[list[dict[str, str]]]
-    before: NotRequired[dict[str, dict[str, Side]]]
-    after: NotRequired[dict[str, dict[str, Side]]]
-    dots_before: NotRequired[dict[str, dict[str, dict[str, str]]]]
-    dots_after: NotRequired[dict[str, dict[str, dict[str, str]]]]
-    copies: NotRequired[list[dict[str, Any]]]
+    newer: int
+    lost: int
+    uncounted: int
+    refused: dict[str, str]
+    disputed: list[str]
+    disputed_bases: list[dict[str, str]]
+    before: dict[str, dict[str, Side]]
+    after: dict[str, dict[str, Side]]
+    dots_before: dict[str, dict[str, dict[str, str]]]
+    dots_after: dict[str, dict[str, dict[str, str]]]
+    copies: list[dict[str, Any]]
 
 
 class Words(TypedDict):
@@ -217,3 +217,53 @@ class TopWords(Words):
     """A replica's most frequent words and its digest. Older hosts do not send the digest."""
 
     digest: NotRequired[str]
+
+
+class ExportReply(TypedDict):
+    """A state file's contents. ``without_deltas`` lists the jobs that could not be exported."""
+
+    replica: str
+    jobs: list[str]
+    dots: int
+    bytes: int
+    without_deltas: list[str]
+
+
+class ImportedSplits(TypedDict):
+    """How many of a state file's splits were merged or left out, and each job's digest."""
+
+    copied: int
+    left: int
+    digests: dict[str, str]
+
+
+class ImportReply(TypedDict):
+    jobs: list[str]
+    targets: dict[str, ImportedSplits]
+
+
+class RecountReply(TypedDict):
+    """The size of a recount. ``words`` counts distinct words, and ``tokens`` counts all of them."""
+
+    files: int
+    bytes: int
+    words: int
+    tokens: NotRequired[int]
+
+
+class ComparisonReply(TypedDict):
+    """How a replica's counts compare with the expected counts.
+
+    - ``merged``: the number of words in the sum of the per-split counts, or None if the job does
+      not store counts per split.
+    - ``published``: the number of published words.
+    - ``different``: the number of differences.
+    - ``differences``: the first few, as [source, word, expected, found]. If the source is "extent",
+      a field name takes the place of the word.
+    """
+
+    merged: int | None
+    published: int
+    different: int
+    differences: list[Any]
+    host: NotRequired[str]

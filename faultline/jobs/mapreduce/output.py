@@ -15,6 +15,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from faultline.jobs.state.job_names import JobError
+from provision.connect.factory import capabilities
+from provision.inventory.model import Inventory
 from provision.user_files.owner import acting_as_owner
 from wc.core.files.atomic_file import sync_folder
 from wc.mapreduce import contents
@@ -79,3 +81,8 @@ def digests(output: Path) -> dict[str, str]:
                 with path.open("rb") as file:
                     digest_by_name[path.name] = hashlib.file_digest(file, "sha256").hexdigest()
     return digest_by_name
+
+
+def is_output_local(inventory: Inventory, output: str) -> bool:
+    """Return True if both the hosts and the output directory are on this machine."""
+    return capabilities(inventory).is_local and "://" not in output

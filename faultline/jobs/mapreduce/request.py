@@ -7,10 +7,9 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from faultline.jobs.mapreduce.hosts import is_output_local
+from faultline.jobs.mapreduce.output import is_output_local
 from faultline.jobs.option_values import ENCODING_ERRORS
 from faultline.jobs.planning import input_patterns
-from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.planning.specifying import JobRequest, require_valid_name
 from faultline.jobs.state import job_names
 from provision.connect.factory import capabilities
@@ -30,6 +29,7 @@ from wc.jobs.spec import NAME
 from wc.jobs.tasks import VERSION, Tasks
 from wc.mapreduce import errors
 from wc.mapreduce.loading.source import AppSource
+from wc.requests.input_requests import Row
 
 READER = one_of("lines", "numbered-lines", "file", "chunk", "fields")
 SECONDS = duration(0.1)

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying
-from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import HostError, JobHosts
@@ -18,6 +17,7 @@ from provision.build.cache import DATA
 from wc.core.files.printable import printable
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import Tasks
+from wc.requests.input_requests import ListFiles, Row
 
 #: What version 3 handles differently (wc/jobs/tasks.py).
 VERSION_2_RULES = "named tuples, byte order marks, `combine` and a second pass over the values"
@@ -83,9 +83,7 @@ def ignored_changes(
     if request.speculate != spec.speculate:
         started = "without" if spec.speculate else "with"
         yield f"Job {request.name} was started {started} --no-speculation, which cannot be changed."
-    answers = cluster.on_all(
-        lambda host: cluster.ask(host, "files", "--job", spec.name), cluster.origins(spec)
-    ).values()
+    answers = cluster.call_each(cluster.origins(spec), ListFiles(job=spec.name)).values()
     lists = [answer["files"] for answer in answers if not isinstance(answer, HostError)]
     if len(lists) < len(spec.origins):
         yield "Cannot check whether the input has changed, because a host is down."

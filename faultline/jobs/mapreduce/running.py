@@ -17,10 +17,9 @@ from msgspec.structs import replace
 
 from cgroups.common.wording import sentence
 from faultline.jobs.mapreduce import output, resuming, shipping
-from faultline.jobs.mapreduce.hosts import ask, ask_host, is_output_local
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying, submission
-from faultline.jobs.planning.deal_files import Row, size_of
+from faultline.jobs.planning.deal_files import size_of
 from faultline.jobs.planning.plan_files import plan
 from faultline.jobs.planning.submission import SubmittedJob
 from faultline.jobs.progress import progress_bar, workers
@@ -40,11 +39,12 @@ from wc.jobs.tasks import VERSION, Tasks
 from wc.mapreduce.combiner_check import evenly
 from wc.mapreduce.errors import AppError
 from wc.mapreduce.summary import maps_warning, require_usable_records
+from wc.requests.input_requests import Row
+from wc.requests.map_reduce_requests import CheckCombiner, ClearTasks, EndTasks, OpenTasks
+from wc.requests.word_requests import ReadTop
 
 #: The index of the "do not split this file" flag in a row returned by `plan`.
 WHOLE = 4
-#: How long to wait for a host to check the combine function, in seconds.
-CHECK_SECONDS = 300.0
 
 
 class IncompleteJobError(CommandError):
@@ -66,7 +66,8 @@ def run(  # noqa: PLR0915
     local I/O failures raise OSError.
     """
     start = time.monotonic()
-    if is_output_local(cluster.inventory, request.tasks.output):
+    origins = cluster.inventory.origins
+    if is_local := output.is_output_local(cluster.inventory, request.tasks.output):
         output.require_available(Path(request.tasks.output))
     hosts, version = shipping.platforms(cluster)
     existing = resuming.find(cluster, request)
@@ -75,7 +76,10 @@ def run(  # noqa: PLR0915
     if version < VERSION and not existing:
         tasks = _for_older_hosts(tasks, warnings)
         request = dataclasses.replace(request, tasks=tasks)
-    opened = ask(cluster, "open-tasks", tasks, inputs=request.input.split("\n"))
+    globs = request.input.split("\n")
+    opened = cluster.call_first(
+        origins, OpenTasks(tasks=tasks, publishes=not is_local, inputs=globs)
+    )
     with _cleanup_on_error(cluster, request, resumed=opened["known"]) as keep:
         if existing and not opened["known"]:
             raise resuming.files_gone(existing.name)
@@ -127,8 +131,8 @@ def run(  # noqa: PLR0915
         reduces = follow_tasks(request.name, tasks, rows, "auto")
         if tasks.shipped:
             shipping.save(cluster, reduces.spec, tasks, listener)
-        summary = _collect(cluster, tasks, reduces.name, request.name, app.get("escapes", True))
-        ask(cluster, "clear-tasks", tasks)
+        summary = _collect(cluster, tasks, reduces.name, request.name, app["escapes"])
+        cluster.call_first(origins, ClearTasks(tasks=tasks))
     return {
         "job": reduces.name,
         "output": request.tasks.output,
@@ -158,7 +162,7 @@ def _check_combiner(
     """Return any warning about the combine function. Raises IncompleteJobError if it is wrong."""
     chosen = cluster.inventory.host(host)
     try:
-        answer = ask_host(cluster, chosen, "check-app", tasks, CHECK_SECONDS, files=evenly(files))
+        answer = cluster.call(chosen, CheckCombiner(tasks=tasks, files=evenly(files)))
     except HostError as error:  # If the app hangs or crashes, its tasks will explain why.
         return [f"Cannot check the app's combine function. {error}"]
     if "error" in answer:
@@ -172,9 +176,11 @@ def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes
     Raises ConnectorError if a host cannot write it, or JobError if the controller cannot.
     """
     folder = Path(tasks.folder) / "output"
+    is_local = output.is_output_local(cluster.inventory, tasks.output)
     try:
-        summary = ask(cluster, "end-tasks", tasks, job=job, escapes=escapes)
-        if is_output_local(cluster.inventory, tasks.output):
+        request = EndTasks(tasks=tasks, publishes=not is_local, job=job, escapes=escapes)
+        summary = cluster.call_first(cluster.inventory.origins, request)
+        if is_local:
             recorded_escapes = escapes if tasks.version >= 3 else None
             output.fetch(folder, Path(tasks.output), tasks.reduces, recorded_escapes)
     except (HostError, OSError) as error:
@@ -207,7 +213,7 @@ def _cleanup_on_error(
     except BaseException as error:
         if not keeps or isinstance(error, IncompleteJobError):
             try:
-                ask(cluster, "clear-tasks", request.tasks)
+                cluster.call_first(cluster.inventory.origins, ClearTasks(tasks=request.tasks))
             except HostError as problem:
                 error.add_note(f"Could not remove {request.tasks.folder}: {problem}")
         raise
@@ -241,11 +247,8 @@ def _report_and_record(
 
 def _map_counters(cluster: JobHosts, job: str) -> Counter[str]:
     """Return a map job's counters. Raises IncompleteJobError if it skipped all of its input."""
-    answer = cluster.first(
-        lambda host: cluster.ask(host, "top", "--job", job, "--limit", "0"),
-        cluster.inventory.replicas,
-    )
-    counted = Counter({str(name): int(count) for name, count in answer["words"]})
+    answer = cluster.call_first(cluster.inventory.replicas, ReadTop(job=job, limit=0))
+    counted = Counter(dict(answer["words"]))
     try:
         require_usable_records(counted)
     except AppError as error:

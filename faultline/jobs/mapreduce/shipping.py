@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
-from faultline.jobs.mapreduce.hosts import ask_host
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.contract import CommandFailed, ConnectionFailed
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise
@@ -19,9 +17,17 @@ from provision.reporting.result import Listener
 from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import VERSION, Tasks
+from wc.requests.map_reduce_requests import (
+    AppReply,
+    CheckApp,
+    InstallApp,
+    PlatformReply,
+    ReadPlatform,
+    SaveApp,
+)
 
 #: The Python version and architecture of each reachable host, by host name.
-Platforms = Mapping[str, Answer]
+Platforms = Mapping[str, PlatformReply]
 
 
 def platforms(cluster: JobHosts) -> tuple[Platforms, int]:
@@ -29,23 +35,14 @@ def platforms(cluster: JobHosts) -> tuple[Platforms, int]:
 
     Hosts that are down are skipped. Raises HostError if no host responds, or if one is too old.
     """
-
-    def ask(host: Host) -> Any:
-        try:
-            return cluster.ask(host, "platform", "--tasks")
-        except HostError as error:
-            if not error.is_outdated:
-                raise
-            return cluster.ask(host, "platform")
-
-    answers = cluster.on_all(ask)
+    answers = cluster.call_each(cluster.inventory.hosts, ReadPlatform(tasks=True))
     for answer in answers.values():
         if isinstance(answer, HostError) and answer.is_outdated:
             raise answer
     hosts = {name: answer for name, answer in answers.items() if not isinstance(answer, HostError)}
     if not hosts:
         results_or_raise(answers)
-    return hosts, min(VERSION, *[answer.pop("tasks", 2) for answer in hosts.values()])
+    return hosts, min(VERSION, *[answer["tasks"] for answer in hosts.values()])
 
 
 def ship(
@@ -63,7 +60,10 @@ def ship(
     installers: dict[Path, Host] = {}
     # Start with the oldest Python, because its packages also suit later patch releases.
     for name in sorted(hosts, key=lambda name: hosts[name]["python"]):
-        installers.setdefault(shipment.bundle(**hosts[name]), cluster.inventory.host(name))
+        installers.setdefault(
+            shipment.bundle(hosts[name]["python"], hosts[name]["machine"]),
+            cluster.inventory.host(name),
+        )
     if request.archive:
         _upload(cluster, next(iter(installers.values())), request.archive, shipment.archive)
     for path, host in installers.items():
@@ -75,7 +75,7 @@ def ship(
             except WheelError as error:
                 raise JobError(f"Cannot install {wanted} on {host.name}. {error}") from None
             _upload(cluster, host, bundle.content, path)
-        ask_host(cluster, host, "install-app", request.tasks)
+        cluster.call(host, InstallApp(tasks=request.tasks))
 
 
 def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
@@ -90,19 +90,15 @@ def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
         ) from None
 
 
-def check(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> Answer:
-    """Load the app on the hosts, and return its settings (see wc/cli/app_commands.py).
+def check(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> AppReply:
+    """Load the app on the hosts, and return its settings.
 
     Raises HostError if a reachable host cannot run the app.
     """
     chosen = [*map(cluster.inventory.host, hosts)]
-
-    def load(host: Host) -> Answer:
-        return ask_host(cluster, host, "check-app", tasks)
-
     if capabilities(cluster.inventory).is_local:  # the hosts have the same user, files and Python
-        return cluster.first(load, chosen)
-    answers = cluster.on_all(load, chosen).values()
+        return cluster.call_first(chosen, CheckApp(tasks=tasks))
+    answers = cluster.call_each(chosen, CheckApp(tasks=tasks)).values()
     loaded = [answer for answer in answers if not isinstance(answer, HostError)]
     for error in (answer for answer in answers if isinstance(answer, HostError)):
         if not loaded or not isinstance(error.__cause__, ConnectionFailed):
@@ -112,10 +108,7 @@ def check(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> Answer:
 
 def save(cluster: JobHosts, spec: JobSpec, tasks: Tasks, listener: Listener) -> None:
     """Keep the uploads with a finished job, so that `fab verify` can run the same app later."""
-    answers = cluster.on_all(
-        lambda host: ask_host(cluster, host, "save-app", tasks, job=spec.name),
-        cluster.origins(spec),
-    ).values()
+    answers = cluster.call_each(cluster.origins(spec), SaveApp(tasks=tasks, job=spec.name)).values()
     if all(isinstance(answer, HostError) for answer in answers):
         listener.warn(
             "No host could keep a copy of the app's files, so `fab verify` cannot check this job. "

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from faultline.history.verdict import UNKNOWN, Verdict
 from faultline.jobs.mapreduce import output
-from faultline.jobs.mapreduce.hosts import ask, is_output_local
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
+from wc.requests.map_reduce_requests import DigestOutput, RerunTasks
 
 
 def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> Answer:
@@ -26,16 +26,17 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
         reason = "This job only ran the map tasks. Verify the corresponding reduce job instead."
         return {**answer, "reason": reason}
 
-    def expect(host: Host) -> Answer:
-        line: Answer = {}
-        for line in cluster.stream(host, "expect-output", "--job", spec.name):
-            if "done" in line:
-                report(f"rerunning tasks in a single process: {line['done']} of {line['of']}")
-        return dict(line["digests"])
+    def show(done: int, total: int) -> None:
+        report(f"rerunning tasks in a single process: {done} of {total}")
+
+    def expect(host: Host) -> dict[str, str]:
+        return cluster.call_with_progress(host, RerunTasks(job=spec.name), show)["digests"]
 
     try:
-        here = is_output_local(cluster.inventory, tasks.output)
-        actual = output.digests(Path(tasks.output)) if here else ask(cluster, "digests", tasks)
+        if output.is_output_local(cluster.inventory, tasks.output):
+            actual = output.digests(Path(tasks.output))
+        else:
+            actual = cluster.call_first(cluster.inventory.origins, DigestOutput(tasks=tasks))
         expected = cluster.first(expect, cluster.inventory.origins)
     except (HostError, OSError) as error:
         return {**answer, "reason": str(error)}

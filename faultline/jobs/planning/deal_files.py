@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+from wc.requests.input_requests import Row
 
 if TYPE_CHECKING:
     from wc.jobs.reading import Reading
     from wc.jobs.tasks import Tasks
 
-#: One file in the output of `python -m wc plan`. SIZE (in bytes) and COMPRESSION are row indexes.
-Row = list[Any]
+#: The indexes of a row's size in bytes, and of its compression.
 SIZE, COMPRESSION = 1, 3
 #: The COMPRESSION value that marks a row as a batch of records.
 RECORDS = "records"

@@ -7,18 +7,13 @@ counting only part of the input.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Container, Iterable
-from shlex import quote
 
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import SHOWN_INPUTS
 from wc.core.files.links import is_link, without_secrets
 from wc.core.files.user_paths import escape, is_literal, pattern, patterns, unescape
-
-#: Linux limits each argument to 128 KiB, and a whole remote command may be passed as one argument.
-ARGUMENT_BYTES = 130_000
 
 
 def joined(typed: Iterable[str]) -> str:
@@ -68,11 +63,6 @@ def escape_literals(globs: str, paths: Container[str]) -> str:
         escape(unescape(line)) if unescape(line) in paths and not is_link(line) else line
         for line in globs.split("\n")
     )
-
-
-def fits_argument(globs: str) -> bool:
-    """Return True if the globs still fit on a command line when shell-quoted twice."""
-    return len(os.fsencode(quote(quote(globs)))) <= ARGUMENT_BYTES
 
 
 def format_globs(globs: str) -> str:

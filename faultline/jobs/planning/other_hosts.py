@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from urllib.parse import urlsplit
 
 from cgroups.common.wording import sentence
-from faultline.jobs.planning.deal_files import SIZE, Row
+from faultline.jobs.planning.deal_files import SIZE
 from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.factory import capabilities
@@ -22,6 +22,7 @@ from provision.reporting.formats import format_list
 from wc.core.files.links import is_link
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import FILE
+from wc.requests.input_requests import Row
 
 #: Reading a shared file system in full on every host would take longer than the job. If the
 #: inventory says that files are shared, only the beginnings of this many files are compared.

@@ -3,28 +3,21 @@
 from __future__ import annotations
 
 import gc
-import json
 import os
-import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
 from zlib import crc32
 
 from cgroups.common.wording import plural
 from faultline.jobs.planning import other_hosts
-from faultline.jobs.planning.deal_files import Row
-from faultline.jobs.planning.input_patterns import fits_argument
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.model import Host
-from wc.core.files.links import without_secrets
 from wc.jobs.findings import Findings
 from wc.jobs.reading import Reading
+from wc.requests.input_requests import CountScannedFiles, PlanFiles, Row
 
-#: The planning timeout, in seconds. Listing a million files takes a minute on a busy machine.
-PLAN_SECONDS = 3600.0
 #: The delay before the first progress report and the interval between reports, in seconds. Each
 #: report queries the hosts, which takes some CPU time away from planning.
 FIRST_SECONDS, REPORT_SECONDS = 0.7, 5.0
@@ -55,45 +48,37 @@ def plan(
     another host has files that would be skipped.
     """
     origins = origins or cluster.inventory.origins
-    # Prefer an argument, because older hosts do not read stdin. Secrets must use stdin, because
-    # command lines are visible to every user on the host.
-    is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
-    stdin = None if is_argument else json.dumps(pattern)
-    words = ["plan", "--input", "-" if stdin else pattern]
-    # Versions 1 to 3 are planned alike, and older hosts expect the name without the version. Those
-    # hosts reject --column and --encoding, which is reported as a need to upgrade.
-    tokenizer = re.sub("-[23]$", "", reading.tokenizer)
-    words += ["--tokenizer", tokenizer]
-    words += [f"--column={reading.column}"] if tokenizer[-1].isdigit() else []
-    words += ["--encoding", reading.encoding] if reading.encoding else []
-    words += ["--errors", reading.errors] if reading.errors != "strict" else []
-    words += ["--none-ok"] if none_ok or not shared else []
-    words += ["--records", str(records)] if records else []
-
-    def ask(host: Host, *more: str) -> Any:
-        return cluster.ask(host, *words, *more, stdin=stdin, timeout=PLAN_SECONDS)
-
+    request = PlanFiles(
+        input=pattern,
+        tokenizer=reading.tokenizer,
+        errors=reading.errors,
+        encoding=reading.encoding,
+        column=reading.column,
+        records=records,
+        none_ok=none_ok or not shared,
+    )
     was_enabled = gc.isenabled()
     gc.disable()  # with a million files, collection takes longer than parsing and frees nothing
     try:
         with _reporting(cluster, origins, report):
             if shared:
-                listing = cluster.first(ask, origins)
-                answered = {str(listing["host"]): listing}
+                listing = cluster.call_first(origins, request)
+                answered = {listing["host"]: listing}
             else:
-                answered = results_or_raise(cluster.on_all(ask, origins))
+                answered = results_or_raise(cluster.call_each(origins, request))
             first, *_ = listed = [cluster.inventory.host(name) for name in answered]
             if others := other_hosts.unlisted(cluster.inventory, listed, pattern):
-                theirs = cluster.on_all(lambda host: ask(host, "--none-ok")["files"], others)
+                request_any = request.replace(none_ok=True)
+                theirs = cluster.on_all(lambda h: cluster.call(h, request_any)["files"], others)
                 known = {row[0] for row in answered[first.name]["files"]}
                 if any(r[0] not in known for rs in split_results(theirs)[0].values() for r in rs):
-                    answered[first.name] = ask(first)  # the file may have only just arrived
+                    answered[first.name] = cluster.call(first, request)  # it may be a new file
                 rows = answered[first.name]["files"]
                 other_hosts.require_copies(
                     cluster, first, rows, theirs, shared=shared, report=report
                 )
         for answer in answered.values():
-            findings.merge(answer.get("findings", {}))
+            findings.merge(answer["findings"])
         listings = {name: answer["files"] for name, answer in answered.items()}
         return _urls_once(listings) if "://" in pattern else listings
     finally:
@@ -124,8 +109,7 @@ def _reporting(
         wait, reported = FIRST_SECONDS, False
         while not stop.wait(wait):
             wait = REPORT_SECONDS
-            results = cluster.on_all(lambda host: cluster.ask(host, "planning"), hosts)
-            # Older hosts do not support this command.
+            results = cluster.call_each(hosts, CountScannedFiles())
             numbers = [a["files"] for a in results.values() if not isinstance(a, HostError)]
             counts = [count for count in numbers if count is not None]
             # A host stops reporting a count once it starts sending the list.

@@ -10,7 +10,6 @@ new. Rerunning the command completes the revision.
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -18,19 +17,21 @@ from typing import Any
 
 from cgroups.common.wording import plural
 from faultline.jobs.planning import input_patterns
-from faultline.jobs.planning.deal_files import SIZE, Row, assign_files, files_per_split
+from faultline.jobs.planning.deal_files import SIZE, assign_files, files_per_split
 from faultline.jobs.planning.input_patterns import format_globs
 from faultline.jobs.planning.plan_files import plan
 from faultline.jobs.planning.specifying import JobRequest, require_same_options, warn_of_ignored
 from faultline.jobs.state.finding import all_origins, require
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import Answer, JobHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.reporting.formats import format_inputs, format_list
 from wc.core.files.links import without_secrets
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
+from wc.requests.input_requests import FilesReply, ListFiles, Row
+from wc.requests.job_requests import ActivateJob, FindUnretractable, PrepareRevision, ReviseReply
 
 #: The number of leading row fields that identify a file version (path, size, mtime, compression).
 VERSION = 4
@@ -100,7 +101,7 @@ def update(
     warn_of_ignored(request, spec, warn)
     findings = Findings()
     counted, retracted, added, changes = _compare(cluster, spec, findings)
-    older = [host for host, answer in counted.items() if "reads_utf16" not in answer]
+    older = [host for host, answer in counted.items() if not answer["reads_utf16"]]
     if findings.utf16 and older:
         raise JobError(
             f"Cannot add UTF-16 or UTF-32 files to job {spec.name}, because the version of "
@@ -130,7 +131,7 @@ def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
 
 def _compare(
     cluster: JobHosts, spec: JobSpec, findings: Findings
-) -> tuple[dict[str, Answer], dict[str, list[str]], dict[str, list[Row]], Revision]:
+) -> tuple[dict[str, FilesReply], dict[str, list[str]], dict[str, list[Row]], Revision]:
     """Compare the files that a job counted with the files now on disk.
 
     Returns (counted files, files to retract, files to add, summary of changes). The first three are
@@ -200,7 +201,7 @@ def _watches(spec: JobSpec) -> bool:
 
 
 def _without_ignored(
-    spec: JobSpec, counted: dict[str, Answer], on_disk: dict[str, list[Row]]
+    spec: JobSpec, counted: dict[str, FilesReply], on_disk: dict[str, list[Row]]
 ) -> dict[str, list[Row]]:
     """Filter out the files that a --watch stream ignores."""
     if not _watches(spec):
@@ -219,25 +220,17 @@ def _sum(lists: dict[str, list[Any]]) -> int:
     return sum(map(len, lists.values()))
 
 
-def _revisions(counted: dict[str, Answer]) -> set[int]:
+def _revisions(counted: dict[str, FilesReply]) -> set[int]:
     return {answer["revision"] for answer in counted.values()}
 
 
-def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
+def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, FilesReply]:
     """Return the files that the job counted on each host, optionally filtered by globs.
 
     Raises HostError if a request to a host fails.
     """
-    globs = without_secrets(globs)
-    stdin = None if input_patterns.fits_argument(globs) else json.dumps(globs)
-    # Older hosts reject --stdin, whereas they would mistake `--input -` for a glob.
-    words = ["--stdin"] if stdin else ["--input", globs] if globs else []
-    return results_or_raise(
-        cluster.on_all(
-            lambda host: cluster.ask(host, "files", "--job", spec.name, *words, stdin=stdin),
-            all_origins(cluster, spec),
-        )
-    )
+    request = ListFiles(job=spec.name, input=without_secrets(globs))
+    return results_or_raise(cluster.call_each(all_origins(cluster, spec), request))
 
 
 def _require_revisable(spec: JobSpec) -> None:
@@ -251,7 +244,7 @@ def _require_revisable(spec: JobSpec) -> None:
 def _revise(
     cluster: JobHosts,
     spec: JobSpec,
-    counted: dict[str, Answer],
+    counted: dict[str, FilesReply],
     retracted: dict[str, list[str]],
     added: dict[str, list[Row]],
     changes: Revision,
@@ -262,23 +255,22 @@ def _revise(
     _require_deltas(spec, _sum(retracted))
     revision = max(revisions) + 1
 
-    def prepare(host: Host) -> Answer:
+    def prepare(host: Host) -> ReviseReply:
         rows = added.get(host.name, [])
-        request = {
-            "revision": revision,
-            "retracted": retracted.get(host.name, []),
-            "files": rows,
-            "share": files_per_split(rows, spec.reading),
-        }
-        answer: Answer = cluster.ask(host, "revise", "--job", spec.name, stdin=json.dumps(request))
-        return answer
+        request = PrepareRevision(
+            job=spec.name,
+            revision=revision,
+            retracted=retracted.get(host.name, []),
+            files=rows,
+            share=files_per_split(rows, spec.reading),
+        )
+        return cluster.call(host, request)
 
     hosts = all_origins(cluster, spec)
     prepared = results_or_raise(cluster.on_all(prepare, hosts))
     retracts = {origin: answer["retracts"] for origin, answer in prepared.items()}
     _require_counts(cluster, spec, retracts)
-    words = ("activate", "--job", spec.name, "--revision", str(revision))
-    results_or_raise(cluster.on_all(lambda host: cluster.ask(host, *words), hosts))
+    results_or_raise(cluster.call_each(hosts, ActivateJob(job=spec.name, revision=revision)))
     return replace(
         changes,
         counted=sum(answer["counted"] for answer in prepared.values()),
@@ -304,10 +296,8 @@ def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[i
     """
     if not _sum(retracts):
         return
-    request = json.dumps(retracts)
-    lacking = results_or_raise(
-        cluster.on_all(lambda host: cluster.ask(host, "lacking", "--job", spec.name, stdin=request))
-    )
+    request = FindUnretractable(job=spec.name, splits=retracts)
+    lacking = results_or_raise(cluster.call_each(cluster.inventory.hosts, request))
     lost = sum(
         len(set.intersection(*(set(answer[origin]) for answer in lacking.values())))
         for origin in retracts

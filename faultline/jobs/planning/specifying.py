@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from faultline.jobs import option_values
 from faultline.jobs.planning import commit_variants, input_patterns
-from faultline.jobs.planning.deal_files import COMPRESSION, Row, files_per_split, size_of
+from faultline.jobs.planning.deal_files import COMPRESSION, files_per_split, size_of
 from faultline.jobs.state import job_names
 from faultline.jobs.state.job_names import JobError
 from provision.inventory.model import Inventory
@@ -21,6 +21,7 @@ from wc.jobs.reading import Reading
 from wc.jobs.spec import NAME, JobSpec
 from wc.jobs.stream import Stream
 from wc.jobs.tasks import Tasks
+from wc.requests.input_requests import Row
 
 #: The version of the tokenizer rules used for new jobs (see wc/text/tokenizers.py).
 #: Version 4 only affects CSV files, so other jobs can still run on hosts that do not have it.

@@ -18,17 +18,19 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
 from faultline.jobs.planning import input_patterns, other_hosts
-from faultline.jobs.planning.deal_files import Row, assign_files, files_per_split
+from faultline.jobs.planning.deal_files import assign_files, files_per_split
 from faultline.jobs.planning.plan_files import plan
 from faultline.jobs.planning.specifying import JobRequest, require_same, require_valid_name, specify
 from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 from wc.jobs.submission import Submission
+from wc.requests.input_requests import Row
+from wc.requests.job_requests import ActivateJob, JobReply, PrepareJob, PrepareReply
 
 #: Sending a list of this many files takes several seconds, so the step is reported to the user.
 MANY_FILES = 100_000
@@ -96,7 +98,9 @@ def start(
     prepare_unreachable(cluster, job, names)
     results_or_raise(prepare(cluster, job, others))
     begun(spec.name)
-    cluster.ask(cluster.inventory.host(first), "prepare", "--activate", stdin=job.request(first))
+    cluster.call(
+        cluster.inventory.host(first), PrepareJob(submission=job.request(first), activate=True)
+    )
     _activate_others(cluster, job)
     return SubmittedJob(spec, attached=False, findings=findings)
 
@@ -177,10 +181,12 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
 
 def prepare(
     cluster: JobHosts, job: Submission, origins: Iterable[str]
-) -> dict[str, Answer | HostError]:
+) -> dict[str, PrepareReply | HostError]:
     """Store a job durably on the given hosts without starting it, and return each response."""
     hosts = map(cluster.inventory.host, origins)
-    return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
+    return cluster.on_all(
+        lambda h: cluster.call(h, PrepareJob(submission=job.request(h.name))), hosts
+    )
 
 
 def prepare_unreachable(cluster: JobHosts, job: Submission, names: job_names.Names | None) -> None:
@@ -196,11 +202,10 @@ def prepare_unreachable(cluster: JobHosts, job: Submission, names: job_names.Nam
 
 def activate(
     cluster: JobHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
-) -> dict[str, Answer | HostError]:
+) -> dict[str, JobReply | HostError]:
     """Start a prepared job on the given hosts, or on all of its hosts by default.
 
     It is safe to call this more than once.
     """
-    words = ("activate", "--job", spec.name, "--created", repr(spec.created))
     hosts = cluster.origins(spec) if hosts is None else hosts
-    return cluster.on_all(lambda host: cluster.ask(host, *words), hosts)
+    return cluster.call_each(hosts, ActivateJob(job=spec.name, created=spec.created))

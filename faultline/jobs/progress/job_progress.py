@@ -19,6 +19,7 @@ from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
 from wc.core.flow import pacing
+from wc.requests.job_requests import ReadProgress, WatchJob
 
 if TYPE_CHECKING:  # slow to import, and `status` does not need it
     from wc.jobs.spec import JobSpec
@@ -213,7 +214,7 @@ def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:
     """Return the current progress of a job, without following it."""
 
     def ask_origin(host: Host) -> Answer:
-        return next(cluster.stream(host, "watch", "--job", spec.name))
+        return next(cluster.follow(host, WatchJob(job=spec.name)))
 
     answers = cluster.on_all(ask_origin, cluster.origins(spec))
     states = {name: a for name, a in answers.items() if not isinstance(a, HostError)}
@@ -232,9 +233,8 @@ def _ask_others(cluster: JobHosts, spec: JobSpec, progress: Progress, origin: st
     """Return an unreachable host's figures from another replica, or {} if none has them."""
     for host in cluster.origins(spec):
         if host.name not in {origin, *progress.unreachable}:
-            with suppress(HostError):  # older hosts do not have this command
-                words = ("progress", "--job", spec.name, "--origin", origin)
-                answer: Answer = cluster.ask(host, *words, timeout=LAST_SECONDS)
+            with suppress(HostError):
+                answer = cluster.call(host, ReadProgress(job=spec.name, origin=origin))
                 return answer | {"phase": "unreachable"}
     return {}
 
@@ -245,7 +245,7 @@ def _follow_origin(
     origins, ask_at = progress.origins, 0.0
     while not stop.is_set():
         try:
-            for update in cluster.stream(host, "watch", "--job", spec.name):
+            for update in cluster.follow(host, WatchJob(job=spec.name)):
                 if update["phase"] == "deleted":
                     progress.deleted = True
                     return

@@ -34,6 +34,7 @@ from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.result import Listener
 from wc.core.files.links import without_secrets
+from wc.requests.stream_requests import ListDropped
 
 if TYPE_CHECKING:  # slow to import
     from wc.jobs.spec import JobSpec
@@ -170,10 +171,7 @@ def _shed(cluster: JobHosts, spec: JobSpec) -> dict[str, str]:
     """
     if not spec.stream or spec.stream.policy != "shed":
         return {}
-    answers = cluster.on_all(
-        lambda host: cluster.ask(host, "dropped", "--job", spec.name),
-        cluster.origins(spec),
-    )
+    answers = cluster.call_each(cluster.origins(spec), ListDropped(job=spec.name))
     text = io.StringIO()
     table = csv.writer(text, lineterminator="\n")
     table.writerow(("path", "offset", "times"))

@@ -10,6 +10,7 @@ from provision.inventory.model import Host
 from provision.reporting.formats import SHOWN_WORD, printable
 from provision.reporting.result import Verbatim
 from wc.core.records import TopWords
+from wc.requests.word_requests import ReadTop, StreamTop
 
 #: Lists with more words than this are streamed from the host, and printed without borders.
 SHORT_LIST = 1000
@@ -26,23 +27,25 @@ def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str]
     return answer if limit else answer | {"words": []}
 
 
-def ask_top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *more: str) -> TopWords:
+def ask_top(
+    cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *, repair: bool = False
+) -> TopWords:
     """Return the most frequent words from the first host that responds, or all if ``limit`` is 0.
 
     A long list is returned as a WordList, which supports only iteration and `len`. Callers of
     `faultline.Cluster` always get an ordinary list.
     """
-    command = ("top", "--job", job, "--limit", str(limit), *more)
+    in_groups = StreamTop(job=job, limit=limit, repair=repair, groups=True)
 
     def ask(host: Host) -> TopWords:
         if not 0 < limit <= SHORT_LIST:
             try:
-                with word_stream(cluster, host, *command) as stream:
+                with word_stream(cluster, host, in_groups) as stream:
                     return cast(TopWords, {**stream.header, "words": WordList(stream.groups)})
             except HostError as error:
-                if not error.is_outdated:  # older hosts can only send the whole list at once
+                if not error.is_outdated:  # otherwise, ask for the whole list at once
                     raise
-        return cast(TopWords, cluster.ask(host, *command))
+        return cluster.call(host, ReadTop(job=job, limit=limit, repair=repair))
 
     return cluster.first(ask, hosts)
 

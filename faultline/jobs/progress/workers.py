@@ -8,10 +8,11 @@ from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import NamedTuple, TextIO, TypedDict
 
-from faultline.runs.recorded import ANSWER_SECONDS, RunData
+from faultline.runs.recorded import RunData
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.formats import columns, format_size
 from wc.core.records import Snapshot
+from wc.requests.job_requests import ReadWork
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
@@ -74,10 +75,8 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
 
 def of_run(cluster: JobHosts, job: str, run: RunData) -> list[Worker]:
     """Return worker statistics for a finished job from all reachable hosts."""
-    answers = cluster.on_all(
-        lambda host: cluster.ask(host, "work", "--job", job, timeout=ANSWER_SECONDS),
-        [host for host in cluster.inventory.hosts if host.name not in run.missing],
-    )
+    hosts = [host for host in cluster.inventory.hosts if host.name not in run.missing]
+    answers = cluster.call_each(hosts, ReadWork(job=job))
     workers = []
     for host, answer in answers.items():
         if not isinstance(answer, HostError):

@@ -9,6 +9,7 @@ from faultline.jobs.state.job_names import JobError, Names
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec, SpecError
+from wc.requests.job_requests import ReadSpec
 
 
 def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
@@ -33,7 +34,7 @@ def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]
 
 
 def _find(cluster: JobHosts, name: str) -> JobSpec | None:
-    results = cluster.ask_each(cluster.inventory.origins, "job", "--job", name)
+    results = cluster.call_reachable(cluster.inventory.origins, ReadSpec(job=name))
     specs = [spec for spec in results.values() if not isinstance(spec, HostError) and spec]
     try:
         found = [JobSpec.from_json(json.dumps(spec)) for spec in specs]

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import time
 from dataclasses import dataclass
 from typing import TypedDict
 
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ENDED, JobState, job_state, unanswered
-from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from wc.core.records import HostState, ListedJob
+from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
 
 
 class JobRow(TypedDict):
@@ -45,7 +45,7 @@ class Listing:
 
 def ask(cluster: JobHosts) -> Listing:
     """List all jobs. Raises HostError if no host responds."""
-    results = cluster.ask_each(cluster.inventory.replicas, "jobs")
+    results = cluster.call_reachable(cluster.inventory.replicas, ListJobs())
     reached = {name: a for name, a in results.items() if not isinstance(a, HostError)}
     by_job: dict[str, dict[str, ListedJob]] = {}
     for host, answer in reached.items():
@@ -66,7 +66,7 @@ def ask(cluster: JobHosts) -> Listing:
     )
 
 
-def _answer(answer: Answer | HostError, job: ListedJob | None) -> HostState:
+def _answer(answer: JobsReply | HostError, job: ListedJob | None) -> HostState:
     """Convert a host's response for one job to the format that `job_state` expects."""
     return unanswered(answer) if isinstance(answer, HostError) else {"reachable": True, "job": job}
 
@@ -116,7 +116,7 @@ def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, s
 
     Raises HostError if the deletion fails on every host.
     """
-    request = json.dumps({name: listing.origins[name] for name in names})
-    results = cluster.ask_each(cluster.inventory.replicas, "delete", stdin=request)
+    request = DeleteJobs(origins={name: listing.origins[name] for name in names})
+    results = cluster.call_reachable(cluster.inventory.replicas, request)
     later = {n: a.reason if isinstance(a, HostError) else a["replica"] for n, a in results.items()}
     return {name: reason for name, reason in later.items() if reason}

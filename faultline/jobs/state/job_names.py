@@ -18,6 +18,7 @@ from itertools import count
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_list
+from wc.requests.job_requests import ListJobNames
 
 #: The maximum number of job names to suggest in a message.
 SHOWN = 5
@@ -43,7 +44,7 @@ class Names:
 
 def ask(cluster: JobHosts) -> Names:
     """Return the names of all jobs. Raises HostError if no host responds."""
-    results = cluster.ask_each(cluster.inventory.origins, "names")
+    results = cluster.call_reachable(cluster.inventory.origins, ListJobNames())
     reached = [answer for answer in results.values() if not isinstance(answer, HostError)]
     deleted = {name for answer in reached for name in answer["deleted"]}
     jobs = dict.fromkeys(name for answer in reached for name in answer["jobs"])

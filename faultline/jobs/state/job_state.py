@@ -1,6 +1,6 @@
 """Determine a job's state and what it is waiting for. All commands share this logic.
 
-Each host reports on its replica and driver through `python -m wc state`. The slowest part of the
+Each host reports on its replica and driver in reply to ReadState. The slowest part of the
 job determines the overall state. Splits from retracted files are left out of all numbers, even if
 they had already been counted.
 """
@@ -17,6 +17,7 @@ from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.formats import format_list
 from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
+from wc.requests.job_requests import ReadState
 
 #: The states that a job goes through, in order. The last two are the possible final states.
 STATES = ("enqueueing", "counting", "converging", "publishing", "complete", "incomplete")
@@ -136,7 +137,7 @@ def recheck(cluster: JobHosts, answers: Mapping[str, HostState]) -> dict[str, Ho
 
 
 def _ask(cluster: JobHosts, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
-    results = cluster.on_all(lambda host: cluster.ask(host, "state", "--job", name), selected)
+    results = cluster.call_each(selected, ReadState(job=name))
     return {
         host: unanswered(answer) if isinstance(answer, HostError) else answer
         for host, answer in results.items()

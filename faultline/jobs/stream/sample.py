@@ -16,6 +16,7 @@ from provision.connect.hosts import results_or_raise
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream import Stream
+from wc.requests.stream_requests import WriteSample
 
 #: The rate in files per second (about 20% of one core), and the duration in seconds.
 RATE, SECONDS = 8, 150
@@ -46,7 +47,7 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
     # The text is written to a host's own directory, which other machines cannot see.
     shared = request.shared and capabilities(cluster.inventory).is_local
     writers, files = (origins[:1], len(origins)) if shared else (origins, 1)
-    written = cluster.on_all(lambda h: cluster.ask(h, "sample", "--files", str(files)), writers)
+    written = cluster.call_each(writers, WriteSample(files=files))
     names = job_names.ask(cluster)
     used = [int(found[1]) for n in (*names.jobs, *names.deleted) if (found := NAME.fullmatch(n))]
     schedule = Schedule(begins=0.0, seconds=float(SECONDS), rate=float(RATE), loop=True)

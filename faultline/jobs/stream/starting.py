@@ -19,6 +19,7 @@ from provision.connect.hosts import results_or_raise
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream import Stream
+from wc.requests.stream_requests import CheckFolder
 
 
 def start(
@@ -67,7 +68,7 @@ def _require_free(cluster: JobHosts, name: str) -> None:
 def _require_watchable(cluster: JobHosts, folder: str) -> None:
     """Raise HostError if the first host (in name order) cannot watch the directory."""
     watcher = min(cluster.inventory.origins, key=lambda host: host.name)
-    cluster.ask(watcher, "check-folder", "--folder", folder)
+    cluster.call(watcher, CheckFolder(folder=folder))
 
 
 def at_full_rate(stream: Stream, shares: Mapping[str, Sized]) -> Stream:

@@ -23,9 +23,9 @@ class Cluster:
 
     inventory = SimpleNamespace(origins=[SimpleNamespace(name=name) for name in HOSTS])
 
-    def ask(self, host: Any, *words: str) -> Any:
-        assert words[0] == "check-folder"
-        raise HostError(host.name, f"{words[2]} does not exist")
+    def call(self, host: Any, request: Any) -> Any:
+        assert request.command == "check-folder"
+        raise HostError(host.name, f"{request.folder} does not exist")
 
 
 def request(name: str = "", watch: str = "") -> JobRequest:

@@ -10,12 +10,12 @@ from faultline.jobs.state.job_state import job_state
 from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.disk import no_room, record_syncs
 from tests.wc.support.sample_job import change, submit_job
-from wc.cli import follow
 from wc.core import config, worker_files
 from wc.counts.delta import pack
 from wc.jobs import plan_progress, tombstones
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.on_cluster import job_of
+from wc.queries import job_watch
 from wc.replication.bases import delta_archive
 
 
@@ -150,7 +150,7 @@ def test_a_full_disk_is_shown_in_the_progress_and_state_of_a_job(host, job, monk
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     settings = config.load(host.node("h1").config_path)
     troubles = {"h1/driver": f"the disk containing {settings.jobs} is full"}
-    assert next(follow.watch(settings, job.name))["troubles"] == troubles
+    assert next(job_watch.watch(settings, job.name))["troubles"] == troubles
     assert host_state(host)["job"]["troubles"] == troubles
 
 

@@ -11,13 +11,11 @@ from faultline.replicas.read_repair import repair_lines
 from tests.wc.support.steps import SteppedReplicas
 from wc.backends.api import Commit
 from wc.backends.redis.result_store import ResultStore
-from wc.cli import host_status
-from wc.cli.count import count
-from wc.cli.top import top
-from wc.cli.top_groups import top_groups
 from wc.core import config
 from wc.counts import delta
 from wc.jobs.spec import JobSpec
+from wc.queries import host_status
+from wc.queries.word_counts import count, top, top_groups
 from wc.replication import word_count
 from wc.replication.merged_view import UnreadableCounts, View
 from wc.replication.repair_jobs import repair_jobs

@@ -10,9 +10,9 @@ import pytest
 from tests.wc.support.sample_job import submit_job
 from wc.backends.api import Commit, Extent
 from wc.backends.redis.result_store import ResultStore
-from wc.cli import top_groups
 from wc.counts import delta
 from wc.jobs.spec import COMMITS, JobSpec, SpecError
+from wc.queries import word_counts
 from wc.transfer.export import export
 from wc.transfer.state_file import StateError
 from wc.worker.commit_variants import EMPTY
@@ -209,7 +209,7 @@ def test_every_variant_stays_exact_when_redis_rolls_back(single, commit):
 @pytest.mark.cluster
 @pytest.mark.parametrize("commit", COMMITS)
 def test_word_counts_can_be_queried_with_every_commit_variant(single, commit, monkeypatch):
-    monkeypatch.setattr(top_groups, "PAGE_WORDS", 2)
+    monkeypatch.setattr(word_counts, "PAGE_WORDS", 2)
     job = enqueue_job(single, commit, splits=2)
     worker = single.worker("h1")
 
@@ -222,7 +222,7 @@ def test_word_counts_can_be_queried_with_every_commit_variant(single, commit, mo
     job.wait()
     final = [(word, 2 * number) for word, number in top]
     assert job.store("h1").published_top(0) == final
-    _, rows, groups = top_groups.top_groups(job.store("h1"), job.spec, 0)
+    _, rows, groups = word_counts.top_groups(job.store("h1"), job.spec, 0)
     assert [(word, number) for number, words in groups for word in words] == final
     assert rows == len(WORDS)
 

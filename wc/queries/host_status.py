@@ -1,4 +1,4 @@
-"""Report the health of a host's replica and the state of a job on that host."""
+"""Report the health of a host's replica and the state of the jobs on that host."""
 
 from __future__ import annotations
 
@@ -7,19 +7,21 @@ from typing import Any
 
 from wc.backends import error_counts
 from wc.backends.api import Unavailable
+from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
-from wc.cli.follow import FRESH_SECONDS
 from wc.core import repairs
 from wc.core.config import Config
 from wc.core.flow import pacing
-from wc.core.records import HostState, JobFacts
+from wc.core.records import HostState, JobFacts, ListedJob
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.status import JobStatus
 from wc.jobs import host_jobs, losses, plan_progress
 from wc.jobs.folder import JobFolder
+from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec
+from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
 from wc.replication.word_count import WordCount
 from wc.stream import left_out
@@ -156,3 +158,29 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
         "has_ever_ended": folder.has_ever_ended(),
         "troubles": {} if outcome else troubles | folder.disk_trouble(config.host),
     }
+
+
+def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
+    """Return this host's jobs, oldest first."""
+    jobs: list[ListedJob] = []
+    for specs in batches(host_jobs.current(config.jobs, replica.registry.jobs()), BATCH_JOBS):
+        statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
+        for spec, memory in zip(specs, sizes, strict=True):
+            facts = job_facts(replica.job(spec.name), spec, config, statuses[spec.name])
+            files, size = _input(JobFolder(config.jobs / spec.name), facts.get("outcome"))
+            jobs.append({**facts, "memory": memory, "files": files, "bytes": size})
+    return jobs
+
+
+def _input(folder: JobFolder, outcome: dict[str, Any] | None) -> tuple[int, int]:
+    """Return the number and total size of this host's input files.
+
+    Both values are 0 if the job has no input file list on this host.
+    """
+    if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
+        return outcome["files"], outcome["bytes"]
+    try:
+        manifest = folder.manifest()
+    except (FileNotFoundError, ManifestError):
+        return 0, 0
+    return manifest.files, manifest.total_bytes

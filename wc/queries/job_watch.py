@@ -7,7 +7,6 @@ case, because the import is slow and takes CPU time away from the workers.
 
 from __future__ import annotations
 
-import importlib
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -48,9 +47,7 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
         progress, written = folder.read_progress()
         if not progress or (not outcome and time.time() - written >= fresh):
             if outcome or time.time() - max(written, started) >= fresh:
-                if poll is None:
-                    module = importlib.import_module("wc.cli.replica_progress")
-                    poll = module.poller(config, folder)
+                poll = poll or _replica_poller(config, folder)
                 progress = poll()
             else:
                 progress = {"origin": config.host, "phase": "waiting"}
@@ -64,3 +61,24 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
             time.sleep(host_speed.scaled(END_SECONDS))
             if folder.ended_mtime_ns():
                 break
+
+
+def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], dict[str, Any]]:
+    """Return a function that reads the job's progress (wc/replication/progress.py).
+
+    If the replica does not respond, the function reports the error and the phase "unreachable".
+    """
+    from wc.backends.api import Unavailable
+    from wc.backends.modes import own_replica
+    from wc.replication.progress import ProgressReader
+
+    store = own_replica(config).job(folder.name)
+    progress = ProgressReader(config.host, folder.manifest())
+
+    def poll() -> dict[str, Any]:
+        try:
+            return progress.read(store)
+        except Unavailable as error:
+            return progress.size | {"phase": "unreachable", "error": str(error)}
+
+    return poll

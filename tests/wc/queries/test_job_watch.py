@@ -6,9 +6,9 @@ import shutil
 import pytest
 
 from tests.wc.support.sample_job import submit_job
-from wc.cli import follow
 from wc.core import config
 from wc.jobs import tombstones
+from wc.queries import job_watch
 
 pytestmark = pytest.mark.cluster
 
@@ -25,12 +25,12 @@ def host(make_stepped):
 def folder(host, monkeypatch):
     """The directory of a submitted job. Its host is running neither a driver nor a worker."""
     # Keep the progress file from going stale if the test runs slowly.
-    monkeypatch.setattr(follow, "FRESH_SECONDS", 3600.0)
+    monkeypatch.setattr(job_watch, "FRESH_SECONDS", 3600.0)
     return submit_job(host).folder("h1")
 
 
 def watch(host, job="job"):
-    return follow.watch(config.load(host.node("h1").config_path), job)
+    return job_watch.watch(config.load(host.node("h1").config_path), job)
 
 
 def write_stale_progress(folder):
@@ -50,7 +50,7 @@ def test_watch_reports_a_new_job_as_waiting_without_querying_redis(host, folder)
 
 
 def test_watch_queries_the_replica_if_the_progress_file_is_stale(host, folder, monkeypatch):
-    monkeypatch.setattr(follow, "FRESH_SECONDS", 0.0)
+    monkeypatch.setattr(job_watch, "FRESH_SECONDS", 0.0)
     write_stale_progress(folder)
     progress = next(watch(host))
     assert (progress["phase"], progress["applied"], progress["splits"]) == ("enqueueing", 0, 3)

@@ -1,0 +1,129 @@
+"""The base class of the word count's requests, and their encoding.
+
+A request travels as a `python -m wc` command line, which every version of faultline understands:
+
+    ReadRepair(job="pets", source=["h1"])    python -m wc repair --job=pets --source=h1
+
+A field annotated with help text becomes an option, and a field annotated with a `Stdin` member is
+sent on standard input. Fields that have their default value are left out, so adding a field does
+not affect hosts that have not been upgraded. The reply is printed as JSON. If `run` returns an
+iterator, each item is printed on a separate line.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from enum import Enum, auto
+from shlex import quote
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    ClassVar,
+    Generic,
+    Self,
+    TypeVar,
+    dataclass_transform,
+)
+
+if TYPE_CHECKING:
+    from wc.requests.local_host import LocalHost
+
+R = TypeVar("R")
+
+Job = Annotated[str, "Job name."]
+JobOrLatest = Annotated[str, "Job name (default: the latest job)."]
+JobOrAll = Annotated[str, "Job name (default: all jobs)."]
+
+#: Linux limits each argument to 128 KiB, and a whole remote command may be passed as one argument.
+ARGUMENT_BYTES = 130_000
+#: The request classes, by command. If several share a command, their required fields differ.
+COMMANDS: dict[str, list[type[WordCountRequest[Any]]]] = {}
+
+
+class Stdin(Enum):
+    """How a field is sent on standard input."""
+
+    TEXT = auto()  # as it is
+    JSON = auto()  # as a JSON value
+    KEY = auto()  # as one key of a JSON object
+
+
+@dataclass_transform(kw_only_default=True)
+class WordCountRequest(Generic[R]):
+    """A request with a reply of type R. The first line of its docstring is the command's help.
+
+    A subclass names its ``command``, and may set the ``timeout`` for the reply, in seconds.
+    ``many_files`` turns off garbage collection, which would dominate the time to list them.
+    """
+
+    command: ClassVar[str]
+    timeout: ClassVar[float | None]
+    many_files: ClassVar[bool]
+    #: Each field's type, and either its help text or a `Stdin` member.
+    fields: ClassVar[dict[str, tuple[Any, str | Stdin]]] = {}
+
+    def __init_subclass__(
+        cls, command: str = "", timeout: float | None = 120, many_files: bool = False
+    ) -> None:
+        super().__init_subclass__()
+        cls.command, cls.timeout, cls.many_files = command, timeout, many_files
+        cls.fields = cls.fields | {
+            name: (kind.__origin__, kind.__metadata__[0])
+            for name, kind in cls.__annotations__.items()
+        }
+        if command:
+            COMMANDS.setdefault(command, []).append(cls)
+
+    def __init__(self, **arguments: Any) -> None:
+        vars(self).update(arguments)
+
+    def run(self, host: LocalHost) -> R:
+        """Answer the request on a host."""
+        raise NotImplementedError
+
+    def replace(self, **changes: Any) -> Self:
+        """Return a copy with different values for some fields."""
+        return type(self)(**vars(self) | changes)
+
+    @classmethod
+    def required_fields(cls) -> set[str]:
+        return {name for name in cls.fields if not hasattr(cls, name)}
+
+    def command_line(self) -> tuple[list[str], str | None]:
+        """Return the arguments for `python -m wc`, and the text for its standard input."""
+        words, stdin, keys = [self.command], None, {}
+        for name, value in vars(self).items():
+            if name not in self.required_fields() and value == getattr(type(self), name):
+                continue
+            match self.fields[name][1]:
+                case Stdin.TEXT:
+                    stdin = value
+                case Stdin.JSON:
+                    stdin = json.dumps(value)
+                case Stdin.KEY:
+                    keys[name] = value
+                case _:
+                    words += _arguments(option_name(name), value)
+        return words, json.dumps(keys, default=lambda part: part.to_builtins()) if keys else stdin
+
+
+def fits_argument(text: str) -> bool:
+    """Return True if the text still fits on a command line when it is shell-quoted twice."""
+    return len(os.fsencode(quote(quote(text)))) <= ARGUMENT_BYTES
+
+
+def option_name(field: str) -> str:
+    return f"--{field.replace('_', '-')}"
+
+
+def _arguments(option: str, value: object) -> list[str]:
+    match value:
+        case True:
+            return [option]
+        case tuple():
+            return [option, *value]
+        case list():
+            return [f"{option}={item}" for item in value]
+    return [f"{option}={value}"]

@@ -1,0 +1,289 @@
+"""Requests that start, follow, revise and delete jobs."""
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict
+
+from wc.core.records import HostState, ListedJob
+from wc.requests.base import Job, JobOrLatest, Stdin, WordCountRequest
+
+if TYPE_CHECKING:
+    from wc.jobs.manifests.manifest import InputFile
+    from wc.requests.local_host import LocalHost
+
+
+class JobReply(TypedDict):
+    job: str
+
+
+class PrepareReply(JobReply):
+    """The size of the host's share of the job."""
+
+    splits: int
+    bytes: int
+
+
+class PrepareJob(WordCountRequest[PrepareReply], command="prepare", many_files=True):
+    """Store a job on this host. Reads {spec, files} from stdin (see wc/jobs/submission.py)."""
+
+    submission: Annotated[str, Stdin.TEXT]
+    activate: Annotated[bool, "Also start the job."] = False
+
+    def run(self, host: "LocalHost") -> PrepareReply:
+        from wc.jobs import submission
+        from wc.jobs.planning import first_manifest
+
+        spec, share, peers = submission.read(self.submission)
+        files = first_manifest(share, spec, host.name)
+        host.folder(spec.name).prepare(spec, files, peers, activate=self.activate)
+        return {"job": spec.name, "splits": files.total, "bytes": files.total_bytes}
+
+
+class ActivateJob(WordCountRequest[JobReply], command="activate"):
+    """Start a prepared job or revision. The driver finds it in the jobs directory."""
+
+    job: Job
+    revision: Annotated[int | None, "Revision to activate."] = None
+    created: Annotated[float | None, "Fail unless the job was created at this Unix time."] = None
+
+    def run(self, host: "LocalHost") -> JobReply:
+        if self.revision is None:
+            host.folder(self.job).activate(self.created)
+        else:
+            host.folder(self.job).activate_revision(self.revision)
+        return {"job": self.job}
+
+
+class WatchJob(WordCountRequest[Iterator[dict[str, Any]]], command="watch"):
+    """Report a job's progress, one line at a time, until it finishes on this host."""
+
+    job: Job
+
+    def run(self, host: "LocalHost") -> Iterator[dict[str, Any]]:
+        from wc.queries.job_watch import watch
+
+        return watch(host.config, self.job)
+
+
+class ReadProgress(WordCountRequest[dict[str, Any]], command="progress", timeout=10):
+    """Report how many of another host's splits have been counted."""
+
+    job: Job
+    origin: Annotated[str, "The host that queues the splits."]
+
+    def run(self, host: "LocalHost") -> dict[str, Any]:
+        from wc.jobs.manifests import manifest_file
+        from wc.replication.progress import ProgressReader
+
+        store = host.replica.job(self.job)
+        if not (copy := store.manifest_copy(self.origin)):
+            raise ValueError(f"This host has no copy of {self.origin}'s manifest.")
+        return ProgressReader(self.origin, manifest_file.unpack(copy[1])).read(store)
+
+
+class ReadState(WordCountRequest[HostState], command="state"):
+    """Report the status of this host's replica and of a job."""
+
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> HostState:
+        from wc.queries.host_status import status
+
+        return status(host.config, host.replica, self.job)
+
+
+class WorkReply(TypedDict):
+    """Each worker's totals (see wc/core/work_log.py), and each running worker's memory in bytes."""
+
+    work: dict[str, Any]
+    memory: dict[str, int]
+
+
+class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
+    """Report how much of a job each worker on this host has counted."""
+
+    job: Job
+
+    def run(self, host: "LocalHost") -> WorkReply:
+        from wc.core import work_log, worker_files
+
+        live = worker_files.live_workers(host.config.jobs)
+        memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
+        return {"work": work_log.of_job(host.config.jobs, self.job), "memory": memory}
+
+
+class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):
+    """Return a job's specification as JSON data, or {} if there is no such job."""
+
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> dict[str, Any]:
+        from wc.requests.local_host import NoSuchJob
+
+        # Check the disk first, because the driver may not have registered the job in Redis yet.
+        spec = host.folder(self.job).spec() if self.job else None
+        with suppress(NoSuchJob):
+            spec = spec or host.job(self.job)[1]
+        return json.loads(spec.to_json()) if spec else {}
+
+
+class NamesReply(TypedDict):
+    """The names of the existing jobs, oldest first, and of the deleted jobs."""
+
+    jobs: list[str]
+    deleted: list[str]
+
+
+class ListJobNames(WordCountRequest[NamesReply], command="names"):
+    """List the names of all jobs, including deleted jobs."""
+
+    def run(self, host: "LocalHost") -> NamesReply:
+        from wc.jobs import host_jobs
+
+        jobs = host_jobs.current(host.config.jobs, host.ready_replica.registry.jobs())
+        return {"jobs": [spec.name for spec in jobs], "deleted": host.deleted_jobs()}
+
+
+class JobsReply(TypedDict):
+    host: str
+    jobs: list[ListedJob]
+    deleted: list[str]
+
+
+class ListJobs(WordCountRequest[JobsReply], command="jobs"):
+    """List each job's file count, word count, memory use and outcome."""
+
+    def run(self, host: "LocalHost") -> JobsReply:
+        from wc.queries.host_status import list_jobs
+
+        jobs = list_jobs(host.config, host.ready_replica)
+        return {"host": host.name, "jobs": jobs, "deleted": host.deleted_jobs()}
+
+
+class DeleteReply(TypedDict):
+    """If ``replica`` is not empty, it says why the driver will have to finish the deletion."""
+
+    host: str
+    replica: str
+
+
+class DeleteJobs(WordCountRequest[DeleteReply], command="delete"):
+    """Delete jobs on this host. Reads {job: origins} from stdin."""
+
+    origins: Annotated[dict[str, list[str]], Stdin.JSON]
+
+    def run(self, host: "LocalHost") -> DeleteReply:
+        from wc.backends.api import Unavailable
+        from wc.jobs.spec import SpecError
+        from wc.replication.job_deletion import delete
+
+        for name in self.origins:
+            with suppress(SpecError):
+                if (spec := host.folder(name).spec()) and spec.tasks:
+                    spec.tasks.remove_files()
+        try:
+            delete(host.replica, host.config.jobs, self.origins)
+        except Unavailable as error:
+            return {"host": host.name, "replica": str(error)}
+        return {"host": host.name, "replica": ""}
+
+
+class RetryReply(JobReply):
+    revived: int
+
+
+class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
+    """Reset this host's failed splits, so that the driver enqueues them again."""
+
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> RetryReply:
+        from wc.backends.api import Unavailable
+
+        job = host.job(self.job)[1].name
+        statuses = host.replicas.ask_all(lambda replica: replica.job(job).status([host.name]))
+        attempt = 1 + max((one.attempts.get(host.name, 0) for one in statuses.values()), default=0)
+        revived = host.replicas.ask_all(
+            lambda replica: replica.job(job).retry_dead(host.name, attempt)
+        )
+        if host.name in host.replicas.by_name.keys() - revived.keys():
+            raise Unavailable(
+                host.name, "Cannot requeue the failed splits because Redis is not responding."
+            )
+        if host.folder(job).outcome() is not None:
+            # The published result is now out of date, so every driver resumes the job.
+            host.folder(job).reopen()
+        return {"job": job, "revived": max(revived.values())}
+
+
+class ReviseReply(JobReply):
+    """The number of new splits, and the numbers of the splits that the revision retracts."""
+
+    counted: int
+    retracts: list[int]
+
+
+class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_files=True):
+    """Prepare a revision of this host's files. Reads {revision, retracted, files} from stdin.
+
+    ``retracted`` lists paths. ``files`` and ``share`` are described in wc/jobs/planning.py.
+    """
+
+    job: Job
+    revision: Annotated[int, Stdin.KEY]
+    retracted: Annotated[list[str], Stdin.KEY]
+    files: Annotated[list[list[Any]], Stdin.KEY]
+    share: Annotated[int, Stdin.KEY] = 1
+
+    def run(self, host: "LocalHost") -> ReviseReply:
+        from wc.jobs.planning import entries_of
+        from wc.stream import ended
+        from wc.stream.left_out import LeftOut
+
+        folder = host.folder(self.job)
+        before = ended.revisable(folder)
+        for file in before.recounted(self.retracted):
+            self._require_unchanged(file)
+        added = entries_of({"files": self.files, "share": self.share}, before.split_bytes)
+        after = before.revise(self.revision, self.retracted, added)
+        folder.prepare_revision(after)
+        left_out = LeftOut(folder.path)
+        for path, *_ in self.files:
+            left_out.note(path, "")
+        retracts = sorted(set(after.retracted()) - set(before.retracted()))
+        return {"job": self.job, "counted": after.total - before.total, "retracts": retracts}
+
+    def _require_unchanged(self, file: "InputFile") -> None:
+        """Raise InputError if a file that must be recounted has been changed or deleted."""
+        from wc.core.files.printable import printable
+        from wc.inputs import split_reader
+        from wc.inputs.expand import InputError
+
+        try:
+            split_reader.require_unchanged(file)
+        except OSError as error:
+            changed = isinstance(error, split_reader.InputChanged)
+            problem = "has changed" if changed else f"cannot be read ({error.strerror})"
+            raise InputError(
+                f"{printable(file.path)} {problem}. It shares a split with a file that is being "
+                "retracted, so it must be recounted. Run `fab start-job --update --name "
+                f"{self.job}` first to pick up changed and deleted files."
+            ) from None
+
+
+class FindUnretractable(WordCountRequest[dict[str, list[int]]], command="lacking"):
+    """List the splits that this host cannot retract. Reads {origin: [seq]} from stdin."""
+
+    job: Job
+    splits: Annotated[dict[str, list[int]], Stdin.JSON]
+
+    def run(self, host: "LocalHost") -> dict[str, list[int]]:
+        from wc.replication.bases.delta_archive import Archive
+        from wc.replication.bases.delta_search import unretractable_splits
+
+        archive = Archive(host.folder(self.job).path)
+        return {
+            origin: unretractable_splits(host.replicas, self.job, origin, seqs, archive)
+            for origin, seqs in self.splits.items()
+        }

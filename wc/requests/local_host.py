@@ -1,0 +1,92 @@
+"""The host on which a request runs."""
+
+from __future__ import annotations
+
+import json
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from cgroups.common.waiting import attempts
+from wc.core.config import Config
+from wc.jobs import host_jobs, tombstones
+from wc.jobs.folder import JobFolder
+from wc.jobs.spec import JobSpec, SpecError
+
+if TYPE_CHECKING:
+    from wc.backends.redis.replica import Replica
+    from wc.backends.redis.result_store import ResultStore
+    from wc.backends.replica_set import ReplicaSet
+
+#: Timeout and poll interval when waiting for the driver to restore a job that Redis has lost.
+RESTORE_SECONDS, POLL_SECONDS = 10.0, 0.1
+
+
+class NoSuchJob(ValueError):
+    """The job does not exist on this host."""
+
+
+class LocalHost:
+    """This host's configuration, job directories and Redis connections, which open on first use."""
+
+    def __init__(self, config: Config) -> None:
+        self.config, self.name = config, config.host
+
+    def folder(self, job: str) -> JobFolder:
+        return JobFolder(self.config.jobs / job)
+
+    @cached_property
+    def replica(self) -> Replica:
+        """This host's replica, which may be down."""
+        from wc.backends.modes import own_replica
+
+        return own_replica(self.config)
+
+    @cached_property
+    def ready_replica(self) -> Replica:
+        """This host's replica, after waiting up to WRITE_TIMEOUT for it to accept writes."""
+        from wc.backends.modes import WRITE_TIMEOUT
+
+        self.replica.await_writes(WRITE_TIMEOUT[self.config.replication])
+        return self.replica
+
+    @cached_property
+    def replicas(self) -> ReplicaSet:
+        """All of the cluster's replicas."""
+        from wc.backends.replica_set import ReplicaSet
+
+        return ReplicaSet.for_command(self.config)
+
+    def job(self, name: str, *, wait: bool = True) -> tuple[ResultStore, JobSpec]:
+        """Return a job's data on this host's replica, and its specification.
+
+        An empty name selects the latest job. If Redis has lost the job, this waits for the driver
+        to restore it. Unless ``wait`` is false, it also waits for the replica to accept writes.
+        """
+        replica = self.ready_replica if wait else self.replica
+        for _ in attempts(RESTORE_SECONDS, POLL_SECONDS):
+            jobs = replica.registry.jobs()
+            if not any(name in ("", spec.name) for spec in host_jobs.lost(self.config.jobs, jobs)):
+                break
+        deleted = tombstones.read(
+            self.config.jobs
+        )  # Redis may have rolled back to before a deletion
+        jobs = [spec for spec in jobs if spec.name not in deleted]
+        for spec in reversed(jobs):
+            if name in ("", spec.name):
+                return replica.job(spec.name), spec
+        if reason := replica.registry.unreadable().get(name):
+            raise SpecError(reason)
+        # NO_SUCH_JOB in faultline/chaos/checkers.py matches the start of these messages.
+        if not name:
+            raise NoSuchJob("This host has no jobs yet.")
+        latest = ", ".join(spec.name for spec in jobs[-5:]) or "none"
+        raise NoSuchJob(f"No job named {name!r} exists on this host. Recent jobs: {latest}.")
+
+    def deleted_jobs(self) -> list[str]:
+        """Return the names of the jobs that this host or its replica knows to be deleted."""
+        on_disk = tombstones.read(self.config.jobs)
+        return sorted(self.ready_replica.registry.deleted().keys() | on_disk.keys())
+
+    def report(self, done: int, of: int | None = None) -> None:
+        """Tell the caller how far a long request has got."""
+        print(json.dumps({"done": done} if of is None else {"done": done, "of": of}), flush=True)

@@ -1,0 +1,256 @@
+"""Requests that set up, finish and verify map-reduce jobs."""
+
+import os
+import shutil
+import sys
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Any, NotRequired, TypedDict
+
+import msgspec
+
+from wc.jobs.manifests.manifest import InputFile
+from wc.jobs.shipment import Shipment
+from wc.jobs.tasks import VERSION, Tasks
+from wc.mapreduce.errors import AppError
+from wc.requests.base import Job, R, Stdin, WordCountRequest
+from wc.requests.local_host import LocalHost
+
+
+class PlatformReply(TypedDict):
+    """``tasks`` is the newest version of map-reduce jobs that the host can run."""
+
+    python: tuple[int, int, int]
+    machine: str
+    tasks: NotRequired[int]
+
+
+class ReadPlatform(WordCountRequest[PlatformReply], command="platform"):
+    """Report this host's Python version and architecture."""
+
+    tasks: Annotated[bool, "Also report the newest version of map-reduce jobs."] = False
+
+    def run(self, host: LocalHost) -> PlatformReply:
+        reply = PlatformReply(python=sys.version_info[:3], machine=os.uname().machine)
+        return reply | {"tasks": VERSION} if self.tasks else reply
+
+
+class TaskRequest(WordCountRequest[R]):
+    """A request about the job that ``tasks`` describes.
+
+    ``publishes`` is True if the output is published by a host rather than by the controller.
+    """
+
+    tasks: Annotated[Tasks, Stdin.KEY]
+    publishes: Annotated[bool | None, Stdin.KEY] = None
+
+
+class OpenReply(TypedDict):
+    """``known`` is True if the directory already existed."""
+
+    inputs: list[str]
+    known: bool
+
+
+class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
+    """Check the output and create the directory for intermediate files.
+
+    In the reply, any earlier output among the ``inputs`` globs becomes a glob of its parts.
+    """
+
+    inputs: Annotated[list[str], Stdin.KEY] = []
+
+    def run(self, host: LocalHost) -> OpenReply:
+        from wc.mapreduce import chaining, output
+        from wc.mapreduce.on_cluster import job_of
+
+        inputs, job = chaining.resolve(self.inputs), job_of(self.tasks, {})
+        if self.publishes:
+            output.require_available(self.tasks.output)
+        existed = job.folder.exists()
+        if not existed:
+            job.make_folder()
+        elif not (job.folder / "notes").is_dir():  # cleanup would delete an unrelated directory
+            raise FileExistsError(
+                f"{job.folder} already exists and is not a job directory. "
+                "Choose a different --name or --folder."
+            )
+        if self.tasks.shipped:
+            self.tasks.uploads.mkdir(0o700, exist_ok=True)  # the originals may be private
+        return {"inputs": inputs, "known": existed}
+
+
+class InstallApp(TaskRequest[dict[str, Any]], command="install-app", timeout=None):
+    """Unpack an app's uploaded files and install its packages."""
+
+    def run(self, host: LocalHost) -> dict[str, Any]:
+        shipment = Shipment(self.tasks.uploads)
+        shipment.install()
+        shipment.sync()
+        return {}
+
+
+class AppReply(TypedDict):
+    """An app's reader, whether its files can be split, and whether it combines and escapes."""
+
+    reader: str
+    splittable: bool
+    combines: bool
+    escapes: bool
+
+
+class CheckApp(TaskRequest[AppReply], command="check-app", timeout=None):
+    """Load an app and report its settings, or fail if it cannot run on this host."""
+
+    def run(self, host: LocalHost) -> AppReply:
+        from wc.mapreduce.app_output import discard_output
+        from wc.mapreduce.on_cluster import job_of
+        from wc.mapreduce.readers import SPLITTABLE
+
+        if self.tasks.shipped and not self.tasks.uploads.is_dir():
+            raise AppError(
+                f"This host cannot see the app's files in {self.tasks.folder}. Use --folder to "
+                "choose a directory that all hosts share."
+            )
+        with discard_output():
+            app = job_of(self.tasks, {}).app
+        return {
+            "reader": app.reader,
+            "splittable": app.reader in SPLITTABLE,
+            "combines": app.combines,
+            "escapes": app.escapes,
+        }
+
+
+class CombinerReply(TypedDict, total=False):
+    """``error`` explains why the combine function is wrong. Otherwise, there may be warnings."""
+
+    warnings: list[str]
+    error: str
+
+
+class CheckCombiner(TaskRequest[CombinerReply], command="check-app", timeout=300):
+    """Check an app's combine function on a sample of ``files``."""
+
+    files: Annotated[list[InputFile], Stdin.KEY]
+
+    def run(self, host: LocalHost) -> CombinerReply:
+        from wc.mapreduce import combiner_check
+        from wc.mapreduce.on_cluster import job_of
+
+        job = job_of(self.tasks, combiner_check.sample(self.files, self.tasks.reader))
+        try:
+            return {"warnings": job.check_combiner()}
+        except AppError as error:
+            return {"error": str(error)}
+
+
+class BeginTasks(TaskRequest[dict[str, Any]], command="begin-tasks", timeout=None):
+    """Run `check-app` and `open-tasks` in one step."""
+
+    def run(self, host: LocalHost) -> dict[str, Any]:
+        app = CheckApp(**vars(self)).run(host)
+        return {**app, "known": OpenTasks(**vars(self)).run(host)["known"]}
+
+
+class SaveApp(TaskRequest[dict[str, Any]], command="save-app", timeout=None):
+    """Keep an app's uploaded files and packages for `expect-output`, until ``job`` is deleted."""
+
+    job: Annotated[str, Stdin.KEY]
+
+    def run(self, host: LocalHost) -> dict[str, Any]:
+        Shipment(self.tasks.uploads).copy_to(_saved_app(host, self.job))
+        return {}
+
+
+class EndTasks(TaskRequest[dict[str, Any]], command="end-tasks", timeout=None):
+    """Publish the output if requested, and report task statistics (wc/mapreduce/summary.py).
+
+    ``job`` is the job that ran the reduce tasks, and ``escapes`` is the app's `escape` setting.
+    """
+
+    job: Annotated[str, Stdin.KEY]
+    escapes: Annotated[bool, Stdin.KEY] = True
+
+    def run(self, host: LocalHost) -> dict[str, Any]:
+        from wc.mapreduce import contents, output, summary
+        from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
+        from wc.queries.word_counts import top
+
+        job, counters = job_of(self.tasks, {}), Counter[str]()
+        for name in (self.tasks.maps, self.job):
+            replica, spec = find_spec(name, host.replicas)
+            counters.update(dict(top(host.replicas.by_name[replica].job(name), spec, 0)["words"]))
+        figures = summary.figures(counters, job.notes())
+        if self.publishes:
+            if self.tasks.version >= 3:
+                contents.record(job.output, escapes=self.escapes)
+            output.publish(job.output, self.tasks.output)
+        return {**figures, "maps": len(splits_of(self.tasks.maps, host.replicas))}
+
+
+class ClearTasks(TaskRequest[dict[str, Any]], command="clear-tasks", timeout=None):
+    """Remove the intermediate files."""
+
+    def run(self, host: LocalHost) -> dict[str, Any]:
+        self.tasks.remove_files()
+        return {}
+
+
+class DigestOutput(TaskRequest[dict[str, str]], command="digests", timeout=None):
+    """Report the SHA-256 of each output part."""
+
+    def run(self, host: LocalHost) -> dict[str, str]:
+        from wc.mapreduce import output
+
+        return output.digests(self.tasks.output)
+
+
+class RerunReply(TypedDict):
+    digests: dict[str, str]
+
+
+class RerunTasks(WordCountRequest[RerunReply], command="expect-output", timeout=None):
+    """Rerun all tasks in one process, and report the SHA-256 of each output part."""
+
+    job: Job
+
+    def run(self, host: LocalHost) -> RerunReply:
+        from wc.mapreduce import output
+        from wc.mapreduce.app_output import discard_output
+        from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
+
+        tasks = find_spec(self.job, host.replicas)[1].tasks
+        if tasks is None or tasks.kind == "map":
+            raise ValueError(f"Job {self.job} has no reduce tasks.")
+        splits, parent = splits_of(tasks.maps, host.replicas), host.folder(self.job).path
+        for leftover in parent.glob("verify-*"):  # left behind by killed processes
+            if not Path(f"/proc/{leftover.name.partition('-')[2]}").exists():
+                shutil.rmtree(leftover, ignore_errors=True)
+        tasks = msgspec.structs.replace(tasks, folder=str(parent / f"verify-{os.getpid()}"))
+        try:
+            if tasks.shipped:
+                _restore(_saved_app(host, self.job), Shipment(tasks.uploads))
+            job = job_of(tasks, splits)
+            job.make_folder()
+            work: list[tuple[Callable[[Any], object], str | int]] = [(job.map, s) for s in splits]
+            work += [(job.reduce, number) for number in range(tasks.reduces)]
+            for done, (run, task) in enumerate(work):
+                host.report(done, len(work))
+                with discard_output():
+                    run(task)
+            return {"digests": output.digests(str(job.output))}
+        finally:
+            shutil.rmtree(tasks.folder, ignore_errors=True)
+
+
+def _saved_app(host: LocalHost, job: str) -> Shipment:
+    return Shipment(host.folder(job).path / "app")
+
+
+def _restore(saved: Shipment, target: Shipment) -> None:
+    if not saved.path.is_dir():
+        raise ValueError("This host has no copy of the app's files, so it cannot rerun the job.")
+    saved.copy_to(target)
+    target.install()

@@ -1,0 +1,106 @@
+"""Requests that repair, export, import and save replicas."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, TypedDict, cast
+
+from wc.core.records import ExportReply, ImportReply, RepairResult
+from wc.requests.base import JobOrAll, Stdin, WordCountRequest
+
+if TYPE_CHECKING:
+    from wc.requests.local_host import LocalHost
+
+
+class ReadRepair(WordCountRequest[RepairResult], command="repair", timeout=None):
+    """Run read repair to copy missing splits between the replicas that this host can reach."""
+
+    job: JobOrAll = ""
+    source: Annotated[list[str], "Copy from this replica (repeatable; default: all)."] = []
+    target: Annotated[list[str], "Copy to this replica (repeatable; default: all)."] = []
+    check: Annotated[bool, "Compare without copying."] = False
+
+    def run(self, host: "LocalHost") -> RepairResult:
+        from wc.replication.repair_jobs import repair_jobs
+
+        return repair_jobs(
+            host.replicas,
+            self.job,
+            sources=self.source or None,
+            targets=self.target or None,
+            check=self.check,
+            jobs=host.config.jobs,
+        )
+
+
+class AdoptionReply(TypedDict):
+    """The jobs in which adoption had to be allowed, because they use manual repair."""
+
+    jobs: list[str]
+
+
+class AllowAdoption(WordCountRequest[AdoptionReply], command="allow-adoption"):
+    """Let this host take over unreachable hosts' splits. Reads {job: origins} from stdin."""
+
+    origins: Annotated[dict[str, list[str]], Stdin.JSON]
+
+    def run(self, host: "LocalHost") -> AdoptionReply:
+        allowed = []
+        for job, origins in self.origins.items():
+            folder = host.folder(job)
+            spec = folder.spec()
+            if spec and spec.manual_repair and spec.shared and not folder.outcome():
+                allowed.append(job)
+                for origin in set(origins) & set(spec.origins):
+                    folder.allow_adoption(origin)
+        return {"jobs": allowed}
+
+
+class ExportState(WordCountRequest[ExportReply], command="export", timeout=None):
+    """Write this replica's state to a file."""
+
+    out: Annotated[str, "Output file. It is written atomically."]
+    job: JobOrAll = ""
+
+    def run(self, host: "LocalHost") -> ExportReply:
+        from wc.transfer.export import export
+
+        return cast(ExportReply, export(host.ready_replica, self.job, Path(self.out)))
+
+
+class ImportState(WordCountRequest[ImportReply], command="import", timeout=None):
+    """Merge an exported state file into one or more replicas."""
+
+    file: Annotated[str, "State file written by `export`."]
+    target: Annotated[list[str], "Merge into this replica (repeatable; default: this one)."] = []
+    job: JobOrAll = ""
+
+    def run(self, host: "LocalHost") -> ImportReply:
+        from wc.transfer.merge import merge_file
+
+        targets = self.target or [host.ready_replica.name]
+        return cast(
+            ImportReply,
+            merge_file(host.replicas, targets, Path(self.file), self.job, host.config.jobs),
+        )
+
+
+class CheckpointReply(TypedDict):
+    """See Checkpoint in wc/replication/checkpoints.py."""
+
+    host: str
+    at: float
+    milliseconds: float
+    fork_milliseconds: float
+    bytes: int
+    error: str
+    seconds_ago: float
+
+
+class TakeCheckpoint(WordCountRequest[CheckpointReply], command="checkpoint", timeout=None):
+    """Save a Redis checkpoint on this host now."""
+
+    def run(self, host: "LocalHost") -> CheckpointReply:
+        from wc.backends.modes import own_server
+        from wc.replication import checkpoints
+
+        taken = checkpoints.take(own_server(host.config, "driver"), host.config)
+        return cast(CheckpointReply, {"host": host.name} | checkpoints.facts(taken))

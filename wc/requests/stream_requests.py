@@ -1,0 +1,98 @@
+"""Requests that only apply to streams."""
+
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict
+
+from wc.core.files.links import without_secret
+from wc.requests.base import Job, JobOrLatest, WordCountRequest
+
+if TYPE_CHECKING:
+    from wc.requests.local_host import LocalHost
+
+
+class FolderReply(TypedDict):
+    folder: str
+
+
+class CheckFolder(WordCountRequest[FolderReply], command="check-folder"):
+    """Check that a stream can watch a directory."""
+
+    folder: Annotated[str, "Absolute path to the directory."]
+
+    def run(self, host: "LocalHost") -> FolderReply:
+        from wc.stream.watched_folder import require_watchable
+
+        require_watchable(self.folder)
+        return {"folder": self.folder}
+
+
+class SampleReply(TypedDict):
+    input: str
+
+
+class WriteSample(WordCountRequest[SampleReply], command="sample"):
+    """Write the sample files, and return a glob that matches them."""
+
+    files: Annotated[int, "Number of files to write."] = 1
+
+    def run(self, host: "LocalHost") -> SampleReply:
+        from wc.inputs import sample
+
+        sample.write(host.config.jobs / ".sample", self.files)
+        return {"input": f"{host.config.jobs}/.sample/*.txt"}
+
+
+class EndReply(TypedDict):
+    job: str
+    had_ended: bool
+
+
+class EndStream(WordCountRequest[EndReply], command="end-stream"):
+    """Stop sending input to a stream."""
+
+    job: Job
+
+    def run(self, host: "LocalHost") -> EndReply:
+        folder = host.folder(self.job)
+        folder.end_stream()
+        return {"job": self.job, "had_ended": folder.outcome() is not None}
+
+
+class WindowsReply(TypedDict):
+    """A stream's windows (see wc/stream/windows.py), in order."""
+
+    job: str
+    windows: list[dict[str, Any]]
+
+
+class ReadWindows(WordCountRequest[WindowsReply], command="windows"):
+    """List the most frequent words in each window of a stream."""
+
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> WindowsReply:
+        store, spec = host.job(self.job)
+        windows = store.windows()
+        return {"job": spec.name, "windows": [windows[number] for number in sorted(windows)]}
+
+
+class DroppedReply(TypedDict):
+    """Each row has a path, an offset and the number of times that the input was dropped."""
+
+    dropped: list[tuple[str, int, int]]
+
+
+class ListDropped(WordCountRequest[DroppedReply], command="dropped"):
+    """List the inputs that a stream has dropped on this host."""
+
+    job: Job
+
+    def run(self, host: "LocalHost") -> DroppedReply:
+        from wc.jobs.manifests.stream_manifest import StreamManifest
+
+        manifest = host.folder(self.job).manifest()
+        if not isinstance(manifest, StreamManifest):
+            return {"dropped": []}
+        retracted = host.ready_replica.job(self.job).dot_sets(host.name).retracted
+        dropped = manifest.counted(b"") - manifest.counted(retracted)
+        rows = [(without_secret(file.path), file.offset, times) for file, times in dropped.items()]
+        return {"dropped": sorted(rows)}

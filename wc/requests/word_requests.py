@@ -1,0 +1,158 @@
+"""Requests that read a job's counts from a replica, or verify them."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal, TypedDict, cast
+
+from wc.core.records import ComparisonReply, RecountReply, TopWords, Words
+from wc.requests.base import JobOrLatest, R, Stdin, WordCountRequest
+from wc.requests.replica_requests import ReadRepair
+
+if TYPE_CHECKING:
+    from wc.jobs.manifests.manifest import Manifest
+    from wc.requests.local_host import LocalHost
+
+Limit = Annotated[int, "Number of words, or 0 for all."]
+
+
+class _TopRequest(WordCountRequest[R]):
+    job: JobOrLatest = ""
+    limit: Limit = 10
+    repair: Annotated[bool, "Run read repair first."] = False
+
+
+class ReadTop(_TopRequest[TopWords], command="top"):
+    """List a job's most frequent words."""
+
+    def run(self, host: "LocalHost") -> TopWords:
+        from wc.queries.word_counts import top
+
+        store, spec = host.job(self.job)
+        repair = ReadRepair(job=spec.name).run(host) if self.repair else None
+        reply = top(store, spec, self.limit) | {"host": host.replica.name}
+        return reply | {"repair": repair} if repair else reply
+
+
+class TopHeader(TopWords):
+    """The job's state and the number of words that follow. ``words`` is empty."""
+
+    rows: int
+
+
+class WordGroup(TypedDict):
+    count: int
+    words: list[str]
+
+
+class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
+    """Like ReadTop, but neither end has to hold the whole list in memory."""
+
+    groups: Annotated[
+        Literal[True], "Print a header, and then one line per group of words that share a count."
+    ]
+
+    def run(self, host: "LocalHost") -> Iterator[TopHeader | WordGroup]:
+        from wc.queries.word_counts import top_groups
+
+        store, spec = host.job(self.job)
+        repair = ReadRepair(job=spec.name).run(host) if self.repair else None
+        state, rows, groups = top_groups(store, spec, self.limit)
+        header: TopHeader = {**state, "host": host.replica.name, "rows": rows}
+        yield header | {"repair": repair} if repair else header
+        for count, words in groups:
+            yield WordGroup(count=count, words=words)
+
+
+class CountWords(WordCountRequest[Words], command="count"):
+    """Look up the counts of specific words. Reads a JSON list of words from stdin."""
+
+    words: Annotated[list[str], Stdin.JSON]
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> Words:
+        from wc.queries.word_counts import count
+
+        return count(*host.job(self.job), self.words) | {"host": host.replica.name}
+
+
+class SnapshotReply(TypedDict):
+    """``dots`` has a hexadecimal bitmap of the applied splits for each origin."""
+
+    host: str
+    job: str
+    dots: dict[str, str]
+    words: dict[str, int]
+
+
+class ReadSnapshot(WordCountRequest[SnapshotReply], command="snapshot", timeout=10):
+    """Report which splits this replica has, and its most frequent words."""
+
+    job: JobOrLatest = ""
+    limit: Limit = 10
+
+    def run(self, host: "LocalHost") -> SnapshotReply:
+        from wc.queries.word_counts import top
+
+        store, spec = host.job(self.job, wait=False)
+        dots = {origin: store.dot_sets(origin).applied.hex() for origin in spec.origins}
+        words = dict(top(store, spec, self.limit)["words"])
+        return {"host": host.name, "job": spec.name, "dots": dots, "words": words}
+
+
+class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
+    """Recount a host's input files and write the result to a file. Reports the bytes read."""
+
+    out: Annotated[str, "JSON file to write."]
+    job: JobOrLatest = ""
+    origin: Annotated[str, "Count another host's files instead."] = ""
+    sum: Annotated[
+        tuple[str, ...], "Count these hosts' files, and write the totals as JSON lines."
+    ] = ()
+
+    def run(self, host: "LocalHost") -> RecountReply:
+        from wc.jobs.manifests import manifest_file
+        from wc.verify import compare
+
+        store, spec = host.job(self.job)
+
+        def inputs(origin: str) -> "tuple[Manifest, bytes]":
+            if origin == host.name:
+                manifest = host.folder(spec.name).manifest()
+            elif copy := store.manifest_copy(origin):
+                manifest = manifest_file.unpack(copy[1])
+                sealed = store.status([origin]).origins[origin]
+                if self.sum and (copy[0], manifest.total) != (sealed.revision, sealed.total):
+                    raise ValueError(f"This host's copy of {origin}'s manifest is out of date.")
+            else:
+                raise ValueError(f"This host has no copy of {origin}'s manifest.")
+            # The splits that a stream has dropped are recorded only on the replicas.
+            return manifest, store.dot_sets(origin).retracted
+
+        if self.sum:
+            return cast(
+                RecountReply,
+                compare.recount_table(map(inputs, self.sum), spec, Path(self.out), host.report),
+            )
+        manifest, dropped = inputs(self.origin or host.name)
+        return cast(
+            RecountReply, compare.recount(manifest, spec, Path(self.out), host.report, dropped)
+        )
+
+
+class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeout=None):
+    """Compare this replica with the expected counts, word by word."""
+
+    expected: Annotated[str, "JSON file of expected counts."]
+    job: JobOrLatest = ""
+    limit: Annotated[int, "Number of differences to list."] = 10
+    table: Annotated[bool, "Read the file as JSON lines."] = False
+
+    def run(self, host: "LocalHost") -> ComparisonReply:
+        from wc.verify import compare
+
+        (store, spec), path = host.job(self.job), Path(self.expected)
+        if self.table:
+            reply = compare.compare_table(store, spec, path, self.limit)
+        else:
+            reply = compare.compare(store, spec, compare.read_expected(path), self.limit)
+        return cast(ComparisonReply, reply | {"host": host.name})
