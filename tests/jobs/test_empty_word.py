@@ -12,6 +12,7 @@ from faultline.counts.verify import verdict_lines
 from faultline.counts.words import absence_lines
 from faultline.jobs.progress.word_table import window_table, word_table
 from faultline.replicas.read_repair import repair_lines
+from faultline.wc_client import old_hosts
 
 WORDS = [("", 7), ("the", 3)]
 
@@ -52,6 +53,6 @@ def test_read_repair_distinguishes_the_empty_word_from_a_missing_word(
     answer |= {"jobs": ["tweets"], "unreachable": [], "converged": True}
     answer["before"] = {"tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d"}}}
     answer["after"] = answer["before"]
-    heading, row, *_ = repair_lines(answer, check=True)
+    heading, row, *_ = repair_lines(old_hosts.upgrade("repair", answer), check=True)
     assert ("(empty word)" in heading) == (word == "")
     assert row.split()[3] == shown
