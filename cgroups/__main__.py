@@ -9,25 +9,33 @@
 
 The exit code is 0 on success, 1 if the kernel rejects the operation, and 2 for
 a usage error. `exec` returns the exit code of COMMAND.
+
+`exec` runs every time a worker starts, so this module keeps its imports to a minimum.
 """
 
 from __future__ import annotations
 
 import os
+import pwd
 import sys
+from contextlib import suppress
+from typing import NoReturn
+
+from cgroups import dispositions
+from cgroups.detect import hierarchy
+from cgroups.hierarchy import GroupError
 
 NO_LIMIT = "max"
+#: A worker's CPU weight, as a percentage of the weight of Redis and the driver. With equal weights,
+#: workers would produce deltas faster than the driver can fold them, and memory would fill up.
+WORKER_WEIGHT = 20
 
 
 def main(arguments: list[str]) -> int:
     match arguments:
         case ["exec", "--group", group, "--user", user, "--", *command] if command:
-            from cgroups.enter import execute  # noqa: PLC0415 - import only what is needed
-
             execute(group, user, command)
         case ["exec", "--group", group, "--", *command] if command:
-            from cgroups.enter import execute  # noqa: PLC0415
-
             execute(group, None, command)
         case ["set" | "get" | "probe" | "remove" | "rehearse" as verb, group, *rest]:
             return manage(verb, group, rest)
@@ -35,10 +43,48 @@ def main(arguments: list[str]) -> int:
     return 2
 
 
-def manage(verb: str, group: str, rest: list[str]) -> int:
-    from cgroups.detect import hierarchy  # noqa: PLC0415
-    from cgroups.hierarchy import GroupError  # noqa: PLC0415
+def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
+    """Join the cgroup, switch to the user, and exec the command.
 
+    The command runs even if it cannot join the cgroup, because jobs must not depend on cgroups.
+    """
+    # Check the command rather than the group, because a user's program may also be named worker-0.
+    if enter(group) and "wc.worker" in command:
+        with suppress(GroupError, OSError):
+            hierarchy().set_weight(group, WORKER_WEIGHT)
+    if user is not None:
+        drop_root(user)
+    dispositions.reset()
+    os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
+
+
+def enter(group: str) -> bool:
+    """Move this process into a cgroup. On failure, print a warning and return False."""
+    try:
+        hierarchy().enter(group, os.getpid())
+    except (GroupError, OSError) as error:
+        sys.stderr.write(
+            f"This process failed to join its cgroup, so it cannot be slowed down. {error}\n"
+        )
+        sys.stderr.flush()
+        return False
+    return True
+
+
+def drop_root(user: str) -> None:
+    """Permanently switch this process to the given user.
+
+    Raises KeyError if the user does not exist, or PermissionError if not running as root.
+    """
+    entry = pwd.getpwnam(user)
+    if entry.pw_uid == os.getuid():  # in a single-user namespace, root cannot set groups
+        return
+    os.initgroups(user, entry.pw_gid)
+    os.setgid(entry.pw_gid)
+    os.setuid(entry.pw_uid)
+
+
+def manage(verb: str, group: str, rest: list[str]) -> int:
     try:
         tree = hierarchy()
         match verb, rest:
@@ -50,7 +96,7 @@ def manage(verb: str, group: str, rest: list[str]) -> int:
             case "probe", []:
                 import json  # noqa: PLC0415
 
-                from cgroups.probe import probe  # noqa: PLC0415
+                from cgroups.cpu_share import probe  # noqa: PLC0415
 
                 print(json.dumps(vars(probe(tree, group))))
             case "remove", []:

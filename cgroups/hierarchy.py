@@ -10,9 +10,10 @@ import errno
 import math
 import os
 import re
-import time
 from abc import ABC, abstractmethod
 from pathlib import Path
+
+from cgroups.common.waiting import attempts
 
 PERIOD_US = 100_000  # microseconds, the kernel's default
 MIN_QUOTA_US = 1_000  # the smallest quota that the kernel accepts
@@ -100,7 +101,7 @@ class Hierarchy(ABC):
 
     def throttled(self, group: str) -> int:
         """Return how many times the group has been throttled."""
-        rows = (line.split() for line in self._read(self.path(group) / "cpu.stat").splitlines())
+        rows = (line.split() for line in (self.path(group) / "cpu.stat").read_text().splitlines())
         return next((int(row[1]) for row in rows if row[0] == "nr_throttled"), 0)
 
     def remove(self, group: str) -> list[Path]:
@@ -137,8 +138,7 @@ class Hierarchy(ABC):
         return [*(below for child in self._children(path) for below in self._below(child)), path]
 
     def _remove(self, path: Path, seconds: float) -> bool:
-        deadline = time.monotonic() + seconds
-        while True:
+        for _ in attempts(seconds, POLL_SECONDS):
             try:
                 self._rmdir(path)
                 return True
@@ -147,18 +147,14 @@ class Hierarchy(ABC):
             except OSError as error:
                 if error.errno not in (errno.EBUSY, errno.ENOTEMPTY):
                     raise GroupError(f"Cannot remove {path}: {error.strerror}") from error
-                if time.monotonic() >= deadline:
-                    if seconds == 0:  # another host of the cluster has just created a group in it
-                        return False
-                    pids = " ".join(map(str, self._pids(path)))
-                    raise GroupError(
-                        f"{path} is still in use. Stop these processes: {pids}"
-                    ) from error
-                time.sleep(POLL_SECONDS)
+        if seconds == 0:  # another host of the cluster has just created a group in it
+            return False
+        pids = " ".join(map(str, self._pids(path)))
+        raise GroupError(f"{path} is still in use. Stop these processes: {pids}")
 
     def _pids(self, path: Path) -> list[int]:
         try:
-            return [int(line) for line in self._read(path / "cgroup.procs").split()]
+            return [int(line) for line in (path / "cgroup.procs").read_text().split()]
         except FileNotFoundError:
             return []
 
@@ -167,9 +163,6 @@ class Hierarchy(ABC):
             return sorted(Path(entry.path) for entry in os.scandir(path) if entry.is_dir())
         except FileNotFoundError:
             return []
-
-    def _read(self, path: Path) -> str:
-        return path.read_text()
 
     def _make(self, path: Path) -> None:
         try:

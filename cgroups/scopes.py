@@ -12,10 +12,11 @@ import pwd
 import re
 import shlex
 import subprocess
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
+
+from cgroups.common.waiting import wait_until
 
 SYSTEMD = (
     "org.freedesktop.systemd1",
@@ -87,13 +88,11 @@ def _shares_pids_with_systemd() -> bool:
 
 
 def _start(manager: str, unit: str, pid: int) -> None:
-    deadline = time.monotonic() + ANSWER_SECONDS
     properties = f"2 PIDs au 1 {pid} CollectMode s inactive-or-failed".split()
     method = ("StartTransientUnit", "ssa(sv)a(sa(sv))")
     _busctl(manager, "call", *SYSTEMD, *method, unit, "fail", *properties, "0")
     # systemd replies before it moves the process.
-    while unit not in _cgroups(pid) and time.monotonic() < deadline:
-        time.sleep(POLL_SECONDS)
+    wait_until(lambda: unit in _cgroups(pid), ANSWER_SECONDS, POLL_SECONDS)
 
 
 def _cgroups(pid: int) -> str:

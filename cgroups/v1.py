@@ -15,8 +15,8 @@ class V1(Hierarchy):
     def limit(self, group: str) -> float | None:
         path = self.path(group)
         try:
-            quota = int(self._read(path / QUOTA))
-            period = int(self._read(path / PERIOD))
+            quota = int((path / QUOTA).read_text())
+            period = int((path / PERIOD).read_text())
         except FileNotFoundError:
             return None
         return None if quota < 0 else percent_of(quota, period)

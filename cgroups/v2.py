@@ -52,7 +52,7 @@ class V2(Hierarchy):
 
     def limit(self, group: str) -> float | None:
         try:
-            quota, period = self._read(self.path(group) / "cpu.max").split()
+            quota, period = (self.path(group) / "cpu.max").read_text().split()
         except FileNotFoundError:
             return None
         return None if quota == "max" else percent_of(int(quota), int(period))
@@ -74,8 +74,8 @@ class V2(Hierarchy):
         control, procs = path / "cgroup.subtree_control", path / "cgroup.procs"
         deadline = time.monotonic() + LEAVE_SECONDS
         while True:
-            populated = path != self.root and bool(self._read(procs).split())
-            enabled = "cpu" in self._read(control).split()
+            populated = path != self.root and bool(procs.read_text().split())
+            enabled = "cpu" in control.read_text().split()
             if enabled and not populated:
                 return
             # To repair a threaded group, write "-cpu", move its processes, and write "+cpu".
@@ -95,7 +95,7 @@ class V2(Hierarchy):
     def _move_to_leaf(self, path: Path) -> None:
         """Move the processes that are directly in `path` into a leaf group."""
         self._mkdir(path / LEAF)
-        for pid in self._read(path / "cgroup.procs").split():
+        for pid in (path / "cgroup.procs").read_text().split():
             try:
                 self._put(path / LEAF / "cgroup.procs", pid)
             except ProcessLookupError:  # it has exited

@@ -13,11 +13,11 @@ from faultline.dispatch import command_process
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.studies import StudyCommands
 from faultline.tasks.command import Error
-from faultline.testing import host_names, host_network
+from faultline.testing import host_network
 from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import capabilities
-from provision.connect.netns import NAMESPACES
-from provision.inventory.model import Inventory
+from provision.connect.local_connectors import NAMESPACES
+from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, count, duration, number
 from provision.named_inventory import named_hosts
 from provision.reporting import output
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from faultline.dispatch.connection import Connection
     from faultline.history.recording import NoAnswer
     from faultline.testing.clients.block import Clients
-    from faultline.testing.clients.process import ClientHistory, Host
+    from faultline.testing.clients.client_process import ClientHistory, Host
 
 
 class Cluster(CoreCluster, StudyCommands):
@@ -166,7 +166,7 @@ class Cluster(CoreCluster, StudyCommands):
                     else f"Cannot enter {host}'s namespace: {error.strerror}."
                     f" Run `{program} provision`."
                 ) from None
-            host_names.register(self.addresses)
+            host_network.register_names(self.addresses)
             yield
 
 

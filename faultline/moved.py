@@ -5,7 +5,8 @@ from types import CodeType, ModuleType
 
 _OLD = "faultline.control.operations"
 MOVED = {
-    "faultline.clients.process": "faultline.testing.clients.process",
+    "faultline.chaos.commands": "faultline.chaos.chaos_commands",
+    "faultline.clients.process": "faultline.testing.clients.client_process",
     f"{_OLD}.checkpoint": "faultline.replicas.checkpoint",
     f"{_OLD}.connect": "faultline.replicas.connect",
     f"{_OLD}.job_list": "faultline.jobs.list_and_delete",
@@ -19,11 +20,19 @@ MOVED = {
     f"{_OLD}.runs": "faultline.observe.runs",
     f"{_OLD}.stream": "faultline.jobs.run_stream",
     f"{_OLD}.words": "faultline.counts.words",
-    "faultline.control.read_repair": "faultline.replicas.read_repair",
-    "faultline.control.status.gathering": "faultline.observe.status.gathering",
-    "faultline.control.verify": "faultline.counts.comparison",
+    "faultline.control.read_repair": "faultline.replicas.read_repair_command",
+    "faultline.control.status.gathering": "faultline.observe.cluster_status",
+    "faultline.control.verify": "faultline.counts.verify",
+    "faultline.counts.comparison": "faultline.counts.verify",
+    "faultline.dashboard.commands": "faultline.dashboard.dashboard_server",
+    "faultline.experiments.commands": "faultline.experiments.experiment_commands",
+    "faultline.grader.grades.printed": "faultline.grader.grades.terminal_output",
     "faultline.grader.sandbox_main": "faultline.grader.sandbox.__main__",
     "faultline.history.judges": "faultline.history.checker",
+    "faultline.observe.status.gathering": "faultline.observe.cluster_status",
+    "faultline.replicas.read_repair": "faultline.replicas.read_repair_command",
+    "provision.commands": "provision.doctor",
+    "provision.report": "provision.step_reporter",
 }
 FORWARD = """
 import importlib, runpy, sys

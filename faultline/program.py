@@ -27,11 +27,10 @@ from invoke.tasks import Task
 from invoke.util import helpline
 
 from faultline.api import COMMANDS, GROUPS
-from faultline.dispatch.command_line import marked, task_of, unmarked
+from faultline.dispatch.command_line import explain, marked, task_of, unmarked
 from faultline.dispatch.core_cluster import commands_of
-from faultline.dispatch.usage_errors import explain
 from faultline.imports import InstalledFirst
-from faultline.tasks.options import flag, kind_of
+from faultline.tasks.option_types import flag, kind_of
 from provision.build.cache import DATA, IN_CHECKOUT, version
 from provision.reporting import output
 from provision.reporting.exit_codes import UsageError, exit_code

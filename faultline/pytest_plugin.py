@@ -18,7 +18,7 @@ import pytest
 
 if TYPE_CHECKING:
     from faultline.api import Cluster
-    from faultline.testing.session import Clusters, SessionCluster  # noqa: F401 - in USED
+    from faultline.testing.session_cluster import Clusters, SessionCluster  # noqa: F401 - in USED
 
 FIXTURE, INVENTORY = "faultline_cluster", "faultline_inventory"
 USED = pytest.StashKey["SessionCluster"]()
@@ -55,7 +55,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.fixture(scope="session")
 def _faultline_clusters(pytestconfig: pytest.Config) -> Iterator[Clusters]:
     from faultline.api import Cluster  # noqa: PLC0415
-    from faultline.testing.session import Clusters  # noqa: PLC0415
+    from faultline.testing.session_cluster import Clusters  # noqa: PLC0415
 
     def say(text: str) -> None:
         capture = pytestconfig.pluginmanager.getplugin("capturemanager")

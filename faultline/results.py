@@ -1,10 +1,10 @@
 """The result types returned by `faultline.Cluster` methods. See docs/python.md."""
 
-from faultline.chaos.commands import Checked, Judgements
-from faultline.counts.comparison import Verdict
+from faultline.chaos.chaos_commands import Checked, Judgements
+from faultline.counts.verify import Verdict
 from faultline.counts.words import Counts
-from faultline.dashboard.commands import Served
-from faultline.experiments.commands import Questions, Report
+from faultline.dashboard.dashboard_server import Served
+from faultline.experiments.experiment_commands import Questions, Report
 from faultline.faults.answers import (
     Begun,
     Ended,
@@ -16,24 +16,24 @@ from faultline.faults.answers import (
     Wiped,
 )
 from faultline.faults.past_faults import Faults
-from faultline.grader.grades.printed import Grades
+from faultline.grader.grades.terminal_output import Grades
 from faultline.jobs.list_and_delete import Deleted, Jobs
 from faultline.jobs.revise_job import Retried
 from faultline.jobs.run_map_reduce import Output
 from faultline.jobs.run_stream import EndedStream, StreamResult, Windows
 from faultline.jobs.start_job import JobResult
+from faultline.observe.cluster_status import Status
 from faultline.observe.logs import Log
 from faultline.observe.runs import Runs, Timeline
-from faultline.observe.status.gathering import Status
 from faultline.replicas.checkpoint import Checkpoints
 from faultline.replicas.connect import Place
 from faultline.replicas.merge_counters import Transfer
-from faultline.replicas.read_repair import Repair
+from faultline.replicas.repair_report import Repair
 from faultline.runs.record_history import Recorded
-from provision.commands import Findings
-from provision.report import Recap
+from provision.doctor import Findings
 from provision.restart import Readiness
 from provision.shell import Ran
+from provision.step_reporter import Recap
 
 __all__ = [
     "Begun", "Checked", "Checkpoints", "Counts", "Deleted", "Ended", "EndedStream", "Faults",

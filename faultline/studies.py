@@ -5,17 +5,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
-from faultline.tasks.options import Duration, File, Names, Number, Text, Value, path_of
+from faultline.tasks.option_types import Duration, File, Names, Number, Text, Value, path_of
 from provision.inventory import units
 from provision.inventory.units import listed
 from provision.reporting.result import Result
 from wc.core.files import user_paths
 
 if TYPE_CHECKING:
-    from faultline.chaos.commands import Checked, Judgements
-    from faultline.dashboard.commands import Served
-    from faultline.experiments.commands import Plan, Questions, Report
-    from faultline.grader.grades.printed import Grades
+    from faultline.chaos.chaos_commands import Checked, Judgements
+    from faultline.dashboard.dashboard_server import Served
+    from faultline.experiments.experiment_commands import Plan, Questions, Report
+    from faultline.grader.grades.terminal_output import Grades
 
 Quick = Annotated[bool, "Use smaller inputs and shorter runs."]
 Runs = Annotated[Number, "Number of runs per configuration (default: 3, or 1 with --quick)."]
@@ -24,7 +24,7 @@ Folder = Annotated[File, "Output directory (default: report)."]
 
 
 def _plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
-    from faultline.experiments.commands import Plan
+    from faultline.experiments.experiment_commands import Plan
 
     number = units.count(1, 1000).optional("--runs", runs, 1 if quick else 3)
     order = units.count().optional("--seed", seed, 1)
@@ -41,7 +41,7 @@ class StudyCommands(Commands):
 
         Example: fab experiments
         """
-        from faultline.experiments.commands import experiments
+        from faultline.experiments.experiment_commands import experiments
 
         return experiments()
 
@@ -66,7 +66,7 @@ class StudyCommands(Commands):
 
         Example: fab experiment skew --quick
         """
-        from faultline.experiments.commands import experiment
+        from faultline.experiments.experiment_commands import experiment
 
         return experiment(name or "", _plan(folder, quick, runs, seed), self._listener)
 
@@ -88,7 +88,7 @@ class StudyCommands(Commands):
 
         Example: fab report --quick
         """
-        from faultline.experiments.commands import report
+        from faultline.experiments.experiment_commands import report
 
         return report(_plan(folder, quick, runs, seed), self._listener)
 
@@ -131,7 +131,7 @@ class StudyCommands(Commands):
 
         Example: fab chaos --duration 5m --seed 7 --faults kill-redis,partition
         """
-        from faultline.chaos.commands import chaos
+        from faultline.chaos.chaos_commands import chaos
 
         if schedule or replay:
             reason = "because the scenario determines the faults"
@@ -164,7 +164,7 @@ class StudyCommands(Commands):
 
         Example: fab check --run chaos-1f3a-20261221-101500
         """
-        from faultline.chaos.commands import check
+        from faultline.chaos.chaos_commands import check
 
         return check(lambda: self._open(reaches_hosts=False), path_of(run))
 
@@ -219,8 +219,8 @@ class StudyCommands(Commands):
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
-        from faultline.grader.command import default_runs, faults_to_test, grade
-        from faultline.grader.grades.settings import Settings
+        from faultline.grader.grade_command import default_runs, faults_to_test, grade
+        from faultline.grader.grades.grade_store import Settings
 
         if not self._listener.is_person:
             self._warn_ignored("with --json", csv=csv)
@@ -260,7 +260,7 @@ class StudyCommands(Commands):
 
         Example: fab dashboard --open
         """
-        from faultline.dashboard.commands import dashboard
+        from faultline.dashboard.dashboard_server import dashboard
 
         number, file = units.count(0, 65535).option("--port", port), path_of(token_file)
         return dashboard(self._path, number, file, self._listener, open_page=open)

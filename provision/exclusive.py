@@ -10,19 +10,20 @@ import errno
 import getpass
 import shlex
 import socket
-import time
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 
+from cgroups.common.waiting import wait_until
 from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 from provision.reporting.exit_codes import CommandError
 
 #: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0
+POLL_SECONDS = 0.1
 #: The suffix of each lock file on an SSH host, and who holds it. pytest has a separate lock,
 #: because it provisions and destroys the cluster while it holds that lock.
 PROVISIONING, PYTEST = "lock", "pytest.lock"
@@ -111,14 +112,12 @@ def cluster_lock(cluster: str) -> Iterator[None]:
         yield
         return
     with socket.socket(socket.AF_UNIX) as unix_socket:
-        deadline = time.monotonic() + ENDING_SECONDS
-        while not _try_bind(unix_socket, f"\0faultline/{own_namespaces.owner()}{cluster}"):
-            if time.monotonic() > deadline:
-                raise ProvisionError(
-                    f"Another provision or destroy command is using cluster {cluster}. Wait for it"
-                    " to finish."
-                )
-            time.sleep(ENDING_SECONDS / 20)
+        name = f"\0faultline/{own_namespaces.owner()}{cluster}"
+        if not wait_until(lambda: _try_bind(unix_socket, name), ENDING_SECONDS, POLL_SECONDS):
+            raise ProvisionError(
+                f"Another provision or destroy command is using cluster {cluster}. Wait for it to"
+                " finish."
+            )
         yield
 
 

@@ -10,8 +10,9 @@ from provision import own_namespaces
 from provision.build.cache import DATA
 from provision.connect.factory import capabilities
 from provision.connect.placement import placed
-from provision.inventory.model import Host, Inventory, load
+from provision.inventory.inventory_file import load
 from provision.inventory.renaming import with_current_name
+from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import ListOption, TextOption, listed
 from provision.reporting.exit_codes import UsageError
 

@@ -16,15 +16,15 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from fcntl import LOCK_EX, LOCK_NB, LOCK_SH, flock
 from functools import cache
 from pathlib import Path
 from socket import gethostname
 
 from cgroups import dispositions, scopes
+from cgroups.common import file_locks
+from cgroups.common.waiting import attempts
 from cgroups.common.wording import sentence
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.output import sudo_command
@@ -160,7 +160,7 @@ def _in_use(own: Path) -> Iterator[int]:
         # Override the umask, because provisioning rejects directories that others can write to.
         (own / "lib").chmod(0o755)
         lock = os.open(own, os.O_RDONLY)
-        flock(lock, LOCK_SH)
+        file_locks.lock(lock, shared=True)
         with suppress(FileNotFoundError):  # another command has just removed the directory
             if os.path.samestat(os.fstat(lock), own.stat()):
                 break
@@ -173,11 +173,10 @@ def _in_use(own: Path) -> Iterator[int]:
 
 def _holder(own: Path) -> int:
     """Return the PID of the process that keeps the namespaces alive, starting it if necessary."""
-    deadline = time.monotonic() + HOLDER_SECONDS
     process: subprocess.Popen[str] | None = None
     with (own / "holder").open("a+") as file:  # locked for as long as the holder is alive
-        while True:
-            if process is None and _try_lock(file.fileno()):
+        for _ in attempts(HOLDER_SECONDS, POLL_SECONDS):
+            if process is None and file_locks.try_lock(file.fileno()):
                 file.truncate(0)
                 start = f'read -r _; exec {NEW} --mount-proc bash -c "$1" bash $$'
                 process = subprocess.Popen(
@@ -200,9 +199,7 @@ def _holder(own: Path) -> int:
                 return int(written)
             if process and process.poll() is not None:
                 raise _creation_error(process.communicate()[1].strip())
-            if time.monotonic() > deadline:
-                raise _creation_error(f"Timed out after {HOLDER_SECONDS:g} s.")
-            time.sleep(POLL_SECONDS)
+    raise _creation_error(f"Timed out after {HOLDER_SECONDS:g} s.")
 
 
 def _creation_error(reason: str) -> NoNamespaces:
@@ -262,13 +259,13 @@ def _stop_holder_if_unused(own: Path, lock: int) -> None:
 
     Do nothing if a cluster or another command is still using the namespaces.
     """
-    if (own / "lib/faultline").exists() or not _try_lock(lock):
+    if (own / "lib/faultline").exists() or not file_locks.try_lock(lock):
         return
     with (own / "holder").open("a+") as file:
-        if not _try_lock(file.fileno()):
+        if not file_locks.try_lock(file.fileno()):
             file.seek(0)
             os.kill(int(file.read()), signal.SIGKILL)
-            flock(file, LOCK_EX)
+            file_locks.lock(file.fileno())
     for path in (own / "lib").iterdir():
         if path.is_symlink():
             path.unlink()
@@ -276,12 +273,3 @@ def _stop_holder_if_unused(own: Path, lock: int) -> None:
     for path in (own / "lib" / MACHINE, own / "lib", own / "mount", own, own.parent):
         with suppress(OSError):  # keep any sample data that quickstart unpacked
             path.rmdir()
-
-
-def _try_lock(file: int) -> bool:
-    """Try to lock a file without blocking. Return False if another process holds the lock."""
-    try:
-        flock(file, LOCK_EX | LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

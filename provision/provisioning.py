@@ -8,80 +8,86 @@ the steps that already completed.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from provision import rosters
 from provision.agent.inspection import Inspect
+from provision.agent.programs.isolation import WARNING
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
-from provision.connectivity.ports import check_ports
+from provision.connectivity import check_ports
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
-from provision.host import disk, namespaces
+from provision.host import disk_image, isolation_prefix, namespaces, readiness
 from provision.host.actions import PreconditionError
-from provision.host.gathering.fact_commands import host_facts, machine_facts
-from provision.host.gathering.facts import Facts, gather
+from provision.host.facts import Facts, gather, host_facts, machine_facts
 from provision.host.layout import managed_paths
 from provision.host.plan import Options, Plan, Stage
-from provision.host.programs import readiness
-from provision.host.programs.startup import await_programs, note_missing_isolation
-from provision.host.secrets import passwords, tls
-from provision.host.secrets.files import Identity
-from provision.host.secrets.survey import Survey
+from provision.host.secrets import host_tls, passwords
+from provision.host.secrets.secret_files import Identity, Survey
 from provision.host.site import Site, software
-from provision.inventory.model import DURABILITY, Host, Inventory, InventoryError
+from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
-from provision.report import Reporter, StepCounts
-from provision.reporting.formats import format_list
+from provision.inventory.schema import DURABILITY, Host, Inventory
+from provision.reporting.formats import format_list, format_not_ready
+from provision.reporting.result import Listener, Result
+from provision.step_reporter import Recap, Reporter
 
-T = TypeVar("T")
+
+def run(
+    inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, check: bool, diff: bool
+) -> Result[Recap]:
+    """Provision `hosts`, show the progress and return the recap."""
+    names = [host.name for host in hosts]
+    with Reporter(names, listener.out, by_step=not (check or diff)) as reporter:
+        provision(inventory, list(hosts), Options(check=check, diff=diff), reporter)
+    result = reporter.recap()
+    if not (result.failed or check) and listener.is_person and reporter.console.is_terminal:
+        if inventory.cluster.counting:
+            listener.say("Next, run `fab start-job` to start counting words.")
+        else:
+            listener.say("Next, run `fab status` to see your programs.")
+    return result
 
 
 def provision(
     inventory: Inventory, hosts: list[Host], options: Options, reporter: Reporter
-) -> dict[str, StepCounts]:
-    """Provision `hosts` and return a StepCounts object for each host.
+) -> None:
+    """Provision `hosts`. If a host fails, the error is reported and the other hosts continue.
 
-    If a host fails, the error is recorded in its StepCounts and the other hosts continue. Raises
-    ProvisionError, ConnectionFailed or InventoryError if provisioning cannot proceed at all.
+    Raises ProvisionError, ConnectionFailed or InventoryError if provisioning cannot proceed at all.
     """
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
         raise InventoryError(problems)
-    if inventory.cluster.disk and (reason := disk.refusal(inventory)):
+    if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
         raise ProvisionError(reason)
-    tallies = {host.name: StepCounts() for host in hosts}
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
-        run = _Provisioning(cluster, options, reporter)
+        phases = _Provisioning(cluster, options, reporter)
         if note := placement.note(inventory):
             reporter.note(note)
         for note in unused_settings(inventory):
             reporter.note(note)
         if capabilities(inventory).is_local:
-            run.prepare_machine(hosts[0], tallies[hosts[0].name])
+            phases.prepare_machine(hosts[0])
         if capabilities(inventory).has_namespace:
-            _namespaces(inventory, hosts, options, reporter, tallies)
+            phases.create_namespaces(hosts)
         with exclusive_hosts(cluster, hosts):
-            facts = run.on_each(run.facts, hosts, tallies)
+            facts = reporter.successes(cluster.each(phases.facts, hosts))
             if facts and inventory.cluster.counting:
                 others = [host for host in inventory.hosts if host not in hosts]
-                excluded = split_results(cluster.each(run.facts, others))[0]
-                run.choose_secrets(facts, excluded)
+                excluded = split_results(cluster.each(phases.facts, others))[0]
+                phases.choose_secrets(facts, excluded)
                 if inventory.redis.replication == "wait":
-                    run.require_one_release(facts, excluded, tallies)
-            run.note_orphans(facts)
-            run.note_missing_systemd(facts)
-            run.on_each(
-                lambda host: run.apply(host, facts[host.name], tallies[host.name]),
-                [host for host in hosts if host.name in facts],
-                tallies,
-            )
-            await_programs(cluster, facts, tallies, reporter, dry_run=options.check)
+                    phases.require_one_release(facts, excluded)
+            phases.note_orphans(facts)
+            phases.note_missing_systemd(facts)
+            reached = [host for host in hosts if host.name in facts]
+            reporter.successes(cluster.each(lambda h: phases.apply(h, facts[h.name]), reached))
+            phases.await_programs(facts)
             if not options.check:
-                note_missing_isolation(cluster, tallies, reporter)
-            check_ports(cluster, tallies, facts, reporter, dry_run=options.check)
-    return tallies
+                phases.note_missing_isolation(hosts)
+            check_ports(cluster, facts, reporter, dry_run=options.check)
 
 
 def unused_settings(inventory: Inventory) -> Iterator[str]:
@@ -104,27 +110,12 @@ class _Provisioning:
     def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
         self.cluster, self.inventory = cluster, cluster.inventory
         self.options, self.reporter = options, reporter
+        self._change = "would" if options.check else "changed"  # the kind of event to report
         self.orphans: list[Host] = []
         self.secrets = passwords.Secrets({}, lambda *_: b"")
         self.identities: dict[Host, Identity] = {}
 
-    def on_each(
-        self, work: Callable[[Host], T], hosts: list[Host], tallies: dict[str, StepCounts]
-    ) -> dict[str, T]:
-        """Run `work` on each host and return the successful results.
-
-        Failures are reported and counted in `tallies`.
-        """
-        results: dict[str, T] = {}
-        for name, result in self.cluster.each(work, hosts).items():
-            if isinstance(result, Exception):
-                tallies[name].fail(result)
-                self.reporter.event(name, "failed", str(result).removeprefix(f"{name}: "))
-            else:
-                results[name] = result
-        return results
-
-    def prepare_machine(self, host: Host, tally: StepCounts) -> None:
+    def prepare_machine(self, host: Host) -> None:
         """Install missing programs, such as `ip`, on this machine before creating local hosts.
 
         The progress report lists these changes under `host`.
@@ -141,11 +132,20 @@ class _Provisioning:
                 ' set connection = "auto" to run the hosts as plain processes.'
             )
         facts = gather(connector, machine_facts(self.inventory), outside=True)
-        plan = Plan(connector, lambda: facts, "", self.options, self.reporter)
         try:
-            plan.apply([Stage(software, step="system packages")], facts, tally)
+            self._install_software(host, facts)
         except PreconditionError as error:
             raise ProvisionError(str(error)) from None
+
+    def create_namespaces(self, hosts: list[Host]) -> None:
+        changed = namespaces.create(self.inventory, hosts, check=self.options.check)
+        for host in hosts:
+            self.reporter.step(host.name, "network namespace")
+            if host.name in changed:
+                self.reporter.event(host.name, self._change, "create the namespace")
+            else:
+                self.reporter.counts[host.name].ok += 1
+            self.reporter.step(host.name, "")
 
     def facts(self, host: Host) -> Facts:
         # A host can have files and processes even if its namespace is missing (--check, --limit).
@@ -169,13 +169,11 @@ class _Provisioning:
         hosts = [self.inventory.host(name) for name in facts]
         try:
             self.secrets = passwords.choose(survey)
-            self.identities = tls.plan(survey, hosts, self.reporter.note)
+            self.identities = host_tls.plan(survey, hosts, self.reporter.note)
         except PreconditionError as error:
             raise ProvisionError(str(error)) from None
 
-    def require_one_release(
-        self, facts: dict[str, Facts], excluded: dict[str, Facts], tallies: dict[str, StepCounts]
-    ) -> None:
+    def require_one_release(self, facts: dict[str, Facts], excluded: dict[str, Facts]) -> None:
         """Raise ProvisionError unless all hosts run the same Redis release.
 
         The releases must match because a replica cannot load a snapshot from a newer primary, and
@@ -184,16 +182,12 @@ class _Provisioning:
         """
 
         def install(host: Host) -> Facts:
-            known = facts[host.name]
-            plan = Plan(
-                self.cluster.connector(host), lambda: known, "", self.options, self.reporter
-            )
-            plan.apply([Stage(software, step="system packages")], known, tallies[host.name])
+            self._install_software(host, facts[host.name])
             return self.facts(host)
 
         if not self.options.check:
             bare = [self.inventory.host(name) for name in facts if not facts[name].server]
-            installed = self.on_each(install, bare, tallies)
+            installed = self.reporter.successes(self.cluster.each(install, bare))
             for host in bare:
                 del facts[host.name]
             facts |= installed
@@ -224,7 +218,7 @@ class _Provisioning:
                 " after a reboot until you run `fab provision`."
             )
 
-    def apply(self, host: Host, facts: Facts, tally: StepCounts) -> None:
+    def apply(self, host: Host, facts: Facts) -> None:
         site = Site(self.inventory, host, self.secrets, self.orphans, self.identities.get(host))
         plan = Plan(
             self.cluster.connector(host),
@@ -233,26 +227,66 @@ class _Provisioning:
             self.options,
             self.reporter,
         )
-        plan.apply(site.stages, facts, tally)
+        plan.apply(site.stages, facts)
         self.reporter.step(host.name, "")
+
+    def await_programs(self, facts: dict[str, Facts]) -> None:
+        """Wait for the user programs to become ready.
+
+        This runs after all hosts are provisioned, because the programs may depend on each other.
+        """
+        inventory, reporter, texts = self.inventory, self.reporter, {}
+        for host in map(inventory.host, facts):
+            tally, programs = reporter.counts[host.name], inventory.programs_of(host)
+            if tally.failed:
+                continue
+            if programs and (tally.changed or facts[host.name].not_ready):
+                texts[host] = f"bring up {', '.join(program.name for program in programs)}"
+                reporter.step(host.name, "your programs")
+                reporter.event(host.name, "begin", texts[host])
+            else:
+                tally.ok += 1
+                reporter.step(host.name, "your programs" if programs else "")
+                reporter.step(host.name, "")
+        hosts = [] if self.options.check else texts
+        reasons, errors, advice = readiness.wait(self.cluster, hosts, steady=True)
+        for host, text in texts.items():
+            several = len(inventory.programs_of(host)) > 1
+            found = {
+                name: format_not_ready(why) for name, why in reasons.get(host.name, {}).items()
+            }
+            failures = [f"{name}: {why}" if several else why for name, why in found.items()]
+            if failures and advice:
+                failures.insert(0, advice)
+            if failure := errors.get(host.name) or "\n  ".join(failures):
+                reporter.fail(host.name, f"Could not {text}: {failure}")
+            else:
+                reporter.event(host.name, self._change, text)
+            reporter.step(host.name, "")
+
+    def note_missing_isolation(self, hosts: list[Host]) -> None:
+        """Warn about each namespace that the kernel denies to the user's programs."""
+
+        def warnings(host: Host) -> list[str]:
+            command = shlex.join([*isolation_prefix.for_programs(self.inventory, host), "true"])
+            return self.cluster.connector(host).run(command).stderr.splitlines()
+
+        working = [host for host in hosts if not self.reporter.counts[host.name].failed]
+        results = self.cluster.each(warnings, filter(self.inventory.programs_of, working))
+        affected: dict[str, list[str]] = {}
+        for name, lines in split_results(results)[0].items():
+            for line in lines:
+                if consequence := line.partition(WARNING)[2]:
+                    affected.setdefault(consequence, []).append(name)
+        for consequence, names in affected.items():
+            self.reporter.note(
+                f"Your programs on {format_list(names)} {consequence}. In a container, use the"
+                " flags listed in docs/hosts.md."
+            )
+
+    def _install_software(self, host: Host, facts: Facts) -> None:
+        plan = Plan(self.cluster.connector(host), lambda: facts, "", self.options, self.reporter)
+        plan.apply([Stage(software, step="system packages")], facts)
 
     def _in_order(self, facts: dict[str, Facts]) -> dict[Host, Facts]:
         return {host: facts[host.name] for host in self.inventory.hosts if host.name in facts}
-
-
-def _namespaces(
-    inventory: Inventory,
-    hosts: list[Host],
-    options: Options,
-    reporter: Reporter,
-    tallies: dict[str, StepCounts],
-) -> None:
-    changed = namespaces.create(inventory, hosts, check=options.check)
-    for name, tally in tallies.items():
-        reporter.step(name, "network namespace")
-        if name in changed:
-            tally.changed += 1
-            reporter.event(name, "would" if options.check else "changed", "create the namespace")
-        else:
-            tally.ok += 1
-        reporter.step(name, "")

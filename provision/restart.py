@@ -1,13 +1,12 @@
 """`fab restart` and `fab wait-ready`: restart user programs and wait until they are ready."""
 
-import time
 from collections.abc import Sequence
 from typing import TypedDict
 
 from provision.connect.hosts import Hosts, split_results
-from provision.host.programs.readiness import Reasons, timeout_advice, wait
+from provision.host.readiness import Reasons, wait
 from provision.inventory.fields import nearest
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener, Result, reasons
@@ -29,11 +28,7 @@ def wait_ready(
     inventory: Inventory, timeout: float | None, listener: Listener
 ) -> Result[Readiness]:
     with Hosts(inventory) as cluster:
-        began = time.monotonic()
-        seconds = inventory.cluster.ready_seconds if timeout is None else timeout
-        not_ready, silent = wait(cluster, inventory.hosts, seconds, every=True)
-        advice = timeout_advice(inventory, began) if timeout is None else ""
-        return _readiness(not_ready, silent, advice, listener)
+        return _readiness(*wait(cluster, inventory.hosts, timeout, every=True), listener)
 
 
 def restart(
@@ -70,9 +65,8 @@ def restart(
         _, failed = split_results(
             cluster.each(lambda host: cluster.call(host, restarts[host]), own)
         )
-        began, seconds = time.monotonic(), inventory.cluster.ready_seconds
-        not_ready, silent = wait(cluster, (h for h in own if h.name not in failed), seconds)
-        return _readiness(not_ready, failed | silent, timeout_advice(inventory, began), listener)
+        not_ready, silent, advice = wait(cluster, (h for h in own if h.name not in failed))
+        return _readiness(not_ready, failed | silent, advice, listener)
 
 
 def _readiness(

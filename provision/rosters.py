@@ -15,8 +15,7 @@ from typing import Any
 
 from provision.connect.factory import capabilities
 from provision.inventory.fields import read_table
-from provision.inventory.model import Host, Inventory
-from provision.inventory.schema import NETNS_HOST, SSH_HOST
+from provision.inventory.schema import LOCAL_HOST, SSH_HOST, Host, Inventory
 
 PLACE = ("name", "address", "user", "port", "ssh_address", "data")
 
@@ -33,7 +32,7 @@ def orphans(inventory: Inventory, roster: Mapping[str, dict[str, Any]]) -> list[
     Invalid entries in `roster` are skipped.
     """
     names = {host.name for host in inventory.hosts}
-    fields = NETNS_HOST if capabilities(inventory).is_local else SSH_HOST
+    fields = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
     hosts = []
     for name, entry in sorted(roster.items()):
         problems: list[str] = []

@@ -11,8 +11,8 @@ from typing import NoReturn, TypedDict
 from cgroups import dispositions
 from provision.connect.factory import capabilities, connect
 from provision.connect.placement import remapped_address_error
-from provision.host.programs import isolation
-from provision.inventory.model import Host, Inventory
+from provision.host import isolation_prefix
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener, Result
 
@@ -54,7 +54,7 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
     connector = connect(inventory, host)
     if connector.lacks_network:
         raise UsageError(f"Host {host.name} does not exist yet. Run `fab provision` first.")
-    return [*connector.enter(), *isolation.for_commands(inventory, host)]
+    return [*connector.enter(), *isolation_prefix.for_commands(inventory, host)]
 
 
 def _replace(words: list[str]) -> NoReturn:

@@ -22,10 +22,10 @@ FAB = str(Path(sys.executable).with_name("fab"))
 #: Modules that the server imports before it forks. Modules missing from the checkout are skipped.
 PRELOAD = """
     faultline.program faultline.counts.verify faultline.counts.words faultline.faults.heal
-    faultline.faults.table faultline.jobs.list_and_delete faultline.jobs.mapreduce.running
-    faultline.jobs.progress.word_table faultline.jobs.revise_job faultline.jobs.run_map_reduce
+    faultline.faults.registry faultline.jobs.list_and_delete faultline.jobs.mapreduce.cluster_engine
+    faultline.jobs.progress.top_words faultline.jobs.revise_job faultline.jobs.run_map_reduce
     faultline.jobs.run_stream faultline.observe.logs faultline.observe.runs
-    faultline.observe.show_status faultline.observe.status.screen faultline.replicas.after_heal
+    faultline.observe.show_status faultline.observe.status_screen faultline.replicas.after_heal
     faultline.replicas.merge_counters provision.commands provision.provisioning provision.restart
 """.split()  # noqa: SIM905
 CLIENT = """#!{python} -IS

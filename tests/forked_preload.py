@@ -12,13 +12,17 @@ from faultline.dispatch.command_server import OPERATIONS
 from provision.agent.faults.engine import ListFaults
 from provision.build.cache import DATA
 from provision.connect import agent
-from provision.host import templates
+from provision.host import config_files
 
 MODULES = (
     *(f"faultline.{operation}" for operation in OPERATIONS),
-    *("faultline.faults.heal", "faultline.faults.table", "faultline.jobs.mapreduce.running"),
-    *("faultline.jobs.progress.word_table", "faultline.observe.status.screen"),
-    *("provision.commands", "provision.provisioning", "provision.destroy.destroying"),
+    *(
+        "faultline.faults.heal",
+        "faultline.faults.registry",
+        "faultline.jobs.mapreduce.cluster_engine",
+    ),
+    *("faultline.jobs.progress.top_words", "faultline.observe.status_screen"),
+    *("provision.provisioning", "provision.destroy"),
     *("provision.restart", "rich._emoji_codes", "encodings.idna", "encodings.utf_8_sig"),
     *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
 )
@@ -28,7 +32,7 @@ for module in MODULES:
 program.commands()  # cache each command's parameters before forking
 for template in (DATA / "supervisor").glob("*.j2"):
     with suppress(UndefinedError):  # the template is compiled and cached before rendering fails
-        templates.render(template.stem, {})
+        config_files.render(template.stem, {})
 agent.with_own_copy("python", "folder", ListFaults())  # caches the agent's compressed source
 sysconfig.get_config_vars()
 gc.freeze()  # otherwise, a child's first full collection would copy all the server's memory

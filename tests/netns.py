@@ -29,7 +29,8 @@ from provision.connect.factory import connect
 from provision.connect.placement import placed
 from provision.host import namespaces
 from provision.host.layout import program_names
-from provision.inventory.model import Inventory, load
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from tests import forked
 from tests.environments import preinstall
 from tests.holding import Hold, hold

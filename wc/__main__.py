@@ -7,6 +7,8 @@ import sys
 from wc.cli import fork_client
 from wc.core.versions import controller_mismatch
 
+RUN_AN_APP = ("check-app", "begin-tasks", "expect-output")
+
 
 def main(arguments: list[str]) -> int:
     if mismatch := controller_mismatch():
@@ -14,7 +16,8 @@ def main(arguments: list[str]) -> int:
         return 1
     code = fork_client.run(arguments)
     if code is None:
-        fork_client.restart_with_fixed_seed()
+        if arguments and arguments[0] in RUN_AN_APP:
+            fork_client.restart_with_fixed_seed()
         # This import takes longer than most commands, so defer it until it is needed.
         from wc.cli.main import main as run_here  # noqa: PLC0415
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from redis import RedisError
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.modes import open_replicas
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica

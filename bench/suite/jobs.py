@@ -30,8 +30,8 @@ from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, t
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts, results_or_raise
-from provision.host.supervisord.supervision import supervisorctl
-from provision.inventory.model import Host
+from provision.host.supervision import supervisorctl
+from provision.inventory.schema import Host
 from provision.named_inventory import open_inventory
 
 #: The script that reads a job's results on a host, relative to the cluster's checkout.

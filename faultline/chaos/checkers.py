@@ -110,7 +110,7 @@ def lost_splits(history: Sequence[Operation]) -> Check:
 
 def vanished_splits(history: Sequence[Operation]) -> Check:
     check = Check()
-    # Histories from older versions do not record how long a fault could cause data loss.
+    # A fault without "until", such as one whose command failed, can cause loss at any later time.
     losses = [
         (f.began, f.value.get("until", math.inf), f.value["forgets"]) for f in faults(history)
     ]

@@ -10,7 +10,7 @@ from faultline.chaos import checkers
 from faultline.history import operation as history
 from faultline.history.evidence import Evidence
 from faultline.history.verdict import UNKNOWN, VALID
-from faultline.runs.run import HISTORY
+from faultline.runs.run_folders import HISTORY
 
 #: Maximum number of findings to print for each checker.
 SHOWN = 5

@@ -9,18 +9,18 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from faultline.chaos.leftovers import reason
+from faultline.chaos.aftermath import reason
 from faultline.chaos.scenario import Step
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import HOST, Firing, Kind
-from faultline.faults.table import KINDS
+from faultline.faults.registry import KINDS
 from faultline.history.inconclusive import describe_vanished
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.connect.hosts import Hosts, split_results
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 
 
 class _Armed(NamedTuple):
@@ -100,7 +100,7 @@ class Nemesis:
         zero = time.time() - self.history.now()
         try:
             answer: Mapping[str, Any] = self.cluster.faults(last=self.history.now())
-        except Error as error:  # leftovers.look reports the hosts that are unreachable
+        except Error as error:  # aftermath.look reports the hosts that are unreachable
             answer = error.answer
         for fault in answer.get("faults", ()):
             if "vanished" in fault and (step := self._injected.get(fault["id"])):

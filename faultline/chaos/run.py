@@ -12,17 +12,17 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from cgroups.common.wording import sentence
-from faultline.chaos import leftovers
-from faultline.chaos.leftovers import even_if_failed
+from faultline.chaos import aftermath
+from faultline.chaos.aftermath import even_if_failed
 from faultline.chaos.nemesis import Nemesis
 from faultline.chaos.scenario import NONE, Scenario
-from faultline.chaos.work import Files, Work
+from faultline.chaos.workloads import Files, Work
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.operation import FAIL
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from faultline.wc_client.hosts import HostError, JobHosts
-from provision.inventory.model import Host, Inventory
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener
@@ -67,8 +67,8 @@ class ChaosRun:
         if problems:
             raise CommandError(" ".join(map(sentence, dict.fromkeys(problems))))
         if scenario.workload != NONE:
-            leftovers.require_no_jobs(self._cluster, self._name)
-        changed_before = leftovers.changed_hosts(self._cluster, self._listener)
+            aftermath.require_no_jobs(self._cluster, self._name)
+        changed_before = aftermath.changed_hosts(self._cluster, self._listener)
         work = Work(self._inventory, self._history, self._name, scenario, files)
         self._history.begin()  # start the clock now, since setup can outlast a short scenario
         nemesis = Nemesis(self._cluster, self._inventory, self._history, self._over, self._show)
@@ -97,15 +97,15 @@ class ChaosRun:
             own = dict.fromkeys(host for one in self._inventory.programs for host in one.hosts)
             if own:
                 self._show("waiting for your programs")
-                leftovers.await_programs(self._cluster, self._history, own)
-                leftovers.find_exits(self._cluster, self._history, own)
-            leftovers.look(self._cluster, self._history, changed_before)
+                aftermath.await_programs(self._cluster, self._history, own)
+                aftermath.find_exits(self._cluster, self._history, own)
+            aftermath.look(self._cluster, self._history, changed_before)
         except BaseException:
             self._heal()
             raise
         finally:
             if scenario.workload != NONE:
-                leftovers.delete_jobs(self._cluster, self._name, self._listener)
+                aftermath.delete_jobs(self._cluster, self._name, self._listener)
         return self._history
 
     # The clients.

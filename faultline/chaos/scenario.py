@@ -26,11 +26,11 @@ from typing import Any
 import toml
 
 from faultline.faults.kind import ANY, HOST, LINKS, Kind
-from faultline.faults.table import COMMANDS, KINDS, ended_by
+from faultline.faults.registry import COMMANDS, KINDS, ended_by
 from provision.inventory.fields import nearest
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
-from provision.user_files.text_file import parse_toml
+from provision.text_files import parse_toml
 
 #: The empty workload, for runs in which the user's clients provide the load.
 NONE = "none"

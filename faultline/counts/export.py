@@ -1,29 +1,46 @@
-"""Write a job's words and counts to a file, for `fab top --output`."""
+"""Write a job's words and counts to a file, for `fab top --output`.
+
+The file formats are described in docs/jobs.md.
+"""
 
 from __future__ import annotations
 
+import json
+import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from cgroups.common.wording import plural, sentence
-from faultline.counts.file_formats import BY_EXTENSION, CSV, TSV, Format
 from faultline.counts.words import Counts, heading, host_states, with_job_state
-from faultline.jobs.state.job_state import facts_of, job_state
-from faultline.wc_client.hosts import HostError, JobHosts
-from faultline.wc_client.word_stream import WordStream, word_stream
-from provision.inventory.model import Host, Inventory
+from faultline.jobs.progress.job_state import facts_of, job_state
+from faultline.jobs.progress.top_words import WordStream, word_stream
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision import user_files
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.output import BROKEN_PIPE
 from provision.reporting.result import Listener, Result
-from provision.user_files import user_file
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop
 
 STDOUT = "-"
 #: The number of rows that fit below the header in Excel and LibreOffice.
 SPREADSHEET_ROWS = (1 << 20) - 1
+#: Matches the start of a word that a spreadsheet would not keep as text.
+NOT_TEXT = re.compile(
+    r"""
+    \s*[-=+@']                # a formula, or an apostrophe that the spreadsheet would remove
+    | \W*\d                   # a number, amount, date or time, such as 007, $5 or 1/2
+    | (jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\W*\d
+    | \s*(true|false|\#n/a|\#[a-z/0]+[!?])\s*$
+    """,
+    re.VERBOSE | re.IGNORECASE,
+)
+#: Spreadsheets drop these control characters, or refuse a file that contains them.
+CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
 def export(
@@ -89,7 +106,7 @@ def _check(output: str, listener: Listener) -> Format:
             f"--output must end in .tsv, .csv or .jsonl, got {output!r}. Use `--output -` to write "
             "TSV to standard output."
         )
-    user_file.require_writable(Path(output))
+    user_files.require_writable(Path(output))
     return file_format
 
 
@@ -112,7 +129,7 @@ def _write(output: str, chunks: Iterable[bytes]) -> None:
             with open(1, "wb", closefd=False) as stdout:  # a spinner replaces sys.stdout
                 stdout.writelines(chunks)
         else:
-            user_file.write(Path(output), chunks)
+            user_files.write(Path(output), chunks)
     except HostError as error:
         raise HostError(error.host, f"{sentence(error.reason)} {outcome}") from error
     except BrokenPipeError:
@@ -139,3 +156,42 @@ def _not_final(answer: Counts) -> str:
         f"Job {job} has not finished, so the exported counts may be partial. Export them again "
         f"when `fab status --job {job}` shows that it is complete."
     )
+
+
+class Format(NamedTuple):
+    """A file's first line, and a function that formats the rows for words that share a count."""
+
+    header: str
+    rows: Callable[[int, list[str]], str]
+
+
+def _tsv(count: int, words: list[str]) -> str:
+    """Quote words as CSV does, because neither pandas nor DuckDB decodes backslash escapes."""
+    end = f"\t{count}\n"
+    cells = [
+        '"' + word.replace('"', '""') + '"'
+        if not word or '"' in word or "\t" in word or "\n" in word or "\r" in word
+        else word
+        for word in words
+    ]
+    return end.join(cells) + end
+
+
+def _csv(count: int, words: list[str]) -> str:
+    """Quote every word, because some spreadsheets also split at semicolons."""
+    end, is_not_text = f'",{count}\n', NOT_TEXT.match
+    cells = [(f"'{word}" if is_not_text(word) else word).replace('"', '""') for word in words]
+    text = '"' + f'{end}"'.join(cells) + end
+    return CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
+
+
+def _json_lines(count: int, words: list[str]) -> str:
+    start, end = '{"word": ', f', "count": {count}}}\n'
+    return start + json.dumps(words, ensure_ascii=False, separators=(end + start, ""))[1:-1] + end
+
+
+TSV = Format("word\tcount\n", _tsv)
+# Spreadsheets need the byte order mark to recognize UTF-8.
+CSV = Format('\ufeff"word","count"\n', _csv)
+JSON_LINES = Format("", _json_lines)
+BY_EXTENSION = {".tsv": TSV, ".csv": CSV, ".jsonl": JSON_LINES, ".ndjson": JSON_LINES}

@@ -1,40 +1,385 @@
-"""Verify a job, save the verdict with the recorded run, and format it for display."""
+"""Verify a job by recounting its input and comparing every word on every replica.
+
+The recount runs on the hosts that have the files, and the comparison runs on each replica's host,
+so only the recounted words cross the network. The verdict is "valid" if all counts match, "invalid"
+if any count differs, or "unknown" if the comparison was not possible. Only "valid" passes.
+"""
 
 from __future__ import annotations
 
+import json
+import os
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from threading import Semaphore
+from typing import Any, NamedTuple, Required, TypedDict, cast
 
-from cgroups.common.wording import plural
-from faultline.counts import comparison as verifying
-from faultline.counts.comparison import Verdict
+import msgspec
+
+from cgroups.common.waiting import attempts
+from cgroups.common.wording import plural, sentence
 from faultline.history import verdict as verdicts
-from faultline.jobs.progress import recording
-from faultline.jobs.state import finding
-from faultline.jobs.stream import sample
-from faultline.wc_client.hosts import JobHosts
-from provision.inventory.model import Inventory
+from faultline.jobs import revisions, sample_job
+from faultline.jobs.job_lookup import JobError, all_origins, require
+from faultline.jobs.mapreduce import job_output
+from faultline.jobs.progress import run_recording
+from faultline.jobs.progress.job_state import JobState, ask, facts_of, format_wait, job_state
+from faultline.wc_client.host_file import HostFile, host_file
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from provision.connect.contract import CommandFailed
+from provision.connect.hosts import results_or_raise
+from provision.inventory.schema import LOCAL, Host, Inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration, format_list, quote_word
-from provision.reporting.result import Listener, Result
+from provision.reporting.formats import format_duration, format_list, format_size, quote_word
+from provision.reporting.result import Listener, Result, reasons
+from wc.core.replies import ComparisonReply, HostState
+from wc.jobs.spec import JobSpec
+from wc.requests.word_requests import CompareCounts, Recount
+from wc.verify import count_table
+
+#: How long to wait for the replicas to converge and publish, and how often to poll, in seconds.
+CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
+
+
+class Verdict(TypedDict, total=False):
+    """The result of verifying a job, in JSON form (see history/verdict.py).
+
+    ``reason`` explains what could not be compared. ``replicas`` gives the number of words compared
+    on each replica. ``differences`` is a list of [replica, form, word, expected, found].
+
+    ``created`` (a Unix timestamp) and ``revision`` identify the version of the job that was
+    verified. ``revision`` is 0 if the job was never revised, and None if it has not finished.
+
+    For a map-reduce job, ``output`` is the output path, ``parts`` is the number of output files,
+    and ``differences`` lists the files that differ.
+    """
+
+    verdict: Required[str]
+    job: Required[str]
+    reason: Required[str]
+    differences: Required[list[Any]]
+    created: float
+    revision: int | None
+    words: int
+    tokens: int
+    replicas: dict[str, dict[str, Any]]
+    without: list[str]
+    output: str
+    parts: int
+
+
+class _Recount(NamedTuple):
+    """The result of a recount, including the distinct and total word counts.
+
+    ``table`` contains the counts, either as bytes or as a file that all hosts can read. See
+    wc/verify/count_table.py for the format.
+    """
+
+    table: bytes | HostFile
+    words: int
+    tokens: int
 
 
 def verify(
     inventory: Inventory, job: str, limit: int, without: Sequence[str], listener: Listener
 ) -> Result[Verdict]:
+    """Verify a job, save the verdict with the recorded run, and format it for display."""
     started = time.monotonic()
     with JobHosts(inventory) as cluster, listener.activity() as report:
         report("recounting the input")
-        answer = verifying.verify(cluster, job, limit, report, without)
-        if sample.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":
+        answer = verify_job(cluster, job, limit, report, without)
+        if sample_job.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":
             # sample jobs run in the background, so no run is recorded yet
             with suppress(CommandError):
-                recording.record_now(cluster, finding.require(cluster, answer["job"]))
-    recording.save_verdict(inventory, answer["job"], answer, listener)
+                run_recording.record_now(cluster, require(cluster, answer["job"]))
+    run_recording.save_verdict(inventory, answer["job"], answer, listener)
     seconds = time.monotonic() - started
     lines = [_output_line(answer)] if "parts" in answer else verdict_lines(answer, seconds)
     return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines)
+
+
+def verify_job(
+    cluster: JobHosts,
+    name: str,
+    limit: int,
+    report: Callable[[str], None],
+    without: Sequence[str] = (),
+) -> Verdict:
+    """Verify a job and return the verdict.
+
+    ``without`` lists hosts that are permanently lost. Another host recounts their files. ``report``
+    is called with progress messages.
+
+    Raises JobError if the job cannot be found.
+    """
+    spec = require(cluster, name)
+    answer: Verdict = {
+        "verdict": verdicts.UNKNOWN,
+        "job": spec.name,
+        "words": 0,
+        "tokens": 0,
+        "replicas": {},
+        "differences": [],
+        "reason": "",
+        "without": sorted(without),
+    }
+    hosts = [host for host in cluster.inventory.replicas if host.name not in without]
+    for _ in attempts(CONVERGENCE_TIMEOUT, POLL_SECONDS):
+        replies = ask(cluster, spec.name, hosts)
+        state = job_state(spec.name, replies)
+        if not _is_converging(state, replies):
+            break
+        report("waiting for the replicas to converge and publish their counts")
+    outcomes = {
+        h: job["outcome"] for h, job in facts_of(spec.name, replies).items() if job["outcome"]
+    }
+    revision = max((outcome["revision"] for outcome in outcomes.values()), default=None)
+    version = {"job": spec.name, "created": spec.created, "revision": revision}
+    answer |= cast(Verdict, version)
+    if reason := _unfinished(state, replies):
+        return answer | {"reason": reason}
+    if spec.tasks:
+        return cast(Verdict, {**version, **job_output.verify(cluster, spec, report)})
+    progress = _recount_reporter(outcomes, spec.origins, report)
+    with ExitStack() as files:
+        try:
+            expected = _recount_job(cluster, spec, progress, hosts, files)
+        except (HostError, JobError) as error:
+            return answer | {"reason": _with_working_advice(cluster, spec, str(error))}
+        answer |= {"words": expected.words, "tokens": expected.tokens}
+        names = format_list(host.name for host in hosts)
+        report(f"comparing {plural(expected.words, 'distinct word')} with the counts on {names}")
+        compared = _compare_table(cluster, spec, expected.table, limit, hosts)
+    failures = []
+    for replica, result in compared.items():
+        if isinstance(result, HostError):
+            failures.append(str(result))
+            continue
+        answer["replicas"][replica] = {
+            "merged": result["merged"],
+            "published": result["published"],
+            "different": result["different"],
+        }
+        answer["differences"] += [[replica, *row] for row in result["differences"]]
+    wrong = [name for name, result in answer["replicas"].items() if result["different"]]
+    alike = len({result["different"] for result in answer["replicas"].values()}) == 1
+    if (
+        wrong
+        and alike
+        and (reason := _lost_input(cluster, spec, hosts) or _changed_input(cluster, spec))
+    ):
+        wrong, failures = [], [reason]
+    verdict = verdicts.Verdict.of(wrong, failures).verdict
+    return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+
+
+def _is_converging(job: JobState | None, replies: dict[str, HostState]) -> bool:
+    """Return True if verification should wait because the job is about to finish.
+
+    This is the case while replicas are catching up (for example, after Redis loses its data) or
+    while a stream is counting its last files.
+    """
+    if job is None:  # every Redis lost the job, and the drivers are about to register it again
+        return all(reply["reachable"] for reply in replies.values())
+    if job.silent or job.ended or job.needs_repair:
+        return False
+    return job.state in {"converging", "publishing"} or bool(job.stream and job.stream["stopped"])
+
+
+def _unfinished(job: JobState | None, replies: dict[str, HostState]) -> str:
+    """Return the reason the job cannot be verified yet, or an empty string if it is ready."""
+    if job is None:
+        return reasons({host: r.get("error", "Job not found.") for host, r in replies.items()})
+    if job.ended and job.dead:
+        dot, why = min(job.dead.items())
+        return (
+            f"The job is incomplete because {plural(len(job.dead), 'split')} failed. "
+            f"Split {dot}: {why['error']}"
+        )
+    if job.silent:
+        errors = " ".join(f"{h} is unreachable: {sentence(why)}" for h, why in job.silent.items())
+        return (
+            f"{errors} To skip hosts that are permanently lost, run "
+            f"`fab verify --without {','.join(job.silent)}`."
+        )
+    if job.ended:
+        return ""
+    waiting = "; ".join(format_wait(step).removesuffix(".") for step in job.waits_for)
+    return sentence(f"The job has not finished yet ({job.headline}). It is {waiting}")
+
+
+def _recount_reporter(
+    outcomes: dict[str, Answer], origins: Sequence[str], report: Callable[[str], None]
+) -> Callable[[str, int], None]:
+    """Return a function that takes the bytes recounted for one origin, and reports the total."""
+    read: dict[str, int] = {}
+    of_total = ""
+    if outcomes.keys() >= set(origins):  # otherwise, the size of the input is unknown
+        of_total = f" of {format_size(sum(outcomes[origin]['bytes'] for origin in origins))}"
+
+    def update(origin: str, done: int) -> None:
+        read[origin] = done
+        report(f"recounting the input: {format_size(sum(read.values()))}{of_total} read")
+
+    return update
+
+
+def _recount_job(
+    cluster: JobHosts,
+    spec: JobSpec,
+    report: Callable[[str, int], None],
+    hosts: Sequence[Host],
+    files: ExitStack,
+) -> _Recount:
+    """Recount a job's input.
+
+    Local hosts share the same files and cores, so the first host does the whole recount. Using more
+    hosts would waste memory, because each would hold its own copy of most words.
+
+    Raises HostError if a host is unreachable or its recount fails.
+    """
+    if cluster.inventory.cluster.connection in LOCAL:
+        table = files.enter_context(host_file(cluster, hosts[0], "recount"))
+        # This fails on an outdated host or if a manifest is missing. Fall back to the slower method
+        # below, which also reports real errors.
+        with suppress(HostError):
+            request = Recount(job=spec.name, out=table.path, sum=spec.origins)
+            answer = cluster.call_with_progress(hosts[0], request, lambda n, _: report("", n))
+            return _Recount(table, answer["words"], answer["tokens"])
+    counts = _recount_shares(cluster, spec, report, hosts)
+    return _Recount(b"".join(count_table.lines(counts)), len(counts), counts.total())
+
+
+def _recount_shares(
+    cluster: JobHosts,
+    spec: JobSpec,
+    report: Callable[[str, int], None],
+    hosts: Sequence[Host],
+) -> Counter[str]:
+    """Count the words in a job's input on the given hosts.
+
+    Raises HostError if a host is unreachable or its recount fails, or JobError if only other hosts
+    had some of the files.
+    """
+    # Each origin recounts its own files. The first host covers any origin that is not in `hosts`.
+    names = {host.name for host in hosts}
+    shares = {
+        origin: cluster.inventory.host(origin) if origin in names else hosts[0]
+        for origin in spec.origins
+    }
+
+    def report_bytes(origin: str, done: int, _: int) -> None:
+        report(origin, done)
+
+    def count(host: Host) -> list[bytes]:
+        contents = []
+        for origin in [origin for origin, counter in shares.items() if counter == host]:
+            with host_file(cluster, host, "recount") as remote:
+                request = Recount(job=spec.name, out=remote.path, origin=origin)
+                try:
+                    cluster.call_with_progress(host, request, partial(report_bytes, origin))
+                except HostError as error:
+                    stands_in = origin != host.name and isinstance(error.__cause__, CommandFailed)
+                    if stands_in and (reason := _lost_input(cluster, spec, hosts)):
+                        raise JobError(reason) from error
+                    raise
+                contents.append(remote.get())
+        return contents
+
+    total: Counter[str] = Counter()
+    for contents in results_or_raise(cluster.on_all(count, set(shares.values()))).values():
+        for content in contents:
+            total.update(msgspec.json.decode(content))
+    return total
+
+
+def _compare_table(
+    cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
+) -> dict[str, ComparisonReply | HostError]:
+    """Compare each replica with the expected counts in ``table``.
+
+    A host that cannot read tables is sent the counts as JSON instead.
+    """
+    compared = _run_compare(cluster, spec, table, limit, hosts, is_table=True)
+    outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
+    if earlier := [host for host in hosts if host.name in outdated]:
+        content = table if isinstance(table, bytes) else table.get()
+        expected = count_table.add(Counter(), content.splitlines())
+        compared |= _run_compare(cluster, spec, json.dumps(expected).encode(), limit, earlier)
+    return compared
+
+
+def _run_compare(
+    cluster: JobHosts,
+    spec: JobSpec,
+    expected: bytes | HostFile,
+    limit: int,
+    hosts: Sequence[Host],
+    *,
+    is_table: bool = False,
+) -> dict[str, ComparisonReply | HostError]:
+    # Each comparison loads a whole replica into memory, so limit how many run on one machine.
+    is_local = cluster.inventory.cluster.connection in LOCAL
+    turn = Semaphore(1 + (os.cpu_count() or 1) if is_local else len(hosts))
+
+    def on(host: Host) -> ComparisonReply:
+        with turn, ExitStack() as files:
+            if isinstance(expected, HostFile):
+                file = expected
+            else:
+                file = files.enter_context(host_file(cluster, host, "expected"))
+                file.put(expected)
+            request = CompareCounts(job=spec.name, expected=file.path, limit=limit, table=is_table)
+            return cluster.call(host, request)
+
+    return cluster.on_all(on, hosts)
+
+
+def _lost_input(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> str:
+    """Return an explanation if ``hosts`` may never have had some of the input, or else ""."""
+    lost = sorted(set(spec.origins) - {host.name for host in hosts})
+    if spec.shared or not lost or cluster.inventory.cluster.connection in LOCAL:
+        return ""
+    listed = {host.name for host in cluster.inventory.hosts}
+    why = "was excluded" if lost[0] in listed else "is no longer in the inventory"
+    return (
+        f"The files on {lost[0]} cannot be recounted, because {lost[0]} {why} and"
+        f" {hosts[0].name} does not have the same files. To count only the files that remain, start"
+        " a new job."
+    )
+
+
+def _with_working_advice(cluster: JobHosts, spec: JobSpec, reason: str) -> str:
+    """Replace a host's advice to update the job, if the update would be refused."""
+    problem, advice, _ = reason.partition("Run `fab start-job --update")
+    try:
+        all_origins(cluster, spec)
+    except JobError as error:
+        return f"{problem}{error}" if advice else reason
+    return reason
+
+
+def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
+    """Return a warning if the input may have changed since the job ran. Otherwise, return "".
+
+    A changed file would make every replica disagree with the recount, even if the job counted
+    correctly.
+    """
+    try:
+        paths = revisions.maybe_replaced(cluster, spec)
+    except (HostError, JobError):
+        return ""
+    if not paths:
+        return ""
+    more = f" and {plural(len(paths) - 1, 'other file')}" if len(paths) > 1 else ""
+    return (
+        f"{paths[0]}{more} may have changed since the job ran, even though the size and "
+        f"modification time are the same. Run `fab start-job --update --name {spec.name}` to "
+        "update the counts."
+    )
 
 
 def verdict_lines(answer: Verdict, seconds: float) -> list[str]:

@@ -1,29 +1,31 @@
-"""Read a job's most frequent words, or look up specific words."""
+"""Read a job's most frequent words, or look up specific words, on one replica or on each."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import groupby
+from operator import eq, itemgetter
 from typing import Any, NotRequired, cast
 
 from cgroups.common.wording import plural
-from faultline.counts import each_replica
-from faultline.jobs.progress.top_words import ask_top, table
-from faultline.jobs.state.job_state import JobState, ask, format_wait, job_state, latest
-from faultline.replicas.read_repair import Repair, repair_lines
-from faultline.wc_client.hosts import JobHosts
-from faultline.wc_client.word_stream import counts_of
-from provision.inventory.model import Host, Inventory
+from faultline.jobs import job_lookup
+from faultline.jobs.progress.job_state import JobState, ask, format_wait, job_state, latest
+from faultline.jobs.progress.top_words import ask_top, counts_of, groups_of, plain_rows, table
+from faultline.replicas.repair_report import Repair, repair_lines
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.formats import format_list, quote_word
 from provision.reporting.result import Result, reasons
-from wc.core.records import HostState, Words
+from wc.core.replies import HostState, Words
 from wc.requests.word_requests import CountWords
 
 
 class Counts(Words):
     """Word counts from one replica, plus the job's overall state.
 
-    The state is described in jobs/state/job_state.py. If several replicas were queried,
+    The state is described in jobs/progress/job_state.py. If several replicas were queried,
     ``replicas`` maps each replica's name to its result. A result has the keys "applied" and
     "words", or the key "error" if the query failed.
 
@@ -53,7 +55,7 @@ def top(
         words = ask_top(cluster, name, limit, hosts, repair=repair)
         answer = with_job_state(words, _state(cluster, name)[1] if repair else state)
         if each:
-            answer["replicas"] = each_replica.top(cluster, name, limit, hosts)
+            answer["replicas"] = _top_of_each(cluster, name, limit, hosts)
     return _result(answer)
 
 
@@ -66,8 +68,38 @@ def count(
         found = cluster.call_first(hosts, CountWords(job=name, words=list(words)))
         answer = with_job_state(found, state)
         if each:
-            answer["replicas"] = each_replica.count(cluster, name, words, hosts)
+            answer["replicas"] = _count_on_each(cluster, name, words, hosts)
     return _result(answer)
+
+
+def _top_of_each(
+    cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]
+) -> dict[str, Answer]:
+    """Like `_count_on_each`, for every word that is among the most frequent on any replica."""
+    answers = cluster.on_all(lambda host: ask_top(cluster, job, limit, [host]), hosts)
+    lists = [answer["words"] for answer in answers.values() if not isinstance(answer, HostError)]
+    if all(len(other) == len(lists[0]) and all(map(eq, other, lists[0])) for other in lists[1:]):
+        return _by_replica(answers)
+    highest: Counter[str] = Counter()
+    for words in lists:
+        highest |= Counter(dict(words))
+    return _count_on_each(cluster, job, [word for word, _ in highest.most_common()], hosts)
+
+
+def _count_on_each(
+    cluster: JobHosts, job: str, words: Sequence[str], hosts: Sequence[Host]
+) -> dict[str, Answer]:
+    """Look up the counts of the given words on each replica. See ``replicas`` in Counts."""
+    return _by_replica(cluster.call_each(hosts, CountWords(job=job, words=list(words))))
+
+
+def _by_replica(answers: Mapping[str, Words | HostError]) -> dict[str, Answer]:
+    return {
+        name: {"error": answer.reason}
+        if isinstance(answer, HostError)
+        else {"applied": answer["applied"], "words": answer["words"]}
+        for name, answer in answers.items()
+    }
 
 
 def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
@@ -87,9 +119,7 @@ def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]
     name = job or latest(answers.values())
     if any(a["job"] is None or a["job"]["name"] != name for a in answers.values()):
         # The job is missing from at least one replica. It is new, deleted or nonexistent.
-        from faultline.jobs.state import finding  # noqa: PLC0415 - slow, and seldom needed
-
-        name = finding.require(cluster, job).name
+        name = job_lookup.require(cluster, job).name
         answers = ask(cluster, name)
     return name, answers
 
@@ -98,7 +128,7 @@ def with_job_state(words: Words, state: JobState | None) -> Counts:
     """Combine one replica's words with the state of the job across all replicas."""
     own = {key: value for key, value in words.items() if key != "digest"}
     if state and state.complete and not words["complete"]:  # the replica has changed since
-        reason = f"{words.get('host', 'the replica')} to catch up"
+        reason = f"{words['host']} to catch up"
         state = replace(state, state="converging", waits_for=(reason,))
     if state:
         return cast(Counts, {**own, **state.figures()})
@@ -121,7 +151,7 @@ def heading(answer: Counts) -> Iterator[str]:
 def _text(answer: Counts) -> Iterator[object]:
     yield from heading(answer)
     if "replicas" in answer:
-        yield from each_replica.lines(answer["replicas"])
+        yield from replica_lines(answer["replicas"])
         return
     yield from table(answer["words"])
     if 0 in counts_of(answer["words"]):
@@ -159,3 +189,26 @@ def absence_lines(answer: Words) -> list[str]:
     if lower and answer.get("tokenizer") == "letters":
         lines.append(f"This job converts words to lowercase. Try --words '{' '.join(lower)}'.")
     return lines
+
+
+def replica_lines(replicas: Mapping[str, Answer]) -> Iterator[str]:
+    """Format a table with one column per reachable replica, followed by any errors."""
+    if reachable := {name: one for name, one in replicas.items() if "words" in one}:
+        yield from _replica_table(reachable)
+    yield from (f"{n} is unreachable: {r['error']}" for n, r in replicas.items() if "error" in r)
+
+
+def _replica_table(replicas: Mapping[str, Answer]) -> Iterator[str]:
+    """Format the counts of replicas that list the same words in the same order."""
+    widths = []
+    for name, one in replicas.items():
+        highest = max([one["applied"], *counts_of(one["words"])])
+        widths.append(max(len(name), len(f"{highest:,}")))
+    cells = "".join(f"{{:>{width},}}  " for width in widths).format
+    yield "  ".join(map(str.rjust, replicas, widths))
+    yield cells(*(one["applied"] for one in replicas.values())) + "(splits)"
+    lists = [one["words"] for one in replicas.values()]
+    counts = zip(*(map(itemgetter(1), words) for words in lists), strict=True)
+    for _, words in groups_of(lists[0]):
+        for numbers, rows in groupby(zip(words, counts, strict=False), itemgetter(1)):
+            yield plain_rows(cells(*numbers), [word for word, _ in rows])

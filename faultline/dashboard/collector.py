@@ -8,21 +8,21 @@ from collections import deque
 from contextlib import closing, suppress
 from typing import Any
 
+from faultline.jobs.progress.job_state import facts_of
 from faultline.jobs.progress.top_words import read_top_words
 from faultline.jobs.progress.workers import Batch
-from faultline.jobs.state.job_state import facts_of
-from faultline.observe.status import snapshot
-from faultline.observe.status.explanation import explain
-from faultline.observe.status.gathering import compose
-from faultline.observe.timeline.chart import colour
+from faultline.observe import cluster_status
+from faultline.observe.cluster_status import compose
+from faultline.observe.drift_explanation import explain
+from faultline.observe.timeline_chart import colour
 from faultline.runs.seconds import merged, percentiles
 from faultline.wc_client.drift import latest_repair_text
-from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline.wc_client.split_rows import SplitRows
 from provision.connect.contract import ConnectorError
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.output import with_program_name
-from wc.core.records import JobFacts, Snapshot
+from wc.core.replies import JobFacts, Snapshot
 
 SECONDS = 1.0
 #: How long a host can be silent before it is considered unreachable, and how long to wait before
@@ -88,7 +88,9 @@ class Collector:
     def _follow_word(self, host: Host, word: str) -> bool:
         """Receive a host's snapshots until they stop. Returns True if the word changed first."""
         connector = self._cluster.connector(host)
-        with closing(snapshot.follow(connector, self.inventory, SECONDS, word)) as answers:
+        with closing(
+            cluster_status.follow_snapshots(connector, self.inventory, SECONDS, word)
+        ) as answers:
             for answer in answers:
                 self.receive(host.name, answer)
                 if word != self.word:

@@ -10,7 +10,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 
-class Status(Collector):
+class _StatusCollector(Collector):
     """A Prometheus collector that calls ``snapshot`` for the cluster status on each scrape."""
 
     def __init__(self, snapshot: Callable[[], dict[str, Any]]) -> None:
@@ -152,5 +152,5 @@ def _figures(figures: dict[str, Any]) -> Iterator[Metric]:
 
 def text(snapshot: Callable[[], dict[str, Any]]) -> bytes:
     registry = CollectorRegistry()
-    registry.register(Status(snapshot))
+    registry.register(_StatusCollector(snapshot))
     return generate_latest(registry)

@@ -17,12 +17,11 @@ from invoke.terminals import pty_size
 
 from faultline.tasks.command import Error
 from provision.connect.contract import CommandFailed, ConnectionFailed, Connector, run_as
+from provision.connect.fabric_transport import Files, Session
 from provision.connect.factory import connect_from_outside
-from provision.connect.files import Files
 from provision.connect.placement import remapped_address_error
-from provision.connect.session import Session
-from provision.host.programs import isolation
-from provision.inventory.model import Host, Inventory
+from provision.host import isolation_prefix
+from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
 from provision.reporting.output import with_program_name
@@ -132,7 +131,9 @@ class Runner(fabric.Remote):  # type: ignore[misc]
             size = "stty cols {} rows {}; export TERM=vt100\n".format(*pty_size())
             script = f"{TERMINAL_GUARD}; {size}{words[-1]}"
             words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", script]
-        words[:0] = isolation.for_commands(self.context.inventory, self.context.connector.host)
+        words[:0] = isolation_prefix.for_commands(
+            self.context.inventory, self.context.connector.host
+        )
         line = f"cd {self.context.folder} && exec {shlex.join(words)}"
         self.session = Session(self.context.connector, line)
         self.context.sessions.add(self.session)

@@ -13,19 +13,21 @@ from typing import Any
 from faultline.dispatch import command_process
 from faultline.tasks.command import Command, Error, Options, Reply
 from faultline.tasks.faults import FaultCommands
-from faultline.tasks.hosts import HostCommands
-from faultline.tasks.jobs import JobCommands
+from faultline.tasks.host_commands import HostCommands
+from faultline.tasks.job_commands import JobCommands
 from faultline.tasks.lasting import note_command
-from faultline.tasks.results import ResultCommands
+from faultline.tasks.result_commands import ResultCommands
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import INTERRUPTED, CommandError
-from provision.user_files.owner import other_owner
+from provision.user_files import other_owner
 from wc.core.files.user_paths import absolute
 
 
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
     """A cluster API with only the basic commands, for chaos runs, experiments and the dashboard."""
+
+    _always_forks = False
 
     def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
         self._path = absolute(os.fspath(inventory)) if inventory else None
@@ -66,7 +68,8 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         path = os.path.expanduser(options.pop("inventory", None) or "") or self._path
         try:
             options = command.checked(options)
-            if command.own_process or timeout is not None or _changes_user(path):
+            own_process = command.own_process or self._always_forks
+            if own_process or timeout is not None or _changes_user(path):
                 reply = command_process.reply(command.name, path, options, timeout)
             elif (reply := command.reply(path, options)).code == INTERRUPTED:
                 raise KeyboardInterrupt(reply.reason)
@@ -79,6 +82,16 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
             for entry in reply.answer.get("left_open", ()):
                 warnings.warn(f"{command.name}: {entry['text']}", stacklevel=1)
         return _answer(command.name, reply, codes)
+
+
+class ForkingCluster(CoreCluster):
+    """A cluster that runs every command in the fork server, to speed up each test's setup.
+
+    The server forks the agents of local hosts, which is several times faster than starting Python
+    for each request (see provision/connect/agent_fork.py).
+    """
+
+    _always_forks = True
 
 
 def _answer(name: str, reply: Reply, codes: Sequence[int]) -> dict[str, Any]:

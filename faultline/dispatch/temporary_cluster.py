@@ -21,7 +21,7 @@ from provision import own_namespaces, system_programs
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import UsageError, handle_hangup
 

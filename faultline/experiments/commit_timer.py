@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from wc.backends.api import Claim
+from wc.backends.backend_types import Claim
 from wc.backends.replica_set import ReplicaSet
 from wc.core.config import load
 from wc.counts.delta import pack

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypedDict
 
-from faultline.observe.timeline import chart
-from faultline.observe.timeline.reading import Timeline
+from faultline.observe import timeline_chart
+from faultline.observe.timeline_chart import Timeline
 
 
 class Partition(TypedDict):
@@ -41,7 +41,7 @@ def of_timeline(timeline: Timeline, isolated: Sequence[str]) -> Divergence:
     cuts = replace(timeline, events=[event for event in events if event["kind"] == "partition"])
     partitions = [
         Partition(host=host, at=at, until=until, healed=until < timeline.length)
-        for host, (_, at, until) in zip(isolated, chart.bands(cuts), strict=False)
+        for host, (_, at, until) in zip(isolated, timeline_chart.bands(cuts), strict=False)
     ]
     # Repair also copies the odd split whose commit is still in flight, even without a partition.
     repairs = [event["at"] for event in events if event["kind"] == "repair"]

@@ -1,11 +1,16 @@
-"""Run jobs and streams on an experiment's cluster, and inject faults into them.
+"""The temporary cluster on which an experiment runs jobs and streams, and injects faults.
 
 Everything goes through the same commands that a user would run.
+
+Each worker can be limited to a few percent of a core. This stops workers from competing for CPU on
+small machines, and makes jobs last long enough to inject faults into them.
 """
 
 from __future__ import annotations
 
+import json
 import shlex
+import shutil
 import subprocess
 import sys
 import time
@@ -13,30 +18,68 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
+from typing import Any, NamedTuple, Self, TypeVar
+from zlib import crc32
 
-from faultline.experiments.bed import POLL_SECONDS, SLOW, STARTUP_SECONDS, Bed
+from cgroups.common.waiting import attempts, wait_until
+from cgroups.common.wording import plural
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.dispatch.temporary_cluster import write_inventory
+from faultline.experiments import generated_text
+from faultline.experiments.background_load import Meter
+from faultline.experiments.conclusions import UNKNOWN
 from faultline.experiments.divergence import Divergence, of_timeline
-from faultline.experiments.effects import Fault, effect
-from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.theory import Expectations
-from faultline.observe.timeline import reading
-from faultline.runs.folder import RunFolders
-from faultline.wc_client.hosts import Answer
+from faultline.faults.answers import targets_hit
+from faultline.faults.kind import Kind
+from faultline.faults.registry import KINDS
+from faultline.observe import timeline_chart
+from faultline.runs.run_folders import Run, RunFolders
+from faultline.wc_client.job_hosts import Answer
 from provision.build.cache import DATA, PACKAGES
 from provision.connect.hosts import Hosts
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
+from wc.core.worker_files import live_workers
 
+#: The CPU limit for each worker in a slow cluster, as a percentage of one core.
+SLOW = 5
+#: The default number of hosts, number of workers per host, and lease duration.
+HOSTS, PER_HOST, LEASE_SECONDS = 3, 2, 2
+WORKERS = HOSTS * PER_HOST
+#: How many seconds to wait for workers or a job to start, or for lost splits to be recounted.
+STARTUP_SECONDS = 30.0
+#: How often to poll a host's files, in seconds.
+POLL_SECONDS = 0.02
+#: Settings that are not worth listing in a report.
+UNREPORTED_SETTINGS = ("per_host", "raft_server", "raft_module")
 #: The most that a workload is scaled up when jobs finish before their faults are injected.
 MAX_SCALE = 8
+#: What each kind of run calls its inputs.
+UNITS = {"job": "split", "stream": "file"}
+T = TypeVar("T")
 
 
 class FaultMissed(CommandError):
     """The job finished before a fault could affect it, so it needs a larger workload."""
 
 
-class LabCluster(Bed):
-    """The cluster on which an experiment takes its measurements.
+class _InjectedFault(NamedTuple):
+    """A fault's command line, without `fab`, and the targets that it hit."""
+
+    command: str
+    targets: list[Answer]
+
+
+class LabCluster:
+    """A test bed that provisions a cluster on demand and destroys it on exit.
+
+    - ``folder``: a world-readable directory for the input files and the inventory.
+    - ``quick``: whether to use less input and shorter runs.
+    - ``scale``: a multiplier for the size of the workload.
+    - ``workers``: the number of workers in the cluster.
+    - ``conditions``: descriptions of the input, cluster and limits, for the report.
+    - ``meter``: measures background CPU load. It is paused during setup.
 
     These attributes describe the latest run:
 
@@ -50,7 +93,14 @@ class LabCluster(Bed):
     """
 
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
-        super().__init__(folder, name, quick=quick)
+        self.folder = folder
+        self.name = name
+        self.quick = quick
+        self.scale = 1
+        self.conditions: list[str] = []
+        self.workers = 0
+        self.meter = Meter()
+        self.inventory = folder / "inventory.toml"
         self.wrong: list[str] = []
         self.effects: list[str] = []
         self.compared = False
@@ -58,18 +108,25 @@ class LabCluster(Bed):
         self.divergence: Divergence | None = None
         self.why = ""
         self.expected: Expectations = {}
-        self._faults: list[Fault] = []
+        self._cluster = CoreCluster(self.inventory)
+        self._provisioned: dict[str, Any] | None = None
+        self._faults: list[_InjectedFault] = []
         self._jobs = 0
         self._printed: dict[str, bytes] = {}
 
-    def reset(self) -> None:
-        """Destroy the cluster and discard the latest results. Called after an error and on exit."""
-        self.wrong.clear()
-        self.effects.clear()
-        self._faults.clear()
-        self.timeline = b""
-        self.divergence = None
-        super().reset()
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.reset()
+
+    def pick(self, quick: T, full: T) -> T:
+        return quick if self.quick else full
+
+    def tell(self, condition: str) -> None:
+        """Add a detail about the setup to the report, ignoring duplicates."""
+        if condition not in self.conditions:
+            self.conditions.append(condition)
 
     def explain(self, why: str, expected: Expectations | None = None) -> None:
         """Record the theory behind the experiment (see theory.py).
@@ -91,23 +148,138 @@ class LabCluster(Bed):
             raise FaultMissed(reason)
         self.wrong.append(f"{UNKNOWN}: {reason}")
 
+    # Input files.
+
+    def text(self, megabytes: float, sizes: Sequence[float] = (1,) * 16) -> str:
+        """Generate text files if necessary, and return a glob that matches them.
+
+        ``sizes`` gives their relative sizes, and their total size is ``megabytes`` times ``scale``.
+        The experiment increases ``scale`` if a job finishes before a fault can affect it.
+        """
+        megabytes *= self.scale
+        self.tell(f"{megabytes:,g} MB of text in {plural(len(sizes), 'file')}")
+        folder = self.folder / f"text-{megabytes:g}-{crc32(repr(sizes).encode()):x}"
+        with self.meter.paused():
+            return generated_text.make(folder, megabytes, sizes)
+
+    def delete_text(self) -> None:
+        """Delete the generated files, which can take up several gigabytes."""
+        for folder in self.folder.glob("text-*"):
+            shutil.rmtree(folder)
+
+    def long_text(self) -> str:
+        """Generate enough input to keep slow workers busy for several seconds. Return its glob.
+
+        We make the job longer by using many small files rather than more text, because more text
+        would also slow down `fab verify`.
+        """
+        return self.text(self.pick(120, 240), (1,) * self.pick(800, 1600))
+
+    # The cluster.
+
+    def cluster(self, *, slow: bool = False, hosts: int = HOSTS, **tables: dict[str, Any]) -> None:
+        """Provision a cluster with the given inventory settings.
+
+        The current cluster is reused if its settings are the same. If ``slow`` is true, each worker
+        is limited to SLOW percent of a core.
+        """
+        settings = {"slow": slow, "hosts": hosts, **tables}
+        workers = {
+            "per_host": PER_HOST,
+            "lease_seconds": LEASE_SECONDS,
+            **tables.get("workers", {}),
+        }
+        self.workers = hosts * workers["per_host"]
+        self.tell(f"{hosts} hosts with {plural(workers['per_host'], 'worker')} each")
+        for table, values in tables.items():
+            named = [
+                f"{key} = {value}"
+                for key, value in values.items()
+                if key not in UNREPORTED_SETTINGS
+            ]
+            if named:
+                self.tell(f"[{table}] {', '.join(named)}")
+        if slow:
+            self.tell(f"each worker limited to {SLOW}% of a core")
+        if settings != self._provisioned:
+            tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
+            with self.meter.paused():
+                self._provision(tables, hosts, slow=slow)
+            self._provisioned = settings
+
+    def _provision(self, tables: dict[str, Any], hosts: int, *, slow: bool) -> None:
+        accepted = self.inventory.read_text("utf-8") if self._provisioned else ""
+        write_inventory(self.inventory, self.name, tables, hosts)
+        was_slow = (self._provisioned or {}).get("slow", False)
+        self._provisioned = {"slow": was_slow}  # marks it as incomplete if we are interrupted
+        if was_slow:
+            self.fab("restore-worker")  # otherwise the CPU limit would slow down worker restarts
+        try:
+            self.fab("provision")
+        except CommandError:
+            if accepted:  # `destroy` needs a valid inventory
+                self.inventory.write_text(accepted, "utf-8")
+            raise
+        self._await_workers()
+        if slow:
+            limit = ("--cpu", str(SLOW), "--for", "24h", "--unmeasured")
+            self.fab("slow-worker", "--all", *limit)
+
+    def _await_workers(self) -> None:
+        """Wait up to STARTUP_SECONDS for all workers to start.
+
+        Slow workers take several seconds to start, which would otherwise be added to the first
+        job's time.
+        """
+        folders = self._job_folders()
+        for _ in attempts(STARTUP_SECONDS, POLL_SECONDS):
+            if sum(len(live_workers(jobs)) for jobs in folders) >= self.workers:
+                break
+
+    def _job_folders(self) -> list[Path]:
+        """Return the directory in which each host keeps its jobs."""
+        inventory = open_inventory(str(self.inventory))
+        return [Path(inventory.folder(host), "jobs") for host in inventory.hosts]
+
+    def reset(self) -> None:
+        """Destroy the cluster and discard the latest results. Called after an error and on exit."""
+        self.wrong.clear()
+        self.effects.clear()
+        self._faults.clear()
+        self.timeline = b""
+        self.divergence = None
+        if self._provisioned is not None:
+            with self.meter.paused():
+                self.fab("destroy", "--yes")
+            self._provisioned = None
+
+    def fab(self, *words: str, codes: Sequence[int] = (0,)) -> Answer:
+        """Run a `fab` command and return its JSON output.
+
+        Raises CommandError if the exit code is not in ``codes``.
+        """
+        return self._cluster.run(*words, codes=codes)
+
     # Faults. Each one is specified as a command line without the leading `fab`.
 
     def inject(self, fault: str) -> None:
         """Inject a fault. Call `check_faults` later to confirm that it affected the job."""
-        began = Fault(fault, self.fab(*fault.split()))
-        if began.targets:  # commands that heal a fault have no targets
-            self._faults.append(began)
+        # Commands that heal a fault have no targets.
+        if targets := targets_hit(self.fab(*fault.split())):
+            self._faults.append(_InjectedFault(fault, targets))
 
-    def inject_during(self, job: str, faults: Sequence[str]) -> None:
-        """Wait until a job has started, then inject the given faults."""
-        inventory = open_inventory(str(self.inventory))
-        recording = Path(inventory.folder(inventory.hosts[0]), "jobs", job, "samples.jsonl")
-        until = time.monotonic() + STARTUP_SECONDS
-        while faults and not recording.exists() and time.monotonic() < until:
-            time.sleep(POLL_SECONDS)
-        for fault in faults:
-            self.inject(fault)
+    def fab_with_faults(
+        self, words: Sequence[str], job: str, faults: Sequence[str], codes: Sequence[int] = (0,)
+    ) -> Answer:
+        """Run a `fab` command, and inject the given faults as soon as it has started ``job``."""
+        with ThreadPoolExecutor(1) as background:
+            running = background.submit(self.fab, *words, codes=codes)
+            if faults:
+                recording = self._job_folders()[0] / job / "samples.jsonl"
+                wait_until(recording.exists, STARTUP_SECONDS, POLL_SECONDS)
+            for fault in faults:
+                self.inject(fault)
+            return running.result()
 
     @contextmanager
     def broken(self, fault: str, heal: str) -> Iterator[None]:
@@ -138,7 +310,7 @@ class LabCluster(Bed):
             return
         run = RunFolders(self.folder / "runs").latest_of(self.name, job.__eq__)
         for fault in faults:
-            if run and (met := effect(fault, run, self.workers)):
+            if run and (met := _effect(fault, run, self.workers)):
                 self.effects.append(met)
             else:
                 self.missed(fault.command)
@@ -159,19 +331,28 @@ class LabCluster(Bed):
         afterwards. Set ``under_way`` to delay the faults until the first split is committed, so
         that there is work for them to disrupt.
         """
-        name = self.new_name()
-        self.fab("start-job", "--input", pattern, "--name", name, *options, "--no-wait")
+        name = self.start(pattern, *options)
         if under_way:
             self.await_counts(name)
         for fault in faults:
             self.inject(fault)
-        answer = self.fab("start-job", "--name", name, "--top", "0")
+        answer = self.follow(name)
         if heal:
             self.fab(*heal.split())
             # The last fault may have just rolled back some counts. Wait for them to be recounted.
             self.await_end(name)
         self.end(name)
         return answer
+
+    def start(self, pattern: str, *options: str) -> str:
+        """Start a job without waiting for it, and return its name."""
+        name = self.new_name()
+        self.fab("start-job", "--input", pattern, "--name", name, *options, "--no-wait")
+        return name
+
+    def follow(self, name: str) -> Answer:
+        """Wait for a job to finish, and return the final output of `start-job --json`."""
+        return self.fab("start-job", "--name", name, "--top", "0")
 
     def end(self, name: str) -> None:
         """Verify and delete a finished job or stream, and check that its faults took effect."""
@@ -197,15 +378,14 @@ class LabCluster(Bed):
         words = ["stream", "--input", pattern, "--loop", "--rate", str(rate), "--name", name]
         words += ["--duration", str(length), "--top", "0", *options]
         codes = (0, 1) if "shed" in options else (0,)  # 1 means that some files were dropped
-        with ThreadPoolExecutor(1) as background:
-            running = background.submit(self.fab, *words, codes=codes)
-            self.inject_during(name, faults)
-            answer = running.result()
+        answer = self.fab_with_faults(words, name, faults, codes)
         with self.meter.paused():
-            from faultline.observe.timeline import png  # noqa: PLC0415 - slow to import
+            from faultline.observe import timeline_png  # noqa: PLC0415 - slow to import
 
             runs = RunFolders(Path(answer["run"]).parent)
-            self.timeline = png.draw(reading.read(runs.find(answer["run"])), everything=True)
+            self.timeline = timeline_png.draw(
+                timeline_chart.read_timeline(runs.find(answer["run"])), everything=True
+            )
         self.end(name)
         return answer
 
@@ -215,7 +395,7 @@ class LabCluster(Bed):
         ``isolated`` lists the hosts that were isolated during the job, in order.
         """
         if run := RunFolders(self.folder / "runs").latest_of(self.name, name.__eq__):
-            self.divergence = of_timeline(reading.read(run), isolated)
+            self.divergence = of_timeline(timeline_chart.read_timeline(run), isolated)
 
     def new_name(self) -> str:
         self._jobs += 1
@@ -234,8 +414,7 @@ class LabCluster(Bed):
 
         Return None if that does not happen within STARTUP_SECONDS.
         """
-        until = time.monotonic() + STARTUP_SECONDS
-        while time.monotonic() < until:
+        for _ in attempts(STARTUP_SECONDS, every=0):
             status = self.fab("status", "--job", name, codes=(0, 1, 2))
             if status.get("job") and condition(status):
                 return status
@@ -274,3 +453,48 @@ class LabCluster(Bed):
             answer = self.fab("verify", "--job", name, codes=(0, 1, 2))
         if answer.get("verdict") != "valid":
             self.wrong.append(f"{answer.get('verdict')}: {answer.get('reason') or answer}")
+
+
+def _effect(fault: _InjectedFault, run: Run, workers: int) -> str:
+    """Describe how a fault affected a run, or return "" if it came too late to have an effect.
+
+    Workers share their queues, so they are all busy as long as there are more splits than workers.
+    A fault injected into a worker during that time must have affected the job.
+    """
+    lines = (run.path / "events.jsonl").read_text().splitlines()
+    events: list[dict[str, Any]] = [json.loads(line) for line in lines]
+    name = fault.command.partition(" ")[0]
+    kind = KINDS[name]
+    if kind.firings:
+        died = _died(fault, events)
+        text = f"{died} of {plural(len(fault.targets), 'worker')} crashed"
+        return f"{name}: {text}" if died else ""
+    left = min(_left(kind, target, events) for target in fault.targets)
+    inputs = plural(run.facts["inputs"], UNITS[run.facts["kind"]])
+    idle = workers if kind.program == "worker" else 0
+    return f"{name}: {left:,} of {inputs} remaining" if left > idle else ""
+
+
+def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
+    """Return how many inputs were still uncounted when a fault was injected.
+
+    Return 0 if the run had already finished.
+    """
+    name = target.get("id", kind.id(target["target"], ""))
+    return max(
+        (
+            event["left"]
+            for event in events
+            if event["host"] == target["host"] and event.get("id", "").startswith(name)
+        ),
+        default=0,
+    )
+
+
+def _died(fault: _InjectedFault, events: list[dict[str, Any]]) -> int:
+    ended = {
+        (event["host"], event["text"].partition(" ")[0])
+        for event in events
+        if event["kind"] in ("worker-gone", "worker-back")
+    }
+    return len(ended & {(target["host"], target["target"]) for target in fault.targets})

@@ -1,14 +1,24 @@
-"""Define experiments, which answer a yes/no question by comparing configurations called arms."""
+"""Define experiments, and load the built-in ones or a user's own.
+
+An experiment answers a yes/no question by comparing configurations called arms.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from importlib import import_module
+from pathlib import Path
 from typing import get_args
 
-from faultline.experiments.figures import Yes
+from faultline.experiments.experiment_result import Yes
 from faultline.experiments.lab import LabCluster
+from faultline.imports import installed_first
+from provision.reporting.exit_codes import CommandError, UsageError
+from provision.text_files import read_text
 
 #: A function that takes one measurement, in the experiment's unit. It may raise CommandError.
 Measure = Callable[[], float]
@@ -76,9 +86,49 @@ def groups(arms: Arms) -> list[Mapping[str, Measure]]:
 def all_experiments() -> dict[str, Experiment]:
     """Return the built-in experiments in course order, keyed by name."""
     modules = [import_module(f"faultline.experiments.questions.{lab}") for lab in LABS]
-    return {item.name: item for module in modules for item in declared(vars(module))}
+    return {item.name: item for module in modules for item in _declared(vars(module))}
 
 
-def declared(names: Mapping[str, object]) -> list[Experiment]:
+def _declared(names: Mapping[str, object]) -> list[Experiment]:
     """Return the experiments in a module's namespace."""
     return [value for value in names.values() if isinstance(value, Experiment)]
+
+
+def load_custom(path: str) -> Experiment:
+    """Run a Python file and return the experiment it defines.
+
+    Raises CommandError if the file is missing, fails to run, or does not define exactly one
+    experiment.
+    """
+    if not Path(path).is_file():
+        raise UsageError(f"The file {path} does not exist.")
+    names: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}
+    sys.path.insert(0, str(Path(path).absolute().parent))
+    with errors_of(path):
+        exec(compile(read_text(path), path, "exec"), names)  # noqa: S102 - the user's own program
+    sys.path[:] = installed_first()  # the libraries that draw the charts are not imported yet
+    found = _declared(names)
+    if len(found) != 1:
+        raise UsageError(
+            f"{path} must define exactly one experiment, but it defines {len(found)}. "
+            "Decorate a single function with @experiment(...)."
+        )
+    return replace(found[0], file=path)
+
+
+@contextmanager
+def errors_of(path: str) -> Iterator[None]:
+    """Convert exceptions from the user's file into a CommandError with the line number."""
+    try:
+        yield
+    except CommandError:
+        raise
+    except (Exception, SystemExit) as error:
+        if not path:  # the experiment is built in
+            raise
+        frames = traceback.extract_tb(error.__traceback__)
+        lines = [frame.lineno for frame in frames if frame.filename == path]
+        line = error.lineno if isinstance(error, SyntaxError) else lines[-1] if lines else None
+        text = error.msg if isinstance(error, SyntaxError) else str(error)
+        where = f"{path}, line {line}" if line else path
+        raise UsageError(f"{where}: {type(error).__name__}: {text}") from error

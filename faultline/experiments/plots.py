@@ -5,11 +5,12 @@ from __future__ import annotations
 import statistics
 from itertools import cycle
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from faultline.experiments.conclusions import Verdicts, verdicts_by_arm
 from faultline.experiments.divergence import Divergence
-from faultline.experiments.figures import Result, Verdicts, verdicts_by_arm
-from faultline.observe.timeline import chart
+from faultline.experiments.experiment_result import Result
+from faultline.observe import timeline_chart
 
 if TYPE_CHECKING:
     from matplotlib.artist import Artist
@@ -20,6 +21,12 @@ BLUE, DARK, GREY = "#4878a8", "#1f2d3d", "#8a949e"
 #: The colors for correct, wrong and inconclusive runs.
 VERDICT_COLORS = ("#a8d8b0", "#f09890", "#d0d5da")
 FORMATS = ("png", "svg")
+#: Settings for matplotlib. Math is turned off because a user's label may contain $.
+STYLE: dict[Any, bool] = {
+    "text.parse_math": False,
+    "axes.spines.top": False,
+    "axes.spines.right": False,
+}
 #: The style and width of each replica's line. Replicas on the same side of a partition have the
 #: same values, so each line must leave the earlier ones visible.
 REPLICA_LINES = (("-", 4.0), ("-", 1.8), ("--", 1.8))
@@ -29,7 +36,7 @@ def draw(result: Result, folder: Path) -> None:
     """Save a result's chart as both PNG and SVG."""
     from matplotlib import rc_context  # noqa: PLC0415 - slow to import
 
-    with rc_context({"text.parse_math": False}):  # a user's label may contain $
+    with rc_context(STYLE):
         figure = _speed_up(result) if result.speed_up else _comparison(result)
         for suffix in FORMATS:
             figure.savefig(folder / f"{result.name}.{suffix}")
@@ -67,9 +74,9 @@ def _divergence(figure: SubFigure, result: Result) -> None:
 
 def _missing_splits(axes: Axes, run: Divergence) -> None:
     """Plot each replica's missing splits over time, with the events that explain them."""
-    styles = zip(run["missing"].items(), cycle(chart.HOSTS), cycle(REPLICA_LINES))
+    styles = zip(run["missing"].items(), cycle(timeline_chart.HOSTS), cycle(REPLICA_LINES))
     for (host, missing), color, (style, width) in styles:
-        values = [chart.NAN if value is None else value for value in missing]
+        values = [timeline_chart.NAN if value is None else value for value in missing]
         axes.plot([0, *run["seconds"]], [0, *values], style, color=color, lw=width, label=host)
     top = axes.get_xaxis_transform()  # x is in seconds, and y is a fraction of the height
     for cut in run["partitions"]:
@@ -85,7 +92,6 @@ def _missing_splits(axes: Axes, run: Divergence) -> None:
             axes.plot(times, [0.05] * len(times), marker, color=DARK, transform=top, label=label)
     axes.locator_params(nbins=5, axis="y", integer=True)
     axes.margins(y=0.2)
-    axes.spines[["top", "right"]].set_visible(False)
 
 
 def _bars(figure: SubFigure, result: Result) -> None:
@@ -101,7 +107,6 @@ def _bars(figure: SubFigure, result: Result) -> None:
         axes.plot(values, [position] * len(values), "o", color=DARK, markersize=4)
     axes.set_yticks(range(len(labels)), [result.arm_name(label) for label in labels])
     axes.set_xlabel(result.unit_name)
-    axes.spines[["top", "right"]].set_visible(False)
 
 
 def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
@@ -112,7 +117,6 @@ def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
         axes.text(sum(verdicts) / 2, position, str(verdicts), ha="center", va="center", color=DARK)
     axes.locator_params(axis="x", integer=True)
     axes.set_xlabel("runs checked against a serial count")
-    axes.spines[["top", "right"]].set_visible(False)
 
 
 def _speed_up(result: Result) -> Figure:
@@ -137,6 +141,5 @@ def _speed_up(result: Result) -> Figure:
         for number, values in zip(workers, runs, strict=True):
             axes.plot([number] * len(values), values, "o", color=DARK, markersize=4)
         axes.set(xlabel="number of workers (p)", ylabel=title, xticks=workers, ylim=(0, None))
-        axes.spines[["top", "right"]].set_visible(False)
         axes.legend(frameon=False)
     return figure

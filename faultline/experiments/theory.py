@@ -5,11 +5,10 @@ from __future__ import annotations
 import statistics
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
-from faultline.experiments.figures import (
-    Expected,
-    Result,
+from faultline.experiments.conclusions import (
+    Finding,
     compare,
     differs,
     format_number,
@@ -18,6 +17,7 @@ from faultline.experiments.figures import (
     ratio_adjective,
     verdict_of_counts,
 )
+from faultline.experiments.experiment_result import Expected, Result
 from provision.reporting.formats import format_list
 
 #: The relative error allowed between a measurement and its prediction.
@@ -50,15 +50,15 @@ def figure(low: float | None, high: float | None) -> Expected:
     return Expected(kind="figure", low=low, high=high)
 
 
-class Check(NamedTuple):
+class _Check(NamedTuple):
     """A measured value or ratio, and whether it matches the prediction."""
 
     measured: float
-    agrees: Literal["yes", "no", "not clear"]
+    agrees: Finding
 
 
-def checks(result: Result) -> dict[str, Check]:
-    """Check each arm of an experiment against its prediction, skipping arms with invalid runs.
+def _checks(result: Result) -> dict[str, _Check]:
+    """_Check each arm of an experiment against its prediction, skipping arms with invalid runs.
 
     The predicted range is first widened by TOLERANCE. An arm agrees with the prediction if its
     median is in that range. It disagrees only if its entire confidence interval is out of range.
@@ -76,12 +76,12 @@ def checks(result: Result) -> dict[str, Check]:
         low = (expected["low"] or 0) * (1 - TOLERANCE)
         high = inf if expected["high"] is None else expected["high"] * (1 + TOLERANCE)
         if expected["kind"] in ("higher", "lower"):
-            found[label] = Check(measured, differs(expected["kind"], measured, limits))
+            found[label] = _Check(measured, differs(expected["kind"], measured, limits))
         elif low <= measured <= high:
-            found[label] = Check(measured, "yes")
+            found[label] = _Check(measured, "yes")
         else:
             is_beyond = limits.high < low or limits.low > high
-            found[label] = Check(measured, "no" if is_beyond else "not clear")
+            found[label] = _Check(measured, "no" if is_beyond else "not clear")
     return found
 
 
@@ -92,7 +92,7 @@ def agrees(result: Result) -> bool | None:
     """
     if not result.why or not result.complete or result.is_withheld:
         return None
-    found = [check.agrees for check in checks(result).values()]
+    found = [check.agrees for check in _checks(result).values()]
     wanted = len(result.expected)
     if result.yes == "right":
         found.append(verdict_of_counts(result))
@@ -126,7 +126,7 @@ def explanation(result: Result) -> str:
     against = [
         f"{_subject(result, label)} {'took' if verb == 'take' else 'was'} "
         f"{_quantity(result, result.expected[label], check.measured)}"
-        for label, check in checks(result).items()
+        for label, check in _checks(result).items()
         if check.agrees == "no"
     ]
     chance = (
@@ -144,11 +144,8 @@ def _subject(result: Result, label: str) -> str:
 def _bounds(result: Result, expected: Expected) -> str:
     low, high = expected["low"], expected["high"]
     if low is None and high is None:
-        times = (
-            {"higher": "longer", "lower": "less time"}
-            if ratio_adjective(result.unit) == "long"
-            else {}
-        )
+        is_time = ratio_adjective(result.unit) == "long"
+        times = {"higher": "longer", "lower": "less time"} if is_time else {}
         return times.get(expected["kind"], expected["kind"])
     if low is None or high is None:
         word = "at most" if low is None else "at least"

@@ -5,18 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from faultline.faults.answers import Gone, Healed
-from faultline.faults.injection import end_faults, report_vanished
+from faultline.faults.injection import FaultReport, NoEffectError, end_faults, report_vanished
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
-from faultline.faults.report import FaultReport, NoEffectError
-from faultline.faults.table import KINDS
+from faultline.faults.registry import KINDS
 from provision.agent.faults.engine import EndFaults, Ending
-from provision.agent.faults.partition import RemoveRestoredRules
+from provision.agent.faults.partition_faults import RemoveRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.agent import ignore_unprovisioned
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener

@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 from provision.agent.faults.engine import StartFault
 from provision.agent.faults.fault import Fault
 from provision.connect.contract import Connector
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 
 #: How timelines and the dashboard classify a fault. A frozen process still counts as running.
 Effect = Literal["kills", "stops", "freezes", "slows", "crashes", "cuts"]

@@ -13,12 +13,12 @@ import re
 from dataclasses import dataclass
 from itertools import groupby
 
+from faultline.faults.fault_call import FaultCall, seed_of
 from faultline.faults.kind import ANY, HOST
-from faultline.faults.options import FaultCall, seed_of
-from provision.agent.faults.clients import running_clients
+from provision.agent.faults.client_signals import running_clients
 from provision.host.layout import program_names
 from provision.inventory.fields import nearest
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import count
 from provision.named_inventory import named_hosts, require_counting
 from provision.reporting.exit_codes import UsageError

@@ -15,11 +15,10 @@ from typing import Protocol
 
 from cgroups.common.wording import sentence
 from faultline.grader.judge import CORRECT, RunVerdict, judge
-from faultline.grader.miscounted import list_files
+from faultline.grader.miscounts import Expected, list_files
 from faultline.grader.replica_causes import is_unrecognizable
-from faultline.grader.sandbox.task import NO_FAULTS, Outcome
+from faultline.grader.sandbox.sandbox_messages import NO_FAULTS, Outcome
 
-Expected = Mapping[str, Counter[str]]
 MAY_STALL = (
     "The server may be to blame, because Valkey 9 can leave a pipeline or transaction unanswered "
     "after the grader pauses writes. Put Redis first on your PATH and grade again."

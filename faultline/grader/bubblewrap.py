@@ -18,8 +18,8 @@ import sys
 from pathlib import Path
 
 from cgroups import dispositions
-from faultline.grader.environment import Environment, prepare
-from faultline.grader.sandbox.task import LABS, Outcome, Task
+from faultline.grader.course_environment import Environment, prepare
+from faultline.grader.sandbox.sandbox_messages import LABS, Outcome, Task
 from provision import system_programs
 from provision.build.cache import PACKAGES
 from provision.own_namespaces import is_only_user

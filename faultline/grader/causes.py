@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from cgroups.common.wording import plural, sentence
-from faultline.grader import hints
-from faultline.grader.miscounted import miscounted
-from faultline.grader.sandbox.task import TIMED_OUT, Outcome
-from faultline.grader.tokenizers import describe_tokenizer
+from faultline.grader.miscounts import Expected, Wrong, miscounted, tokenizer_difference, word_rule
+from faultline.grader.sandbox.sandbox_messages import NO_CHECKPOINT, TIMED_OUT, Outcome
 from provision.reporting.formats import format_times
 
-#: Words with a wrong count: {word: (expected, found)}.
-Wrong = Mapping[str, tuple[int, int]]
+#: The errors that Python raises when a float is used as a string.
+FLOAT_AS_TEXT = re.compile(
+    rf"'float' object (has no attribute '({'|'.join(dir(str))})'|is not iterable)"
+    r"|'float' has no len|expected str instance, float found|concatenate str \(not \"float\"\)"
+    r"|expected string or bytes-like object(, got 'float'|$)"
+)
+#: The exceptions that a missing directory, argument, setting or Redis function can cause.
+MISSING_SETUP = re.compile(r"[\w.]*(FileNotFound|OS|Key|Attribute|Name|Type|Response)Error")
 
 
 def cause(
-    expected: Mapping[str, Counter[str]],
-    total: Mapping[str, int],
-    outcome: Outcome,
-    wrong: Wrong,
-    *,
-    is_own: bool,
+    expected: Expected, total: Mapping[str, int], outcome: Outcome, wrong: Wrong, *, is_own: bool
 ) -> str:
     """Return an explanation of why a run failed.
 
@@ -32,7 +30,7 @@ def cause(
     """
     ended, raised = outcome.ended, located_exception(outcome)
     error = exception(outcome.traceback)
-    empty_tweets = hints.empty_tweets(expected, error)
+    empty_tweets = _empty_tweets_hint(expected, error)
     if raised:  # the client's report may end with the same exception
         ended = ended.partition(f": {error}")[0]
     causes = [outcome.library_error, raised, empty_tweets, *outcome.unmet, ended]
@@ -49,7 +47,7 @@ def cause(
     if not outcome.counts and outcome.top_error:
         causes += ["No counts were found.", outcome.top_error]
     if not empty_tweets:
-        causes.append(hints.other_lab(error) or hints.keep_client(outcome, error))
+        causes.append(_other_lab_hint(error) or _keep_client_hint(outcome, error))
     text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
     exact = "match the fault-free baseline" if is_own else "are correct"
     return f"The counts {exact}, but there was another problem. {text}" if is_exact else text
@@ -110,17 +108,12 @@ def _still_running(workers: int) -> str:
 
 
 def _counts(
-    expected: Mapping[str, Counter[str]],
-    total: Mapping[str, int],
-    outcome: Outcome,
-    wrong: Wrong,
-    *,
-    is_own: bool,
+    expected: Expected, total: Mapping[str, int], outcome: Outcome, wrong: Wrong, *, is_own: bool
 ) -> Iterator[str]:
     """Yield sentences that describe how the counts differ from the expected ones."""
     if not is_own and (other := tokenizer_difference(total, outcome.counts, wrong)):
         yield other
-        yield hints.word_rule(expected)
+        yield word_rule(expected)
         return
     high = sum(found > right for right, found in wrong.values())
     # With an empty stream the counts are final, even if the client did not finish.
@@ -137,7 +130,7 @@ def _counts(
             f"low for {plural(low, 'word')}."
         ]
         if not files and not outcome.broken and total.keys() != outcome.counts.keys():
-            yield hints.word_rule(expected)
+            yield word_rule(expected)
     if outcome.single_write and (high or is_final):
         yield (
             f"A worker sent {outcome.single_write} outside a Redis function or transaction, so "
@@ -145,32 +138,41 @@ def _counts(
         )
 
 
-def tokenizer_difference(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
-    """Describe how the submission's tokenization differs from ours.
-
-    Return "" if no difference is found.
-    """
-    if way := describe_tokenizer(total, found):
-        return f"Unlike the serial count, the submission {way}."
-    strange = [word for word in found if word not in total]
-    if any(word == "inbound" or "author_id" in word for word in strange):
-        return (
-            "The submission counts the CSV header row, so it is reading the tweets as plain "
-            "text. To grade a solution written for text files, pass --data (for example, --data "
-            "'books/*.txt')."
-        )
-    if strange:
-        return (
-            f"The submission counts {strange[0][:50]!r} as a word, but the serial count does not."
-        )
-    if not any(number for _, number in wrong.values()):
-        frequent = max(wrong, key=lambda word: (wrong[word], word))
-        return (
-            f"The submission omits {len(wrong)} of {len(total)} words, such as {frequent[:50]!r}. "
-            "All other counts are correct."
-        )
-    return ""
-
-
 def _were(count: int, noun: str) -> str:
     return plural(count, f"{noun} was", f"{noun}s were")
+
+
+def _empty_tweets_hint(expected: Expected, exception: str) -> str:
+    """Explain an exception that tweets without text cause, or return "" for any other."""
+    has_empty = any(name.endswith(".csv") and "nan" in words for name, words in expected.items())
+    if not has_empty or not FLOAT_AS_TEXT.search(exception):
+        return ""
+    return (
+        "Some tweets have an empty text, which pandas reads as the float NaN. Convert each text "
+        'with `str(text)`, so that an empty tweet counts as the word "nan".'
+    )
+
+
+def _other_lab_hint(exception: str) -> str:
+    """Suggest --lab 5 if the class that labs 1 to 4 require is missing."""
+    is_missing = exception.endswith("has no attribute 'MyRedis'")
+    return "If this is a solution for lab 5, pass --lab 5." if is_missing else ""
+
+
+def _keep_client_hint(outcome: Outcome, exception: str) -> str:
+    """Suggest --keep-client if the run lacked something that the skipped client.py may provide."""
+    lacks_setup = (
+        MISSING_SETUP.match(exception) if exception else outcome.errors or not outcome.group
+    )
+    lacking = {
+        "setup": lacks_setup and not outcome.counts and not outcome.library_error,
+        "takeovers": not outcome.claims and (outcome.pending or outcome.unmet),
+        "checkpoints": any(text.startswith(NO_CHECKPOINT) for text in outcome.unmet),
+    }
+    for duty in outcome.client_duties:
+        if lacking[duty]:
+            return (
+                "The grader did not run the submission's client.py. If the workers rely on it for "
+                f"{duty}, grade the submission with --keep-client."
+            )
+    return ""

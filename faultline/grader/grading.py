@@ -6,8 +6,6 @@ import hashlib
 import os
 import shutil
 import socket
-from collections import Counter
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -16,11 +14,11 @@ from runpy import run_path
 
 from faultline.grader import bubblewrap
 from faultline.grader.baseline import BaselineChecker
-from faultline.grader.environment import Environment
+from faultline.grader.course_environment import Environment
 from faultline.grader.judge import RunVerdict
-from faultline.grader.miscounted import list_files
+from faultline.grader.miscounts import Expected, list_files
 from faultline.grader.replica_causes import markers
-from faultline.grader.sandbox.task import LABS, MIN_FILES, Outcome, Task
+from faultline.grader.sandbox.sandbox_messages import LABS, MIN_FILES, Outcome, Task
 from provision.build.cache import DATA
 from provision.reporting.exit_codes import CommandError, UsageError
 from wc.core.files.user_paths import FILE, escape, is_literal, patterns, unescape
@@ -75,7 +73,7 @@ class Data:
         fixed = next((n for n, part in enumerate(parts) if not is_literal(part)), len(parts) - 1)
         self.folder = Path(*map(unescape, parts[:fixed]))
         self.pattern = "/".join(parts[fixed:])
-        self.expected: Mapping[str, Counter[str]] = {
+        self.expected: Expected = {
             str(path.relative_to(self.folder)): SERIAL["count"](str(path)) for path in paths
         }
         total = hashlib.sha256()

@@ -9,9 +9,9 @@ from typing import Literal
 
 from cgroups.common.wording import plural, sentence
 from faultline.grader import replica_causes
-from faultline.grader.causes import Wrong, cause
-from faultline.grader.miscounted import SHOWN
-from faultline.grader.sandbox.task import MISSES, Outcome
+from faultline.grader.causes import cause
+from faultline.grader.miscounts import SHOWN, Expected, Wrong, add_up
+from faultline.grader.sandbox.sandbox_messages import MISSES, Outcome
 
 Result = Literal["correct", "wrong", "unknown"]
 #: The safety factor applied to the estimated run time when suggesting a --timeout.
@@ -41,9 +41,7 @@ class RunVerdict:
 CORRECT = RunVerdict("correct", 0, {}, "")
 
 
-def judge(
-    expected: Mapping[str, Counter[str]], outcome: Outcome, own: Mapping[str, int] | None = None
-) -> RunVerdict:
+def judge(expected: Expected, outcome: Outcome, own: Mapping[str, int] | None = None) -> RunVerdict:
     """Check a run's outcome and return the verdict.
 
     ``expected`` maps each file name to its word counts. By default, the run must match the sum of
@@ -54,9 +52,7 @@ def judge(
         return RunVerdict("unknown", 0, {}, outcome.ended)
     if outcome.stage:
         return _judge_replicas(expected, outcome, own if outcome.complete else None)
-    total = Counter(own)
-    for words in expected.values() if own is None else ():
-        total.update(words)
+    total = add_up(expected, expected) if own is None else Counter(own)
     if not outcome.complete:  # the client prints the most frequent words only
         minimum = min(outcome.counts.values(), default=0)
         total = Counter({w: n for w, n in total.items() if n > minimum or w in outcome.counts})
@@ -71,15 +67,13 @@ def judge(
 
 
 def _judge_replicas(
-    expected: Mapping[str, Counter[str]], outcome: Outcome, own: Mapping[str, int] | None
+    expected: Expected, outcome: Outcome, own: Mapping[str, int] | None
 ) -> RunVerdict:
     """Check every word on every replica after a run of lab 5."""
     if outcome.at_work:
         advice = "The submission may still have been working. Try a longer --timeout."
         return RunVerdict("unknown", 0, {}, f"{outcome.ended} {advice}")
-    total = Counter(own)
-    for name in outcome.added if own is None else ():
-        total.update(expected[name])
+    total = add_up(expected, outcome.added) if own is None else Counter(own)
     wrong = {host: _differences(total, counts) for host, counts in outcome.replicas.items()}
     worst = max(wrong.values(), key=len, default={})
     if worst or not outcome.complete:

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from cgroups.common.wording import plural, sentence
-from faultline.grader import hints
-from faultline.grader.causes import Wrong, located_exception, tokenizer_difference
-from faultline.grader.miscounted import list_files
-from faultline.grader.sandbox.task import Outcome
+from faultline.grader.causes import located_exception
+from faultline.grader.miscounts import (
+    Expected,
+    Wrong,
+    add_up,
+    list_files,
+    tokenizer_difference,
+    word_rule,
+)
+from faultline.grader.sandbox.sandbox_messages import Outcome
 from provision.reporting.formats import format_list, format_times
 
-Expected = Mapping[str, Counter[str]]
 TWICE = (
     "A server must recognize a file that it already has, whichever worker or repair sends it "
     "again. It must record the file in the same atomic step that adds its counts."
@@ -91,7 +96,7 @@ def _files(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong]) -> 
         advice = [ONCE_PER_SERVER if is_tripled else TWICE]
     elif lost := groups.get((0, everywhere)):
         if is_unrecognizable(expected, outcome):
-            return [*_tokenizer(expected, outcome, wrong)]
+            return _tokenizer(expected, outcome, wrong)
         facts = [f"no server had the counts of {list_files(lost)}"]
         advice = [LOST]
     elif groups:
@@ -111,7 +116,7 @@ def _words(
 ) -> list[str]:
     """Describe wrong counts on replicas that appear to have every file exactly once."""
     host = max(wrong, key=lambda host: len(wrong[host]))
-    if not is_own and (other := [*_tokenizer(expected, outcome, wrong)]):
+    if not is_own and (other := _tokenizer(expected, outcome, wrong)):
         return other
     high = sum(found > right for right, found in wrong[host].values())
     low = len(wrong[host]) - high
@@ -129,11 +134,8 @@ def _words(
     ]
 
 
-def _tokenizer(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong]) -> Iterator[str]:
+def _tokenizer(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong]) -> list[str]:
     host = max(wrong, key=lambda host: len(wrong[host]))
-    total: Counter[str] = Counter()
-    for name in outcome.added:
-        total.update(expected[name])
-    if other := tokenizer_difference(total, outcome.replicas[host], wrong[host]):
-        yield other
-        yield hints.word_rule(expected)
+    total = add_up(expected, outcome.added)
+    other = tokenizer_difference(total, outcome.replicas[host], wrong[host])
+    return [other, word_rule(expected)] if other else []

@@ -1,18 +1,20 @@
-"""Check the registers, sets and counters in a history."""
+"""Split a history into registers, sets and counters, and run the right checker on each."""
 
 from __future__ import annotations
 
 import time
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from cgroups.common.wording import plural
 from faultline.history import inconclusive
-from faultline.history.counters.totals import is_increment_seen
-from faultline.history.errors import quote_errors
-from faultline.history.evidence import Circumstances, Evidence, Fault, gather
-from faultline.history.keys import Keys, check_keys, group_by_key
+from faultline.history.counters import check_counter, is_increment_seen
+from faultline.history.evidence import Circumstances, Evidence, Fault, gather, quote_errors
+from faultline.history.linearizability.registers import check_register
 from faultline.history.operation import COUNTERS, FAIL, KINDS, OK, READS, REGISTERS, SETS, Operation
+from faultline.history.operation_values import address_in, canonical
+from faultline.history.sets import check_set
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
 from provision.reporting.formats import format_list
 
@@ -20,6 +22,10 @@ __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]
 
 NOTHING = "there was nothing to compare"
 UNSHARED = "no two clients shared a key"
+#: A key's model (REGISTERS, SETS or COUNTERS) and its name.
+Key = tuple[tuple[str, ...], str]
+Keys = dict[Key, list[Operation]]
+_MODELS = {kind: model for model in (REGISTERS, SETS, COUNTERS) for kind in model}
 
 
 def judge(
@@ -35,7 +41,7 @@ def judge(
     Registers must be linearizable, meaning that each operation appears to take effect at one
     instant between its start and end. An operation with an unknown result may take effect at any
     later time, or never. Sets must not lose elements (see sets.py), and counters must converge on
-    the sum of their increments (see counters/).
+    the sum of their increments (see counters.py).
 
     - ``seconds``: the time limit. If it is exceeded, the verdict is unknown.
     - ``kinds``: the kinds of operation to check. Problems with other kinds make the verdict
@@ -50,10 +56,10 @@ def judge(
     given = Circumstances(tuple(faults), tuple(clients), tuple(gaps))
     evidence = gather(history, given)
     unknown_reason, note = inconclusive.last_fault(history, evidence)
-    keys, left_out = group_by_key(history)
+    keys, left_out = _group_by_key(history)
     vanished = [*inconclusive.vanished_faults(history, faults)]
     unknown = [*vanished, *gaps, *left_out]
-    problems = [*check_keys(keys, kinds, clients, deadline)]
+    problems = [*_check_keys(keys, kinds, clients, deadline)]
     caveats = [UNSHARED] if _has_no_shared_key(history, clients) else []
     caveats += inconclusive.refused_clients(history, evidence, clients)
     caveats += (one.reason for _, one in problems if one.verdict == VALID)
@@ -132,3 +138,99 @@ def _unseen_changes(keys: Keys) -> Iterator[str]:
             yield f"{reason}, because every read returned 0 (use amounts that do not cancel out)"
         elif changes or model == COUNTERS:
             yield reason + quote_errors(operations)
+
+
+def _group_by_key(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
+    """Group a history's operations by key, and return (groups, messages).
+
+    A key is left out if it has an unsupported operation, which could have changed it in any way.
+    The messages say what was left out.
+    """
+    keys: Keys = defaultdict(list)
+    others: list[Operation] = []
+    for one in history:
+        (keys[_MODELS[one.kind], one.of] if one.kind in _MODELS else others).append(one)
+    mixed = {
+        name: operations[0].kind
+        for (model, name), operations in keys.items()
+        if model != COUNTERS and (COUNTERS, name) in keys
+    }
+    messages = [
+        f"skipped {plural(number, 'operation')} of unknown kind {kind!r}"
+        f" (expected {format_list(KINDS, 'or')})"
+        for kind, number in Counter(one.kind for one in others).items()
+    ]
+    messages += (
+        f"the counter {name} was also used with `{kind}` (use only `increment` and `read_counter`)"
+        for name, kind in mixed.items()
+    )
+    left_out = {one.of for one in others}.union(mixed)
+    return {key: found for key, found in keys.items() if key[1] not in left_out}, messages
+
+
+def _check_keys(
+    keys: Keys, kinds: Sequence[str], clients: Sequence[str], deadline: float
+) -> Iterator[tuple[Key, Verdict]]:
+    """Yield each problem along with its key. A valid verdict is only a caveat.
+
+    Registers can be slow to check, so they come last.
+    If a key's model is not covered by ``kinds``, a violation only makes that key inconclusive.
+    """
+    asked = {_MODELS.get(kind) for kind in kinds}
+    for key in sorted(keys, key=lambda key: (key[0] == REGISTERS, len(keys[key]))):
+        model, name = key
+        for found in _check_key(key, keys[key], clients, deadline):
+            if model in asked:
+                yield key, found
+            elif not found:
+                reason = f"{name} was excluded from this check, but its verdict is {found!r}"
+                yield key, Verdict(UNKNOWN, reason)
+
+
+def _check_key(
+    key: Key, operations: Sequence[Operation], clients: Sequence[str], deadline: float
+) -> list[Verdict]:
+    model, name = key
+    if not any(one.result == OK for one in operations):
+        outcome = inconclusive.none_served(operations)
+        reason = f"no operation on {name} {outcome}{quote_errors(operations)}"
+        return [] if any(map(inconclusive.was_served, operations)) else [Verdict(UNKNOWN, reason)]
+    if model == COUNTERS:
+        return [*check_counter(name, operations, clients, deadline)]
+    values = (one.value for one in operations if type(one.value) is not int)
+    if address := next(filter(None, map(address_in, values)), ""):
+        reason = f"{name} contains {address}, which cannot be compared (record a plain value)"
+        return [Verdict(UNKNOWN, reason)]
+    if model == SETS:
+        found = [*check_set(name, operations)]
+    else:
+        verdict = check_register(name, operations, deadline)
+        found = [] if verdict is None else [verdict]
+    if any(one.verdict == INVALID for one in found) and (text := _number_as_text(operations)):
+        reason = (
+            f"the number {text} was written to {name} but read back as a string"
+            " (record both as the same type)"
+        )
+        return [Verdict(UNKNOWN, reason)]
+    return found
+
+
+def _number_as_text(operations: Sequence[Operation]) -> str:
+    """Find a value that was written as a number but read back as a string, or return "".
+
+    Systems such as Redis routinely convert numbers to strings, so the mismatch must not be reported
+    as a violation.
+    """
+    written = [one.value for one in operations if one.kind in ("write", "add")]
+    written += (one.value[1] for one in operations if one.kind == "swap")
+    if any(isinstance(value, str) for value in written):
+        return ""
+    texts = [
+        value
+        for one in operations
+        if one.kind in READS and one.result == OK
+        for value in (one.value if isinstance(one.value, list) else [one.value])
+        if isinstance(value, str)
+    ]
+    numbers = [value for value in written if isinstance(value, int | float)] if texts else []
+    return min({*map(canonical, numbers), *map(str, numbers)}.intersection(texts), default="")

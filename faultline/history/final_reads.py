@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter
 
-from faultline.history.errors import quote_errors
+from faultline.history.evidence import quote_errors
 from faultline.history.operation import FAIL, OK, READS, Operation
 from provision.reporting.formats import format_list
 

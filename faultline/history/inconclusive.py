@@ -10,10 +10,9 @@ import math
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
-from faultline.history.errors import quote_errors
-from faultline.history.evidence import Evidence, Fault
+from faultline.history.evidence import Evidence, Fault, quote_errors
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
-from faultline.history.values import canonical
+from faultline.history.operation_values import canonical
 from provision.reporting.formats import format_times
 
 #: How many trailing failures per client, and unobserved updates per key, can be put down to chance.

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from cgroups.common.wording import plural, sentence
-from faultline.history.values import plain
+from faultline.history.operation_values import plain
 from provision.reporting.exit_codes import UsageError
 
 #: Values of ``result``. A failed operation had no effect. An unknown operation may take effect at

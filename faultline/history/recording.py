@@ -7,14 +7,13 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from faultline.history.checker import judge
-from faultline.history.environment import Environment
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.operation import (
     FAIL,
@@ -27,8 +26,10 @@ from faultline.history.operation import (
     Operation,
     read,
 )
-from faultline.history.values import plain
+from faultline.history.operation_values import plain
 from faultline.history.verdict import Verdict
+from provision.agent.history import intended_end
+from provision.reporting.exit_codes import CommandError
 
 #: Used to report invalid or unknown verdicts, and hung clients.
 LOG = logging.getLogger("faultline")
@@ -218,3 +219,56 @@ class History:
         if not verdict:  # log it in full, because pytest truncates values in assertions
             LOG.warning("%s", verdict)
         return verdict
+
+
+@dataclass
+class Environment:
+    """Information about the cluster and the test that is needed to check a history.
+
+    - ``ask``: returns the result of `fab faults`, going back at least to the given time. It may
+      raise CommandError.
+    - ``refused``: the time and error message of each connection attempt from outside the cluster.
+    - ``runs``: the directories in which the test's client runs were saved.
+
+    All times are Unix timestamps.
+    """
+
+    #: The current test's environment. The fixture sets it, because a History has no cluster.
+    current: ClassVar[Environment | None] = None
+
+    ask: Callable[[float], Mapping[str, Any]] = lambda _: {"faults": []}
+    refused: list[tuple[float, str]] = field(default_factory=list)
+    runs: list[Path] = field(default_factory=list)
+
+    def of(
+        self, operations: Sequence[Operation], epoch: float
+    ) -> tuple[list[dict[str, Any]], list[str]]:
+        """Return the faults that were active at any time since the first operation started.
+
+        Also return messages that describe any gaps in the recording. All times are in seconds since
+        ``epoch``.
+        """
+        if not operations:
+            return [], []
+        failed = [one for one in operations if one.result != OK]
+        gaps = [
+            reason
+            for reason, at in {reason: at - epoch for at, reason in self.refused}.items()
+            if any(one.began <= at <= one.ended for one in failed)
+        ]
+        start = epoch + min(one.began for one in operations)
+        try:
+            faults = self.ask(start)["faults"]
+        except CommandError as error:
+            return [], [*gaps, f"could not list the faults: {error}"]
+        return [_since(epoch, one) for one in faults if intended_end(one) >= start], gaps
+
+
+def _since(epoch: float, fault: dict[str, Any]) -> dict[str, Any]:
+    """Convert a fault's Unix times to seconds since ``epoch``."""
+    moved = fault | {
+        key: fault[key] - epoch for key in ("began", "ended") if fault[key] is not None
+    }
+    if "vanished" in fault:
+        moved["vanished"] = fault["vanished"] | {"until": intended_end(fault) - epoch}
+    return moved

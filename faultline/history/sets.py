@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from cgroups.common.wording import plural
-from faultline.history.errors import quote_errors
+from faultline.history.evidence import quote_errors
 from faultline.history.final_reads import failed_final_reads, late_reads
 from faultline.history.operation import FAIL, OK, Operation, shortened
-from faultline.history.values import canonical
+from faultline.history.operation_values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 
 

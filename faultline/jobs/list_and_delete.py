@@ -1,20 +1,56 @@
-"""List and delete jobs."""
+"""List the cluster's jobs, and delete jobs from the hosts."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import TypedDict
 
 from cgroups.common.wording import plural
-from faultline.jobs.state import job_list
-from faultline.wc_client.hosts import JobHosts
-from provision.inventory.model import Inventory
+from faultline.jobs.job_lookup import JobError, require
+from faultline.jobs.progress.job_state import ENDED, JobState, job_state, unanswered
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.connect.hosts import split_results
+from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_age, format_size
 from provision.reporting.result import Result, reasons
+from wc.core.replies import HostState, ListedJob, blank_state
+from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
+
+
+class JobRow(TypedDict):
+    """One entry in the job list.
+
+    - ``created`` and ``age``: a Unix timestamp, and the seconds elapsed since then.
+    - ``words``: the number of distinct words, or None until the results are published.
+    - ``memory``: the job's Redis memory usage on each host, in bytes.
+    - ``without``: unreachable hosts, whose input is not included in ``files`` and ``bytes``.
+    """
+
+    name: str
+    state: str
+    created: float
+    age: float
+    files: int
+    bytes: int
+    words: int | None
+    memory: dict[str, int]
+    without: list[str]
+
+
+@dataclass(frozen=True)
+class Listing:
+    """A cluster's jobs, newest first. ``unreachable`` maps host names to errors."""
+
+    jobs: list[JobRow]
+    unreachable: dict[str, str]
+    origins: dict[str, list[str]]
+    """The origins of each job."""
 
 
 class Jobs(TypedDict):
-    jobs: list[job_list.JobRow]
+    jobs: list[JobRow]
     unreachable: dict[str, str]
 
 
@@ -32,12 +68,58 @@ class Deleted(TypedDict):
 
 def jobs(inventory: Inventory) -> Result[Jobs]:
     with JobHosts(inventory) as cluster:
-        listing = job_list.ask(cluster)
+        listing = list_jobs(cluster)
     answer = Jobs(jobs=listing.jobs, unreachable=listing.unreachable)
     return Result(answer, _text(listing), failed=reasons(listing.unreachable))
 
 
-def _text(listing: job_list.Listing) -> Iterator[object]:
+def list_jobs(cluster: JobHosts) -> Listing:
+    """List all jobs. Raises HostError if no host responds."""
+    results = cluster.call_reachable(cluster.inventory.replicas, ListJobs())
+    reached, _ = split_results(results)
+    by_job: dict[str, dict[str, ListedJob]] = {}
+    for host, answer in reached.items():
+        for job in answer["jobs"]:
+            by_job.setdefault(job["name"], {})[host] = job
+    deleted = {name for answer in reached.values() for name in answer["deleted"]}
+    states = {
+        name: job_state(name, {host: _answer(a, by_host.get(host)) for host, a in results.items()})
+        for name, by_host in by_job.items()
+        if name not in deleted
+    }
+    now = time.time()
+    jobs = [_job(state, by_job[name], now) for name, state in states.items() if state]
+    return Listing(
+        sorted(jobs, key=lambda job: -job["created"]),
+        {name: a.reason for name, a in results.items() if isinstance(a, HostError)},
+        {name: list(state.origins) for name, state in states.items() if state},
+    )
+
+
+def _answer(answer: JobsReply | HostError, job: ListedJob | None) -> HostState:
+    """Convert a host's response for one job to the format that `job_state` expects."""
+    if isinstance(answer, HostError):
+        return unanswered(answer)
+    return {**blank_state(), "reachable": True, "job": job}
+
+
+def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
+    created = next(iter(by_host.values()))["created"]
+    words = [job["extent"]["distinct"] for job in by_host.values() if job["extent"]]
+    return {
+        "name": state.name,
+        "state": state.state,
+        "created": created,
+        "age": now - created,
+        "files": sum(job["files"] for host, job in by_host.items() if host in state.origins),
+        "bytes": sum(job["bytes"] for host, job in by_host.items() if host in state.origins),
+        "words": max(words, default=None),
+        "memory": {host: job["memory"] for host, job in by_host.items()},
+        "without": [host for host in state.origins if host not in by_host],
+    }
+
+
+def _text(listing: Listing) -> Iterator[object]:
     if listing.jobs:
         yield _table(listing)
     elif listing.unreachable:
@@ -48,7 +130,7 @@ def _text(listing: job_list.Listing) -> Iterator[object]:
         yield f"{host} is unreachable, so its files are left out of these totals: {reason}"
 
 
-def _table(listing: job_list.Listing) -> object:
+def _table(listing: Listing) -> object:
     # rich is slow to import, and only text output needs it.
     from rich import box  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
@@ -78,35 +160,49 @@ def delete_job(
 
     Raises JobError if the job does not exist or is in the wrong state.
     """
-    from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
-
     with JobHosts(inventory) as cluster:
-        name = (spec := finding.require(cluster, job)).name
-        listing = job_list.ask(cluster)
+        name = (spec := require(cluster, job)).name
+        listing = list_jobs(cluster)
         # a job that is still starting is not listed yet
         listing.origins.setdefault(name, list(spec.origins))
-        job_list.require_state(listing, name, running=running)
+        require_state(listing, name, running=running)
         done = "canceled and deleted" if running else "deleted"
-        return _delete(cluster, listing, [name], "" if dry_run else done)
+        return _delete_and_report(cluster, listing, [name], "" if dry_run else done)
 
 
 def delete_old(
     inventory: Inventory, older_than: float | None, all_but: int | None, *, dry_run: bool
 ) -> Result[Deleted]:
+    """Delete finished jobs more than ``older_than`` seconds old, except the newest ``all_but``."""
     with JobHosts(inventory) as cluster:
-        listing = job_list.ask(cluster)
-        names = job_list.choose(listing, older_than, all_but)
-        return _delete(cluster, listing, names, "" if dry_run else "deleted")
+        listing = list_jobs(cluster)
+        finished = [job for job in listing.jobs[all_but:] if job["state"] in ENDED]
+        names = [job["name"] for job in finished if older_than is None or job["age"] > older_than]
+        return _delete_and_report(cluster, listing, names, "" if dry_run else "deleted")
 
 
-def _delete(
-    cluster: JobHosts, listing: job_list.Listing, names: list[str], done: str
+def require_state(listing: Listing, name: str, *, running: bool) -> None:
+    """Raise JobError on an attempt to delete a running job or cancel a finished job."""
+    state = next((job["state"] for job in listing.jobs if job["name"] == name), "starting")
+    if not running and state not in ENDED:
+        raise JobError(
+            f"Job {name} is still {state}. Run `fab cancel-job --job {name}` to stop and delete it."
+        )
+    if running and state in ENDED:
+        raise JobError(
+            f"Job {name} has already finished ({state}). Run `fab delete-job --job {name}` to "
+            "delete it."
+        )
+
+
+def _delete_and_report(
+    cluster: JobHosts, listing: Listing, names: list[str], done: str
 ) -> Result[Deleted]:
     """Delete the named jobs.
 
     ``done`` is the verb to use in the output, such as "deleted". If it is empty, this is a dry run.
     """
-    later = job_list.delete(cluster, listing, names) if done and names else {}
+    later = delete(cluster, listing, names) if done and names else {}
     jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
     lines = [f"{done or 'would delete'} {jobs}"]
     lines += [
@@ -114,3 +210,14 @@ def _delete(
         for host, why in later.items()
     ]
     return Result(Deleted(deleted=names if done else [], jobs=names, later=later), lines)
+
+
+def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, str]:
+    """Delete jobs on all hosts, and return {host: reason} for hosts where deletion is deferred.
+
+    Raises HostError if the deletion fails on every host.
+    """
+    request = DeleteJobs(origins={name: listing.origins[name] for name in names})
+    results = cluster.call_reachable(cluster.inventory.replicas, request)
+    later = {n: a.reason if isinstance(a, HostError) else a["replica"] for n, a in results.items()}
+    return {name: reason for name, reason in later.items() if reason}

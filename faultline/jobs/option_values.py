@@ -1,16 +1,16 @@
-"""Allowed values for job command options."""
+"""Parse the values of the options of job commands."""
 
 from __future__ import annotations
 
-from provision.inventory.units import count, duration, one_of, size
+import sys
+from collections.abc import Mapping
+from typing import Any
 
-TOKENIZER = one_of("whitespace", "letters", "tweets-csv")
-ENCODING_ERRORS = one_of("strict", "replace")
-COMMIT = one_of("delta", "fcall", "pipeline", "per-word")
-REPAIR = one_of("auto", "manual")
+from provision.inventory.units import LONGEST, Quantity, count, duration, number, one_of, size
+from provision.reporting.exit_codes import UsageError
+from wc.jobs.job_options import DEFAULT_PUBLISHED_WORDS, Option, OptionTable
+
 SPLIT_SIZE = size().or_word("auto", "auto")
-#: The default limit on the number of published words.
-DEFAULT_PUBLISHED_WORDS = 100_000
 #: How many of the most frequent words to publish, or 0 for all.
 PUBLISH = count(1).or_word("all", 0).or_word("auto", DEFAULT_PUBLISHED_WORDS)
 #: Number of rows to show.
@@ -23,3 +23,47 @@ WORDS = count().or_word("all", ALL_WORDS)
 AGE = duration(0)
 #: The refresh interval for `status --watch`, in seconds.
 EVERY = duration(0.01, 86400)
+
+
+def parse_options(
+    declared: OptionTable, typed: Mapping[str, Any], **parsers: Quantity[Any]
+) -> dict[str, Any]:
+    """Parse the options that were given. Raises UsageError if one is invalid.
+
+    ``parsers`` has the parsers for options whose declaration cannot describe their values.
+    """
+    values = {}
+    for name, value in typed.items():
+        if value is None or value is False:
+            continue
+        if name == "encoding":
+            values[name] = _codec(value)
+        elif parser := parsers.get(name) or _parser(declared[name]):
+            values[name] = parser.option(f"--{name.replace('_', '-')}", value)
+        else:
+            values[name] = value
+    return values
+
+
+def _parser(option: Option) -> Quantity[Any] | None:
+    """Return the parser for an option's declared values, or None for flags and free text."""
+    if option.choices:
+        return one_of(*option.choices)
+    if option.placeholder == "DURATION":
+        return duration(option.minimum, option.maximum or LONGEST)
+    if option.placeholder == "SIZE":
+        return size(int(option.minimum))
+    if type(option.default) is int:
+        return count(int(option.minimum), None if option.maximum is None else int(option.maximum))
+    if type(option.default) is float:
+        return number(option.minimum, option.maximum or sys.float_info.max)
+    return None
+
+
+def _codec(encoding: str) -> str:
+    from wc.text.charset import codec_name  # noqa: PLC0415 - every command imports this module
+
+    try:
+        return codec_name(encoding)
+    except ValueError as error:
+        raise UsageError(str(error)) from None

@@ -9,17 +9,16 @@ from functools import partial
 from typing import TypedDict, cast
 
 from cgroups.common.wording import plural
-from faultline.jobs.planning import input_notes
-from faultline.jobs.planning.revisions import Revision
+from faultline.jobs import input_notes, job_lookup
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress.job_progress import follow
 from faultline.jobs.progress.job_results import dead_lines, figures, revision_line
 from faultline.jobs.progress.top_words import table
+from faultline.jobs.revisions import Revision
 from faultline.jobs.start_job import JobResult, ended, final_words, incomplete, warning
-from faultline.jobs.state import finding
-from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.job_hosts import JobHosts
 from provision.connect.hosts import results_or_raise
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
@@ -56,7 +55,7 @@ def revise(
         for text in dead_lines(progress):
             listener.say(text)
         if changes != Revision():
-            from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - slow
+            from faultline.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - slow
 
             results = {"complete": progress.complete, **figures(spec, progress)}
             splits = changes.counted + changes.retracted_splits
@@ -67,8 +66,8 @@ def revise(
 def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
     """Retry a job's failed splits. Raises HostError if any host or replica is unreachable."""
     with JobHosts(inventory) as cluster:
-        spec = finding.require(cluster, job)
-        name, hosts = spec.name, finding.all_origins(cluster, spec)
+        spec = job_lookup.require(cluster, job)
+        name, hosts = spec.name, job_lookup.all_origins(cluster, spec)
         results = cluster.call_each(hosts, RetryFailedSplits(job=name))
     revived = sum(answer["revived"] for answer in results_or_raise(results).values())
     text = f"Job {name} has no failed splits."

@@ -10,21 +10,25 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from cgroups.common.wording import plural
-from faultline.jobs.mapreduce import local_packages
-from faultline.wc_client.hosts import JobHosts
+from faultline.jobs.option_values import parse_options
+from faultline.wc_client.job_hosts import JobHosts
 from provision.build.cache import DATA, PACKAGES
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Detached, UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
-from wc.requests.base import fits_argument
+from wc.jobs.job_options import MAP_REDUCE_OPTIONS
+from wc.mapreduce import job_errors
+from wc.mapreduce.apps.app_environment import missing_packages
+from wc.mapreduce.apps.app_source import AppSource
+from wc.requests.word_count_request import fits_argument, option_name
 
 if TYPE_CHECKING:  # slow to import, and only the cluster engine needs it
-    from faultline.jobs.mapreduce.request import MapReduceRequest
+    from faultline.jobs.mapreduce.cluster_request import MapReduceRequest
 
 
 class Output(TypedDict, total=False):
-    """A map-reduce job's output path, task counts and statistics (see wc/mapreduce/summary.py)."""
+    """A map-reduce job's output path, task counts and statistics (wc/mapreduce/job_summary.py)."""
 
     job: str
     output: str
@@ -62,7 +66,10 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
 
     This needs a subprocess, because an app has its own hash seed, directory and imports.
     """
-    options = {**options, "packages": local_packages.provide(options["app"], listener)}
+    # The subprocess validates the options, but it does not understand units such as 10m.
+    parsed = {name: options.get(name) for name in ("encoding", *MAP_REDUCE_OPTIONS.extra)}
+    options = {**options, **parse_options(MAP_REDUCE_OPTIONS, parsed)}
+    options["packages"] = _provide_packages(options["app"], listener)
     words = [] if listener.is_person else ["--json"]
     stdin = None  # inherit the terminal, so that the app can use a debugger
     if not fits_argument("\n".join(options["input"])):
@@ -70,7 +77,8 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
         words.append("--stdin")
     for name, value in options.items():
         for item in value if isinstance(value, list) else [value]:
-            words += [] if item is None else [f"--{name.replace('_', '-')}={item}"]
+            if item is not None and item is not False:
+                words.append(option_name(name) if item is True else f"{option_name(name)}={item}")
     done = subprocess.run(
         [sys.executable, "-P", "-m", "wc.mapreduce", *words],
         input=stdin,
@@ -83,6 +91,30 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
     )
     answer: Output = json.loads(done.stdout.splitlines()[-1]) if done.stdout else {}
     return Result(answer, failed=(done.stderr or "")[-2000:], passed_on=done.returncode)
+
+
+def _provide_packages(app: str, listener: Listener) -> str | None:
+    """Return a site-packages directory for an app, or None if this Python has all its packages.
+
+    The user's environment is never changed. Raises UsageError if the packages cannot be installed.
+    """
+    try:
+        pip = AppSource.read(app).pip if os.path.isfile(app) else ()  # do not consume a pipe
+    except (job_errors.AppError, job_errors.CannotRunJob):
+        return None  # `python -m wc.mapreduce` reports the error
+    if not pip or not (absent := missing_packages(pip)):
+        return None
+    # These imports are slow, and few apps need them.
+    from provision.build.pip_bundles import install_in_cache  # noqa: PLC0415
+    from provision.build.wheels import WheelError  # noqa: PLC0415
+
+    try:
+        return str(install_in_cache(pip, listener.say))
+    except (WheelError, OSError) as error:
+        raise UsageError(
+            f"{app} needs {format_list(absent)}, which could not be installed on this machine. "
+            f"{error}"
+        ) from None
 
 
 def _environment() -> dict[str, str]:
@@ -99,12 +131,12 @@ def _environment() -> dict[str, str]:
 
 
 def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:
-    from faultline.jobs.mapreduce import running  # noqa: PLC0415 - as above
+    from faultline.jobs.mapreduce import cluster_engine  # noqa: PLC0415 - as above
 
     begun: list[bool] = []
     with JobHosts(inventory) as cluster:
         try:
-            summary = running.run(cluster, job, listener, lambda: begun.append(True))
+            summary = cluster_engine.run(cluster, job, listener, lambda: begun.append(True))
         except KeyboardInterrupt:
             if not begun:
                 raise

@@ -8,23 +8,23 @@ from functools import partial
 from typing import Any, TypedDict, cast
 
 from cgroups.common.wording import sentence
-from faultline.jobs.planning import input_notes
-from faultline.jobs.planning.specifying import JobRequest
+from faultline.jobs import input_notes, job_lookup, max_rate
+from faultline.jobs.job_lookup import JobError
+from faultline.jobs.job_request import JobRequest
+from faultline.jobs.progress import stream_results, stream_view
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import Progress, follow
-from faultline.jobs.progress.recording import try_to_record
+from faultline.jobs.progress.run_recording import try_to_record
 from faultline.jobs.progress.top_words import table
 from faultline.jobs.start_job import final_words, incomplete
-from faultline.jobs.state import finding
-from faultline.jobs.state.job_names import JobError
-from faultline.jobs.stream import max_rate, starting, summary, view
-from faultline.jobs.stream.options import TRIAL_SECONDS
+from faultline.jobs.stream_request import TRIAL_SECONDS
+from faultline.jobs.submit_job import submit_stream
 from faultline.runs import recorded
-from faultline.runs.run import SHED
+from faultline.runs.run_folders import SHED
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.hosts import split_results
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Interrupted
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
@@ -33,7 +33,7 @@ from wc.requests.input_requests import ExamineFiles
 from wc.requests.stream_requests import EndStream, ReadWindows
 
 
-class StreamResult(summary.StreamFigures, input_notes.InputNotes, total=False):
+class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=False):
     """The result of `fab stream`.
 
     If the command did not wait for the stream to finish, there are no counts or statistics. With
@@ -68,13 +68,9 @@ def stream(
 ) -> Result[StreamResult]:
     """Start a stream and, if ``wait`` is true, follow it until it finishes."""
     with JobHosts(inventory) as cluster:
-        findings = Findings()
-        spec = starting.start(cluster, request, listener.say, findings)
-        action = "started"
-        if request.name not in ("", spec.name):
-            action += f" (a deleted job was also named {request.name})"
-        listener.say(f"stream {spec.name}: {action}")
-        notes = input_notes.report(findings, listener)
+        job = submit_stream(cluster, request, listener.say)
+        listener.say(f"stream {job.headline(request.name)}")
+        spec, notes = job.spec, input_notes.report(job.findings, listener)
         if not wait:
             return Result(cast(StreamResult, {"job": spec.name, **notes}))
         to_end = partial(_follow, cluster, spec, listener)
@@ -82,9 +78,12 @@ def stream(
         if spec.stream and spec.stream.watch:
             notes = input_notes.report(_watched_findings(cluster, spec), listener)
         data = recorded.ask(cluster, spec.name, spec.created)
-        figures = summary.figures(spec, progress, data)
+        figures = stream_results.figures(spec, progress, data)
         workers = worker_figures.of_run(cluster, spec.name, data)
-        for line in (*worker_figures.lines(workers), *summary.lines(spec.name, figures, progress)):
+        for line in (
+            *worker_figures.lines(workers),
+            *stream_results.lines(spec.name, figures, progress),
+        ):
             listener.say(line)
         run = try_to_record(cluster, spec, figures, listener, recorded_data=data)
         if run and figures["shed"]:
@@ -130,7 +129,7 @@ def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
     """
 
     def to_the_end() -> Progress:
-        with listener.live(partial(view.reporter, cluster, spec)) as report:
+        with listener.live(partial(stream_view.reporter, cluster, spec)) as report:
             return follow(cluster, spec, report)
 
     try:
@@ -152,7 +151,7 @@ def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
 
 def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
     with JobHosts(inventory) as cluster:
-        spec = finding.require(cluster, job)
+        spec = job_lookup.require(cluster, job)
         was_running = _end(cluster, spec)
     text = f"Stream {spec.name} has already ended."
     if was_running:
@@ -171,7 +170,7 @@ def _end(cluster: JobHosts, spec: JobSpec) -> bool:
         raise JobError(
             f"Job {name} is not a stream. Run `fab cancel-job --job {name}` to stop and delete it."
         )
-    hosts = finding.all_origins(cluster, spec)
+    hosts = job_lookup.all_origins(cluster, spec)
     answers = cluster.call_each(hosts, EndStream(job=name))
     if failed := [answer for answer in answers.values() if isinstance(answer, HostError)]:
         raise JobError(
@@ -187,7 +186,7 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
     Windows are merged from all replicas, because a partitioned replica may be missing some.
     """
     with JobHosts(inventory) as cluster:
-        name = finding.require(cluster, job).name
+        name = job_lookup.require(cluster, job).name
         results = cluster.call_reachable(inventory.replicas, ReadWindows(job=name))
     answers, _ = split_results(results)
     by_begin = {one["from"]: one for answer in answers.values() for one in answer["windows"]}
@@ -198,12 +197,10 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
 
 
 def _window_text(answer: Windows) -> Iterator[object]:
-    from faultline.jobs.progress.word_table import window_table  # noqa: PLC0415 - slow to import
-
     none = (
         f"Job {answer['job']} has no windows yet. To record windows, start the stream with an "
         "option such as --window 10s."
     )
-    yield window_table(answer["windows"]) if answer["windows"] else none
+    yield stream_results.window_table(answer["windows"]) if answer["windows"] else none
     for host, reason in answer["silent"].items():
         yield f"{host} is unreachable, so some windows may be missing: {reason}"

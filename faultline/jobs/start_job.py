@@ -11,23 +11,22 @@ from threading import Thread
 from typing import Any, cast
 
 from cgroups.common.wording import plural
-from faultline.jobs.planning import commit_variants, input_notes, revisions, submission
-from faultline.jobs.planning.specifying import JobRequest, warn_of_ignored
+from faultline.jobs import input_notes, list_and_delete, revisions, sample_job
+from faultline.jobs.job_lookup import JobError
+from faultline.jobs.job_request import JobRequest, warn_of_ignored
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
 from faultline.jobs.progress.job_results import Figures, figures, outdated_line, summary_lines
 from faultline.jobs.progress.top_words import read_top_words, table
-from faultline.jobs.state import job_list
-from faultline.jobs.state.job_names import JobError
-from faultline.jobs.stream import sample
+from faultline.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import HostError, JobHosts
-from provision.inventory.model import Inventory
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Detached
 from provision.reporting.result import Listener, Result
-from wc.core.records import Words
+from wc.core.replies import Words
 from wc.jobs.spec import JobSpec
 
 
@@ -59,17 +58,6 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     run: str | None
 
 
-def start_sample(
-    inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
-) -> Result[JobResult]:
-    """Start the sample job, or attach to it if it is already running."""
-    with JobHosts(inventory) as cluster:
-        if not (name := sample.running(cluster)):
-            spec = sample.start(cluster, request)
-            return Result(JobResult(job=spec.name, attached=False, sample=True), sample.lines(spec))
-    return start_job(inventory, replace(request, name=name), listener, top=top, wait=wait)
-
-
 def start_job(
     inventory: Inventory,
     request: JobRequest,
@@ -87,11 +75,8 @@ def start_job(
     with JobHosts(inventory) as cluster:
         delete = partial(_delete_ended, cluster, listener) if from_scratch else None
         try:
-            job = submission.start(cluster, request, begun.append, delete, listener.say)
-            action = "attached" if job.attached else "started"
-            if request.name not in ("", job.name):
-                action += f" (a deleted job was also named {request.name})"
-            listener.say(f"job {job.name}: {action}")
+            job = submit(cluster, request, begun.append, delete, listener.say)
+            listener.say(f"job {job.headline(request.name)}")
             if job.attached:
                 warn_of_ignored(request, job.spec, listener.warn)
             answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
@@ -99,8 +84,7 @@ def start_job(
             if not wait:
                 return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
             # Import the reporting modules in the background while the hosts are working.
-            for name in ("recording", "word_table"):
-                module = f"faultline.jobs.progress.{name}"
+            for module in ("faultline.jobs.progress.run_recording", "rich.table"):
                 Thread(target=import_module, args=(module,), daemon=True).start()
             with listener.live(progress_bar.reporter) as report:
                 to_end = partial(follow, cluster, job.spec, report, is_new=not job.attached)
@@ -112,7 +96,7 @@ def start_job(
                 f"Job {begun[0]} is still running. Run `fab start-job --name {begun[0]}` to follow "
                 "its progress."
             ) from None
-        from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - see above
+        from faultline.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - see above
 
         answer |= ended(progress, found)
         if job.attached and progress.had_ended and request.input:  # the user may expect a recount
@@ -134,6 +118,19 @@ def start_job(
     return Result(answer, words, failed=incomplete(job.name, progress) or outdated)
 
 
+def start_sample(
+    inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
+) -> Result[JobResult]:
+    """Start the sample job, or attach to it if it is already running."""
+    with JobHosts(inventory) as cluster:
+        if not (name := sample_job.running(cluster)):
+            spec = sample_job.start(cluster, request)
+            return Result(
+                JobResult(job=spec.name, attached=False, sample=True), sample_job.lines(spec)
+            )
+    return start_job(inventory, replace(request, name=name), listener, top=top, wait=wait)
+
+
 def final_words(
     cluster: JobHosts, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
 ) -> tuple[Progress, Words]:
@@ -148,7 +145,7 @@ def final_words(
         progress = follow_to_end()
         words = read_top_words(cluster, job, top, progress.outcomes)
         states = {outcome["state"] for outcome in progress.outcomes.values()}
-        if not states or words.get("digest") in (None, *states):  # older hosts send no digest
+        if not states or words["digest"] in (None, *states):
             return progress, words
         if not warned:
             listener.warn(f"job {job}: waiting for {words['host']} to republish the results")
@@ -178,8 +175,13 @@ def incomplete(job: str, progress: Progress) -> str:
 
 def warning(spec: JobSpec, listener: Listener) -> JobResult:
     """Warn if a job's counts may be wrong."""
-    if not (reason := commit_variants.warning(spec)):
+    if spec.commit not in NOT_ATOMIC:
         return {}
+    reason = (
+        f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant for "
+        "comparison. If a worker or Redis crashes during a commit, some words will be counted "
+        "twice. Run `fab verify` to check the counts (see docs/labs.md)."
+    )
     listener.warn(f"warning: {reason}")
     return {"warning": reason}
 
@@ -190,9 +192,9 @@ def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
     Raises JobError if the job does not exist or is still running, or HostError if the hosts cannot
     be reached.
     """
-    listing = job_list.ask(cluster)
-    job_list.require_state(listing, name, running=False)
-    later = job_list.delete(cluster, listing, [name])
+    listing = list_and_delete.list_jobs(cluster)
+    list_and_delete.require_state(listing, name, running=False)
+    later = list_and_delete.delete(cluster, listing, [name])
     listener.say(f"job {name}: deleted, recounting from scratch")
     for host, reason in later.items():
         listener.say(f"The deletion on {host} is postponed until the host recovers: {reason}")
@@ -201,7 +203,7 @@ def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
 def _outdated(
     cluster: JobHosts,
     request: JobRequest,
-    job: submission.SubmittedJob,
+    job: SubmittedJob,
     answer: JobResult,
     listener: Listener,
 ) -> str:

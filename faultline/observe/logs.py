@@ -7,12 +7,12 @@ from shlex import quote
 from typing import NotRequired, TypedDict
 
 from cgroups.common.wording import sentence
-from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.job_hosts import JobHosts
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
 from provision.connect.hosts import split_results
 from provision.inventory.fields import nearest
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener, Result, Verbatim
 
@@ -59,10 +59,10 @@ def of_tasks(
     inventory: Inventory, hosts: Sequence[Host], job: str, count: int, listener: Listener
 ) -> Result[Log]:
     """Return the last ``count`` lines of output from each of a job's tasks."""
-    from faultline.jobs.state import finding  # noqa: PLC0415 - slow
+    from faultline.jobs import job_lookup  # noqa: PLC0415 - only task logs need it
 
     with JobHosts(inventory) as cluster:
-        name = finding.require(cluster, job).name
+        name = job_lookup.require(cluster, job).name
 
         def read(host: Host) -> str:
             folder = quote(f"{inventory.folder(host)}/jobs/{name}")

@@ -8,12 +8,11 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypedDict
 
-from faultline.jobs.state.job_names import is_named
-from faultline.runs.folder import LATEST, NO_RUNS_HINT, RunError, RunFolders
-from faultline.runs.lookup import find_run
-from faultline.runs.run import Run
+from faultline.jobs.job_lookup import is_named, require
+from faultline.runs.run_folders import LATEST, NO_RUNS_HINT, Run, RunError, RunFolders, find_run
+from faultline.wc_client.job_hosts import JobHosts
 from provision.build.extras import install_command
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_age, format_duration, format_size
 from provision.reporting.result import Listener, Result
@@ -102,15 +101,17 @@ def timeline(
     if selected.facts["kind"] == "chaos":
         raise RunError(_no_timeline(selected, folder))
     try:
-        from faultline.observe.timeline import html, png, reading  # noqa: PLC0415 - check options first
+        # These are slow to import, so check the options first.
+        from faultline.observe import timeline_chart, timeline_html, timeline_png  # noqa: PLC0415
     except ModuleNotFoundError as error:
         raise RunError(
             f"Drawing a timeline requires {error.name}. Install it with "
             f"`{install_command('control')}`."
         ) from None
     with folder.as_owner():
-        data = reading.read(selected)
-    image, text = png.draw(data, everything=everything), html.draw(data, everything=everything)
+        data = timeline_chart.read_timeline(selected)
+    image = timeline_png.draw(data, everything=everything)
+    text = timeline_html.draw(data, everything=everything)
     path = folder.write(selected.name, {"timeline.png": image, "timeline.html": text}).absolute()
     picture, page = path / "timeline.png", path / "timeline.html"
     failed = ""
@@ -139,16 +140,14 @@ def _run_of(inventory: Inventory, job: str) -> Run:
 
     If the job has been deleted or the cluster is down, the latest finished run is returned.
     """
-    from faultline.jobs.progress.recording import record_now  # noqa: PLC0415
-    from faultline.jobs.state import finding  # noqa: PLC0415
-    from faultline.wc_client.hosts import JobHosts  # noqa: PLC0415 - most timelines need no host
+    from faultline.jobs.progress.run_recording import record_now  # noqa: PLC0415 - seldom needed
 
     folder = RunFolders(inventory.runs.folder)
     run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
     finished = run if run and run.facts["ended"] else None
     with JobHosts(inventory, may_only_run=bool(finished)) as cluster:
         try:
-            spec = finding.require(cluster, job)
+            spec = require(cluster, job)
         except CommandError:
             if finished:
                 return finished

@@ -9,9 +9,10 @@ from functools import partial
 from typing import TYPE_CHECKING, TextIO
 
 from cgroups.common.wording import sentence
-from faultline.observe.status.gathering import Status, gather
-from faultline.wc_client.hosts import JobHosts
-from provision.inventory.model import Inventory
+from faultline.jobs import job_lookup
+from faultline.observe.cluster_status import Status, gather, is_down
+from faultline.wc_client.job_hosts import JobHosts
+from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener, Result
 
@@ -28,13 +29,11 @@ def status(
     """
     with JobHosts(inventory, may_only_run=not job) as cluster:
         if job:
-            from faultline.jobs.state import finding  # noqa: PLC0415 - slow
-
-            job = finding.require(cluster, job).name
+            job = job_lookup.require(cluster, job).name
         current = gather(cluster, job)
         if every is None:
             is_terminal = bool(listener.out and listener.out.isatty())
-            failed = " ".join(map(sentence, problems(current)))
+            failed = " ".join(map(sentence, _problems(current)))
             return Result(current, _text(current, everything, is_terminal), failed)
         screen = listener if listener.is_person else Listener()
         with suppress(KeyboardInterrupt), screen.live(partial(_screen, everything)) as draw:
@@ -47,11 +46,11 @@ def status(
     return Result(current)
 
 
-def problems(status: Status) -> list[str]:
+def _problems(status: Status) -> list[str]:
     """List the errors for unreachable hosts and replicas, and for programs that are not ready."""
     found = []
     for name, host in status["hosts"].items():
-        if host["error"] or not (host["processes"] or host["idle"]):
+        if is_down(host):
             reason = host["error"] or "No processes are running. Run `fab provision`."
             found.append(f"{name}: {reason}")
         found += [
@@ -67,12 +66,12 @@ def _text(current: Status, everything: bool, is_terminal: bool) -> Iterator[Rend
     # rich is slow to import, and only text output needs it.
     from rich.console import Console, Group  # noqa: PLC0415
 
-    from faultline.observe.status import screen, tables  # noqa: PLC0415
+    from faultline.observe import status_screen  # noqa: PLC0415
 
     if is_terminal and not everything:
-        yield screen.render(current, Console().height)
+        yield status_screen.render(current, Console().height)
         return
-    lines = screen.summary(current) + (tables.details(current) if everything else [])
+    lines = status_screen.summary(current) + (status_screen.details(current) if everything else [])
     yield Group(*lines) if is_terminal else "\n".join(line.plain for line in lines)
 
 

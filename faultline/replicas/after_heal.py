@@ -3,11 +3,11 @@
 import time
 
 from faultline.faults.answers import Healed
-from faultline.faults.report import FaultReport
-from faultline.jobs.state.job_state import ask, job_state, latest, recheck
+from faultline.faults.injection import FaultReport
+from faultline.jobs.progress.job_state import ask, job_state, latest, recheck
 from faultline.wc_client.drift import missing_text
-from faultline.wc_client.hosts import JobHosts
-from provision.inventory.model import Inventory
+from faultline.wc_client.job_hosts import JobHosts
+from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_list
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With

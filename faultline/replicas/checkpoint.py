@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, TypedDict
 
-from faultline.wc_client.hosts import HostError, JobHosts
-from provision.inventory.model import Host, Inventory
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_checkpoint
 from provision.reporting.result import Result, reasons

@@ -7,12 +7,13 @@ import shlex
 from contextlib import suppress
 from typing import TypedDict
 
-from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.jobs import job_lookup
+from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect import ssh_config
 from provision.connect.contract import CommandFailed
 from provision.connect.factory import capabilities
 from provision.host.layout import secret_path
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.result import Listener, Result, Verbatim
 
 USER = "reader"
@@ -58,10 +59,8 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
         place["tls"] = _tls_files(cluster, target, f"{folder}/etc/wc.json")
         job = None
         if listener.is_person:
-            from faultline.jobs.state import finding  # noqa: PLC0415 - slow
-
             with suppress(HostError):
-                job = finding.find(cluster)
+                job = job_lookup.find(cluster)
     shell = ""
     if not capabilities(inventory).is_local:
         shell = place["enter"] + ("" if ssh_config.target(target).user == "root" else " sudo -s")

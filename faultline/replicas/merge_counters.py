@@ -10,14 +10,16 @@ from typing import Any, TypedDict, cast
 
 from cgroups.common.wording import plural
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
-from faultline.replicas.read_repair import Repair, repair_replicas, unreachable_lines
+from faultline.jobs import job_lookup
+from faultline.replicas.read_repair_command import repair_replicas
+from faultline.replicas.repair_report import Repair, unreachable_lines
 from faultline.wc_client.host_file import host_file
-from faultline.wc_client.hosts import Answer, HostError, JobHosts
-from provision.inventory.model import Host, Inventory
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from provision import user_files
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.formats import format_list, format_size
 from provision.reporting.result import Listener, Result, reasons
-from provision.user_files import user_file
 from wc.requests.replica_requests import ExportState, ImportState
 
 
@@ -53,7 +55,7 @@ def merge(
 def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Transfer]:
     if path.is_dir() or not path.parent.is_dir():
         raise UsageError(f"--file must be a file in an existing directory, got {str(path)!r}.")
-    user_file.require_regular(path)
+    user_files.require_regular(path)
     host = inventory.host(source)
     with _with_file(inventory, path) as cluster, host_file(cluster, host, "state") as remote:
         answer = cluster.call(host, ExportState(job=_stored_name(cluster, job), out=remote.path))
@@ -62,7 +64,7 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
                 f"Expected a state file of {answer['bytes']} bytes, but received {len(content)}."
             )
             raise HostError(source, reason)
-        user_file.write(path, content)
+        user_files.write(path, content)
     jobs = ", ".join(answer["jobs"])
     lines = [f"{jobs}: exported {plural(answer['dots'], 'split')} from {source} to {path}"]
     if without := answer["without_deltas"]:
@@ -97,9 +99,7 @@ def _stored_name(cluster: JobHosts, job: str) -> str:
     """
     if not job:
         return job
-    from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
-
-    spec = finding.find(cluster, job)
+    spec = job_lookup.find(cluster, job)
     return spec.name if spec else job  # the job may exist only in the state file
 
 

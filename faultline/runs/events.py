@@ -49,7 +49,7 @@ def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
 
 
 def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
-    """Convert a repair record (wc/core/repairs.py) to a timeline event.
+    """Convert a repair record (wc/jobs/repair_logs.py) to a timeline event.
 
     A repair is shown under the host that was repaired. An adoption is shown under the host that
     took over the splits.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -10,26 +11,30 @@ from heapq import nlargest
 from pathlib import Path
 from typing import Any, TypedDict, cast
 
+from faultline.faults.past_faults import checked_history
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
 from faultline.history.verdict import Verdict
 from faultline.runs.events import Event, event, of_fault
-from faultline.runs.folder import RunFolders
-from faultline.runs.history_faults import faults_during
-from faultline.runs.run import HISTORY, VERDICT
-from faultline.runs.seconds import PERCENTILES, csv_text, percentiles
+from faultline.runs.run_folders import HISTORY, VERDICT, RunFolders
+from faultline.runs.seconds import csv_text, latency_columns
+from provision import own_namespaces
 from provision.build.cache import version
-from provision.inventory.model import Inventory
+from provision.connect.factory import capabilities
+from provision.connect.hosts import Hosts, split_results
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
-from provision.user_files.text_file import read_text
+from provision.text_files import read_text
 
 Row = dict[str, float | None]
 #: Operations slower than LONG_SECONDS appear as events. Only the slowest SHOWN are included.
 LONG_SECONDS, SHOWN = 0.2, 20
 #: The maximum number of rows in samples.csv, and of per-client lanes for lost writes.
 ROWS, LANES = 3600, 8
+#: A fault that starts this long after the last operation is assumed to belong to another test.
+LATER_SECONDS = 60.0
 
 
 class Recorded(TypedDict):
@@ -51,7 +56,7 @@ def record_history(
 ) -> Result[Recorded]:
     """Check and record a history. The command succeeds regardless of the verdict."""
     operations, texts = _operations(file), _logs(logs) if logs else {}
-    faults, missing = faults_during(inventory, *_span(operations), listener)
+    faults, missing = _faults_during(inventory, *_span(operations), listener)
     gaps = [f"the fault history could not be read from {format_list(missing)}"] if missing else []
     names = {host.name for host in inventory.hosts}  # `cluster.clients` uses names like h1 and h1.2
     clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
@@ -76,7 +81,7 @@ def keep_history(
     maps the host's name to the error. Raises RunError if the run cannot be saved.
     """
     start, end = _span(operations)
-    events = client_events(operations, verdict.witness) + lost_events(verdict.lost, end - start)
+    events = client_events(operations, verdict.witness) + _lost_events(verdict.lost, end - start)
     events += [of_fault(dict(one), end) for one in verdict.given.faults if one["began"] <= end]
     events.sort(key=lambda event: float(event["at"]))
     facts = {
@@ -156,13 +161,12 @@ def seconds(
     for place, found in enumerate(ended, 1):
         answered = sum(operation.result == OK for operation in found)
         latencies = Counter(str(int(1e6 * (one.ended - one.began))) for one in found)
-        shares = percentiles(latencies, PERCENTILES.values())
         yield {
             "second": place * length,
             "answered": answered / length,
             "unanswered": (len(found) - answered) / length,
             "lost": losses[place - 1] / length,
-            **{f"{name}_ms": share for name, share in zip(PERCENTILES, shares, strict=True)},
+            **latency_columns(latencies),
         }
 
 
@@ -179,7 +183,7 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
     ]
 
 
-def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
+def _lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
     """Return timeline events that show when each client's acknowledged writes were lost.
 
     ``length`` is the duration of the history in seconds. If too many clients are affected to give
@@ -197,3 +201,41 @@ def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
         for lane, own in stretches.items()
         for ones in own
     ]
+
+
+def _faults_during(
+    inventory: Inventory, start: float, end: float, listener: Listener
+) -> tuple[list[dict[str, Any]], dict[str, str]]:
+    """Return the faults between two Unix times, and the error for each unreadable host."""
+    if _is_unprovisioned(inventory):
+        listener.warn(
+            f"Checking the history without faults, because cluster {inventory.cluster.name} is not"
+            " provisioned. To include another cluster's faults, use --inventory."
+        )
+        return [], {}
+    with Hosts(inventory) as hosts:
+        found, failed = split_results(
+            hosts.each(
+                lambda host: checked_history(hosts.connector(host), inventory.folder(host), start)
+            )
+        )
+    missing = {host: str(error) for host, error in failed.items()}
+    for host, reason in missing.items():
+        listener.warn(
+            f"Cannot read the fault history from {host}: {reason.removeprefix(f'{host}: ')}"
+        )
+    later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
+    faults = [one for one in later if one["began"] <= end] or later  # all faults may have been late
+    return faults, missing
+
+
+def _is_unprovisioned(inventory: Inventory) -> bool:
+    """Return True only if the cluster certainly has no fault records.
+
+    An unreachable SSH host may have some, and so may a cluster that only root can see.
+    """
+    return (
+        capabilities(inventory).is_local
+        and not any(os.path.exists(inventory.cluster_folder(host)) for host in inventory.hosts)
+        and not own_namespaces.hides(f"faultline/{inventory.cluster.name}")
+    )

@@ -8,12 +8,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from faultline.faults.recorded_faults import history
+from faultline.faults.past_faults import history
 from faultline.runs import events
 from faultline.runs.events import Event
 from faultline.runs.seconds import Row, left, rows_since
-from faultline.wc_client.hosts import HostError, JobHosts
-from provision.inventory.model import Host
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.inventory.schema import Host
 
 #: A host is skipped if it does not respond within this many seconds.
 ANSWER_SECONDS = 10.0
@@ -88,7 +88,7 @@ def _ask(cluster: JobHosts, host: Host, job: str, start: float) -> _HostData:
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)
     faults = history(connector, folder, start)
-    # These files are written by wc/replication/checkpoints.py, wc/core/repairs.py and
+    # These files are written by wc/replication/checkpoints.py, wc/jobs/repair_logs.py and
     # wc/stream/recorder.py. Read them directly, because `python -m wc` would take ten times as long
     # and the user is waiting.
     read = f"cat .checkpoints.json; echo; cat {job}/repairs.jsonl; echo; cat {job}/samples.jsonl"

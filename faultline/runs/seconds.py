@@ -133,7 +133,6 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
     start = min(rows[name][0]["at"] for name in hosts)
     length = max(rows[name][-1]["at"] for name in hosts) - start
     table, after, before = [], start, dict.fromkeys(COUNTERS, 0.0)
-    columns = [f"{name}_ms" for name in PERCENTILES]
     for second in [*map(float, range(1, max(1, round(length)))), length]:
         at = start + second
         total = {key: sum(host.counter(key, at) for host in hosts.values()) for key in COUNTERS}
@@ -158,9 +157,7 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
                     f"{kind}_memory": sum(r.get("memory", {}).get(kind, 0) for r in latest.values())
                     for kind in ("driver", "workers")
                 },
-                **dict(
-                    zip(columns, percentiles(latency["total"], PERCENTILES.values()), strict=True)
-                ),
+                **latency_columns(latency["total"]),
                 **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
                 **_missing_splits({name: host.applied(at) for name, host in hosts.items()}),
                 **{f"redis_{n}": (r.get("redis") or {}).get("memory") for n, r in latest.items()},
@@ -208,6 +205,12 @@ def percentiles(histogram: Histogram, shares: Iterable[float]) -> list[float | N
     until = list(accumulate(count for _, count in counts))
     ranks = (max(1, int(share / 100 * until[-1] + 0.5)) for share in shares)
     return [counts[bisect_left(until, rank)][0] / 1000 for rank in ranks]
+
+
+def latency_columns(histogram: Histogram) -> dict[str, float | None]:
+    """Return the latency columns of samples.csv, such as "p99_ms"."""
+    values = percentiles(histogram, PERCENTILES.values())
+    return {f"{name}_ms": value for name, value in zip(PERCENTILES, values, strict=True)}
 
 
 def csv_text(table: Sequence[Mapping[str, float | None]]) -> str:

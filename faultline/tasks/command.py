@@ -6,6 +6,7 @@ most commands.
 
 Each parameter becomes a `fab` option with the same name and default, and takes its help from the
 annotation. Parameters before `*` are positional. Shared options are grouped in a TypedDict.
+The options of jobs are declared in wc/jobs/job_options.py, because the hosts need them too.
 
 Annotations are read at runtime, so command modules must not postpone their evaluation.
 """
@@ -17,8 +18,8 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args, get_type_hints
 
-from faultline.tasks.options import plain
-from provision.inventory.model import Inventory
+from faultline.tasks.option_types import plain
+from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory, require_counting
 from provision.reporting.exit_codes import CommandError, UsageError, expected
 from provision.reporting.output import json_pieces, with_program_name

@@ -1,25 +1,23 @@
-"""Commands that inject and heal faults."""
+"""Commands that inject and heal faults, and the options that they share."""
 
-from typing import TYPE_CHECKING, Annotated, Unpack
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
-from faultline.faults.options import FaultCall
+from faultline.faults.fault_call import FaultCall
 from faultline.tasks.command import Commands, alias, command, own_process
-from faultline.tasks.fault_options import (
-    AffectedProcess,
-    Cpu,
-    For,
-    LastingProcess,
-    LastingWorkers,
-    OnlyHosts,
-    Process,
-    Shape,
-    Targets,
-    To,
-    Unmeasured,
-    WholeHosts,
-)
 from faultline.tasks.lasting import lasting
-from faultline.tasks.options import DryRun, Duration, Names, Number, Text
+from faultline.tasks.option_types import (
+    DryRun,
+    Duration,
+    Hosts,
+    Names,
+    Nested,
+    Number,
+    Percent,
+    Seed,
+    Text,
+    Value,
+)
 from provision.inventory import units
 from provision.inventory.units import listed
 from provision.reporting.exit_codes import UsageError
@@ -37,6 +35,104 @@ if TYPE_CHECKING:
         Wiped,
     )
     from faultline.faults.past_faults import Faults
+
+Links = Annotated[Nested, Value("FROM:TO", several=True, joint=":")]
+Ports = Annotated[float | str | Sequence[int | str] | None, Value("PORTS", several=True)]
+For = Annotated[
+    Duration, "Heal the fault automatically after this long, such as 90s, 20m or 1h (default: 60s)."
+]
+
+
+class Targets(TypedDict, total=False):
+    """Options that select the hosts to inject a fault into."""
+
+    host: Annotated[
+        Hosts,
+        "Target hosts, such as h1,h2 (default: the first host, or every host with --all or"
+        " --random).",
+    ]
+    random: Annotated[bool, "Pick one matching target at random."]
+    seed: Seed
+    dry_run: DryRun
+
+
+class WholeHosts(Targets, total=False):
+    all: Annotated[bool, "Target all hosts."]
+
+
+class Workers(Targets, total=False):
+    worker: Annotated[Number, "Worker number (default: 0, or every worker with --all or --random)."]
+    all: Annotated[bool, "Target every process that matches the other options."]
+
+
+class LastingWorkers(Workers, total=False):
+    for_: For
+
+
+class Process(Workers, total=False):
+    process: Annotated[
+        Text,
+        "Process name as shown by `fab status`, such as redis or worker-0. Defaults to your"
+        " program if you have only one.",
+    ]
+
+
+class LastingProcess(Process, total=False):
+    for_: For
+
+
+Cpu = Annotated[Percent, "CPU limit as a percentage of one core (50 is half a core)."]
+To = Annotated[Percent, "CPU limit relative to what the process can currently use, such as 50%."]
+Unmeasured = Annotated[bool, "Do not measure the fault's effect. This saves a few seconds."]
+OnlyHosts = Annotated[
+    Hosts, "Limit the command to these hosts, such as h1,h2 (default: all affected hosts)."
+]
+
+
+class AffectedProcess(TypedDict, total=False):
+    process: Annotated[Text, "Limit the command to this process (default: all affected processes)."]
+    host: OnlyHosts
+    worker: Annotated[
+        Number, "Limit the command to this worker number (default: all affected workers)."
+    ]
+    all: Annotated[bool, "Select all matching processes (the default)."]
+
+
+class Shape(TypedDict, total=False):
+    """Options that select which links a partition affects, and how."""
+
+    isolate: Annotated[
+        Hosts, "Isolate each of these hosts, such as h2,h3 (default: the last host)."
+    ]
+    groups: Annotated[
+        Nested,
+        Value("GROUPS", several=True, joint=","),
+        "Split the hosts into groups that cannot reach each other, such as 'h1|h2,h3'.",
+    ]
+    one_way: Annotated[
+        Links, "Block one direction only. For example, h1:h2 drops packets from h1 to h2."
+    ]
+    links: Annotated[
+        Links,
+        "Block worker-to-Redis links. For example, h1:h2 disconnects h1's workers from h2's Redis.",
+    ]
+    ring: Annotated[
+        bool,
+        "Partition the network into a ring, so that each host sees a different majority of the"
+        " cluster. Requires at least 3 hosts.",
+    ]
+    random: Annotated[bool, "Block a random set of one-way links."]
+    seed: Seed
+    loss: Annotated[Percent, "Drop only this percentage of packets."]
+    rate: Annotated[Text, "Limit traffic to this rate (such as 1mbit) instead of blocking it."]
+    delay: Annotated[
+        Duration,
+        "Add this much delay (such as 50ms) in each direction instead of dropping packets.",
+    ]
+    jitter: Annotated[Duration, "Vary --delay randomly by this much, such as 10ms."]
+    port: Annotated[
+        Ports, "Only affect traffic to or from these TCP and UDP ports, such as 7000,7001."
+    ]
 
 
 class FaultCommands(Commands):
@@ -242,7 +338,7 @@ class FaultCommands(Commands):
         Example: fab partition --groups 'h1|h2,h3' --for 120
         """
         from faultline.faults.kinds.partition import partition
-        from faultline.faults.network.options import PartitionOptions
+        from faultline.faults.network.partition_options import PartitionOptions
 
         request = FaultCall(self._open(), self._listener, for_=for_, dry_run=dry_run)
         return partition(request, PartitionOptions(**shape), unmeasured)
@@ -266,7 +362,7 @@ class FaultCommands(Commands):
 
         Example: fab power-cut --host h2 --for 5
         """
-        from faultline.faults.kinds.disk import power_cut
+        from faultline.faults.kinds.disk_faults import power_cut
 
         return power_cut(FaultCall(self._open(), self._listener, for_=for_, **options))
 
@@ -278,7 +374,7 @@ class FaultCommands(Commands):
         Example: fab power-on --host h2
         """
         from faultline.faults.injection import end
-        from faultline.faults.kinds.disk import POWER_CUT
+        from faultline.faults.kinds.disk_faults import POWER_CUT
 
         return end(FaultCall(self._open(), self._listener, host), POWER_CUT)
 
@@ -298,7 +394,7 @@ class FaultCommands(Commands):
 
         Example: fab fill-disk --host h2 --for 30
         """
-        from faultline.faults.kinds.disk import fill_disk
+        from faultline.faults.kinds.disk_faults import fill_disk
 
         if off:
             self._warn_ignored("with --off", seed=options.get("seed"))

@@ -12,16 +12,16 @@ if TYPE_CHECKING:
     from faultline.faults.answers import Lasting
 
 P = ParamSpec("P")
-#: Every key that a `Fault` can contain (see faults/answers.py).
+#: Every key that an `InjectedFault` can contain (see faults/answers.py).
 Key = Literal[
     "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed", "vanished",
     "id", "seconds", "cuts", "links", "firewall", "left_open", "reachability", "round_trip_ms",
 ]  # fmt: skip
 #: The faults that are held by open `with` blocks, by `id()`.
-_held: dict[int, "Fault"] = {}
+_held: dict[int, "InjectedFault"] = {}
 
 
-class Fault(dict[Key, Any]):
+class InjectedFault(dict[Key, Any]):
     """The result of injecting a fault.
 
     This is a dictionary with the same keys as the command's `--json` output. Use it as a context
@@ -130,15 +130,15 @@ def _place(cluster: Any, part: "Lasting") -> tuple[object, ...]:
 
 def lasting(
     method: Callable[Concatenate[Any, P], Mapping[str, object]],
-) -> Callable[Concatenate[Any, P], Fault]:
-    """Make a command return a `Fault` to Python callers.
+) -> Callable[Concatenate[Any, P], InjectedFault]:
+    """Make a command return an `InjectedFault` to Python callers.
 
     If injection fails on any target, the fault is rolled back on the other targets. The command
     raises `Error` rather than replace a fault that a `with` block is still using.
     """
 
     @wraps(method)
-    def run(self: Any, /, *values: P.args, **options: P.kwargs) -> Fault:
+    def run(self: Any, /, *values: P.args, **options: P.kwargs) -> InjectedFault:
         held = [
             _place(fault._cluster, part)
             for fault in [*_held.values()]
@@ -157,9 +157,9 @@ def lasting(
                 options["seed"] = plan["seed"]  # pick the same targets as the dry run
         began = time.monotonic()
         try:
-            return Fault(self, method(self, *values, **options), began)
+            return InjectedFault(self, method(self, *values, **options), began)
         except Error as error:
-            Fault(self, error.answer, began).end()
+            InjectedFault(self, error.answer, began).end()
             raise
 
     return run

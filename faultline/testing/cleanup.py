@@ -19,7 +19,8 @@ from cgroups import dispositions, scopes
 from faultline.dispatch.temporary_cluster import destroy
 from faultline.imports import PREAMBLE
 from faultline.testing.locks import Lock, lock_path, try_lock
-from provision.inventory.model import Inventory, load
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import CommandError
 
 #: The suffix of the lock files for extra copies of a cluster.

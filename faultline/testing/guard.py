@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any
 
 from faultline.testing.host_network import socket_network
-from provision.connect.netns import NAMESPACES
+from provision.connect.local_connectors import NAMESPACES
 
 #: The audit events whose arguments are a socket and a destination. `connect_ex` raises the first.
 EVENTS = frozenset({"socket.connect", "socket.sendto", "socket.sendmsg"})

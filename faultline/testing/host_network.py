@@ -1,21 +1,24 @@
-"""Create sockets inside a local host's network namespace."""
+"""Create sockets, and resolve the hosts' names, inside a local host's network namespace."""
 
 from __future__ import annotations
 
 import os
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from fcntl import ioctl
+from functools import wraps
 from pathlib import Path
 from typing import Any
 
 from provision import own_namespaces
-from provision.connect.netns import enter
+from provision.connect.local_connectors import enter
 
 #: The ioctl that returns a file descriptor for a socket's network namespace.
 SIOCGSKNS = 0x894C
+#: Maps a host's name to its address in each network namespace, which is identified by its inode.
+_addresses: dict[str, dict[int, str]] = {}
 
 
 @contextmanager
@@ -108,7 +111,7 @@ def _init_inside(
     _init(self, family, type, proto, fileno)
 
 
-def thread_network() -> int:
+def _thread_network() -> int:
     """Return the inode of the network namespace in which this thread creates its sockets."""
     return os.stat(_thread.namespace or "/proc/thread-self/ns/net").st_ino
 
@@ -126,3 +129,42 @@ def socket_network(connection: socket.socket) -> int | None:
         return os.fstat(namespace).st_ino
     finally:
         os.close(namespace)
+
+
+def register_names(addresses: Mapping[str, str]) -> None:
+    """Make the given names resolve for all threads in the current thread's network namespace.
+
+    Such threads still see the machine's /etc/hosts, so we translate names in the `socket` module.
+    """
+    if not _addresses:
+        for name in ("getaddrinfo", "gethostbyname", "gethostbyname_ex"):
+            setattr(socket, name, _wrap_lookup(getattr(socket, name)))
+        for name in ("bind", "connect", "connect_ex", "sendto", "sendmsg"):
+            setattr(socket.socket, name, _wrap_method(getattr(socket.socket, name)))
+    for name, address in addresses.items():
+        _addresses.setdefault(name, {})[_thread_network()] = address
+
+
+def _translate(host: object) -> object:
+    name = host.decode("latin-1") if isinstance(host, bytes) else host
+    by_network = _addresses.get(name) if isinstance(name, str) else None
+    return by_network.get(_thread_network(), host) if by_network else host
+
+
+def _wrap_lookup(function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def lookup(host: object, *arguments: Any, **options: Any) -> Any:
+        return function(_translate(host), *arguments, **options)
+
+    return lookup
+
+
+def _wrap_method(method: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(method)
+    def call(*arguments: Any) -> Any:
+        match arguments:
+            case (sender, *others, (host, int(port))) if sender.family == socket.AF_INET:
+                return method(sender, *others, (_translate(host), port))
+        return method(*arguments)
+
+    return call

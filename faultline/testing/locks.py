@@ -7,13 +7,13 @@ also work under `fab exec`.
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from fcntl import LOCK_EX, LOCK_NB, flock
 from pathlib import Path
 
+from cgroups.common import file_locks
+from cgroups.common.waiting import wait_until
 from provision import own_namespaces
 from provision.reporting.exit_codes import CommandError
 
@@ -60,26 +60,20 @@ def try_lock(path: Path) -> Lock | None:
     if os.fstat(lock.descriptor).st_uid != os.geteuid():
         os.close(lock.descriptor)
         raise CommandError(f"The lock file {path} belongs to another user. Remove it.")
-    with suppress(BlockingIOError):
-        flock(lock.descriptor, LOCK_EX | LOCK_NB)
-        if lock.is_held:
-            return lock
+    if file_locks.try_lock(lock.descriptor) and lock.is_held:
+        return lock
     os.close(lock.descriptor)
     return None
 
 
 def wait_for_lock(path: Path, reason: str, say: Callable[[str], None]) -> Lock:
     """Lock a file, and show `reason` if that takes a while. Raises CommandError on timeout."""
-    began, announced = time.monotonic(), False
-    while not (lock := try_lock(path)):
-        waited = time.monotonic() - began
-        if waited > WAIT_SECONDS:
-            raise CommandError(
-                f"{reason} Gave up after {WAIT_SECONDS} s. Try again when it has finished. With"
-                " pytest-xdist, pass `--dist loadgroup` to run these tests in one process."
-            )
-        if waited > SILENT_SECONDS and not announced:
-            say(f"{reason} Waiting for up to {WAIT_SECONDS} s.")
-            announced = True
-        time.sleep(POLL_SECONDS)
-    return lock
+    if lock := wait_until(lambda: try_lock(path), SILENT_SECONDS, POLL_SECONDS):
+        return lock
+    say(f"{reason} Waiting for up to {WAIT_SECONDS} s.")
+    if lock := wait_until(lambda: try_lock(path), WAIT_SECONDS - SILENT_SECONDS, POLL_SECONDS):
+        return lock
+    raise CommandError(
+        f"{reason} Gave up after {WAIT_SECONDS} s. Try again when it has finished. With"
+        " pytest-xdist, pass `--dist loadgroup` to run these tests in one process."
+    )

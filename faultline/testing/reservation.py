@@ -7,22 +7,34 @@ with a different name, or waits for its turn if a copy would interfere with the 
 from __future__ import annotations
 
 import os
+import pwd
+import re
 import secrets
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
+from ipaddress import IPv4Address
 from pathlib import Path
 from zlib import crc32
 
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import destroy, is_absent
-from faultline.testing import cleanup, conflicts
+from faultline.testing import cleanup
 from faultline.testing.locks import Lock, lock_path, try_lock, wait_for_lock
+from provision.agent.programs.process_tree import descendants
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
+from provision.connect.local_connectors import NAMESPACES
 from provision.exclusive import PYTEST, exclusive_hosts
-from provision.inventory.model import InventoryError, load
+from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.renaming import renamed
+from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
+
+#: Absolute paths in the directories where programs usually keep their state.
+STATE_PATH = re.compile(r"(?<![\w.}~])/(?:tmp|var|run|srv|mnt|dev/shm)/[^\s'\",;:]+")
+#: The socket tables in /proc/net, each with the state of a socket that is waiting for clients.
+LISTENING = {"tcp": "0A", "tcp6": "0A", "udp": "07", "udp6": "07"}
 
 
 class Reservation:
@@ -53,13 +65,13 @@ class Reservation:
         if self._ports:
             hosts = CoreCluster(self._path).run("status", codes=(0, 1))["hosts"].values()
             pids = [process["pid"] for host in hosts for process in host["processes"]]
-            if pids and all(pids) and not conflicts.uses_shared_ports(self.inventory, pids):
+            if pids and all(pids) and not _uses_shared_ports(self.inventory, pids):
                 self._ports.release()
 
     def _reserve_local(self) -> None:
         cleanup.destroy_abandoned_copies()
-        if obstacle := conflicts.obstacle(self.inventory):
-            lock = self._wait(f"{self._name}.lock", obstacle)
+        if reason := obstacle(self.inventory):
+            lock = self._wait(f"{self._name}.lock", reason)
         else:
             if self.inventory.programs and not capabilities(self.inventory).has_namespace:
                 reason = "its programs are still starting, or do not listen on {address} only"
@@ -73,7 +85,7 @@ class Reservation:
     def _reserve_remote(self) -> None:
         hosts = list(self.inventory.hosts)
         machines = crc32(repr(sorted((host.ssh_address, host.port) for host in hosts)).encode())
-        self._wait(f"{self._name}.{machines:x}.lock", conflicts.obstacle(self.inventory))
+        self._wait(f"{self._name}.{machines:x}.lock", obstacle(self.inventory))
         # Other users and other controllers can only see locks on the hosts.
         connections = self._stack.enter_context(Hosts(self.inventory))
         self._stack.enter_context(exclusive_hosts(connections, hosts, PYTEST))
@@ -105,9 +117,50 @@ class Reservation:
         self._stack.enter_context(renamed(self._name, name))
         self.inventory = open_inventory(str(self._path), reaches_hosts=False)
 
-    def _wait(self, file: str, obstacle: str) -> Lock:
+    def _wait(self, file: str, cause: str) -> Lock:
         reason = (
             f"Another pytest process is using cluster {self._name}, which cannot be copied because"
-            f" {obstacle}."
+            f" {cause}."
         )
         return self._stack.enter_context(closing(wait_for_lock(lock_path(file), reason, self._say)))
+
+
+def obstacle(inventory: Inventory) -> str:
+    """Return the reason why this process cannot use a copy of the cluster, or "" if it can."""
+    if not capabilities(inventory).is_local:
+        return "its hosts are remote"
+    if not (capabilities(inventory).has_namespace or inventory.cluster.written):
+        return f"its addresses are fixed to {inventory.cluster.subnet}"
+    for host in inventory.hosts:
+        with suppress(OSError):
+            if (NAMESPACES / inventory.namespace(host)).samefile("/proc/self/ns/net"):
+                return f"pytest is running inside {host.name}"
+    for program in inventory.programs:
+        for _, text in (*program.lines, *program.environment):
+            for path in STATE_PATH.findall(text):
+                if not (os.path.isfile(path) and os.access(path, os.X_OK)):
+                    return f"{program.name} uses the fixed path {path}"
+    return ""
+
+
+def _uses_shared_ports(inventory: Inventory, pids: Iterable[int]) -> bool:
+    """Return True if a program listens on an address that is not a host's, such as 0.0.0.0.
+
+    This only matters for plain processes. `pids` are the processes that supervisord started.
+    """
+    packed = (IPv4Address(host.address).packed for host in inventory.hosts)
+    own = tuple(f"{int.from_bytes(address, sys.byteorder):08X}" for address in packed)
+    owners = {}
+    for table, listening in LISTENING.items():
+        with suppress(FileNotFoundError), open(f"/proc/net/{table}") as lines:
+            for _, local, _, state, _, _, _, user, _, inode, *_ in map(str.split, lines):
+                if state == listening and not local.partition(":")[0].endswith(own):
+                    owners[f"socket:[{inode}]"] = int(user)
+    if not inventory.cluster.one_user:  # in a container, root cannot see other users' open files
+        return pwd.getpwnam(inventory.worker_user).pw_uid in owners.values()
+    for process in (child for pid in pids for child in descendants(pid)):
+        for link in Path(f"/proc/{process.pid}/fd").glob("*"):
+            with suppress(FileNotFoundError):  # it has since been closed
+                if os.readlink(link) in owners:
+                    return True
+    return False

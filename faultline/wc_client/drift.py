@@ -9,13 +9,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cgroups.common.wording import plural
-from faultline.wc_client.hosts import Answer
+from faultline.wc_client.job_hosts import Answer
 from provision.reporting.formats import format_age, format_list
 from wc.core import bitmap
-from wc.core.records import JobFacts
-from wc.core.repairs import GAP_SECONDS
+from wc.core.replies import JobFacts
+from wc.jobs.repair_logs import GAP_SECONDS
 
-#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/core/records.py).
+#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/core/replies.py).
 #: "cut_off_from" lists the hosts whose workers cannot reach the replica.
 Dots = Mapping[str, Any]
 #: A bitmap of the splits in each state.
@@ -62,8 +62,8 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States
 def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
     """Return how many splits each replica is missing compared with the other replicas.
 
-    A split also counts as missing if only its retraction is. Hosts running an older version do not
-    report which splits they have, so they are left out.
+    A split also counts as missing if only its retraction is. Replicas that did not report
+    which splits they have are left out.
     """
     jobs = {host: job for host, job in jobs.items() if "dots" in job}
     splits = dict.fromkeys(jobs, 0)
@@ -79,7 +79,7 @@ def is_disputed(jobs: Mapping[str, JobFacts]) -> bool:
     for job in jobs.values():
         for name, origin in job["origins"].items() if "dots" in job else ():
             splits = (_bits(job["dots"].get(key)) for key in (name, f"{name}/retracted"))
-            digests[name, *splits].add(origin.get("digest"))
+            digests[name, *splits].add(origin["digest"])
     return any(len(found) > 1 for found in digests.values())
 
 
@@ -98,7 +98,7 @@ def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
     """Collect a job's repair records from all hosts.
 
     Each record has the keys "host", "process", "action", "replica" and "splits" (see
-    wc/core/repairs.py).
+    wc/jobs/repair_logs.py).
     """
     return [{"host": host, **row} for host, job in jobs.items() for row in job.get("repairs", ())]
 

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.job_hosts import JobHosts
 from provision.connect.contract import Connector, ConnectorError
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 
 REMOVE_SECONDS = 30
 

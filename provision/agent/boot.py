@@ -9,7 +9,7 @@ rebooted or is shutting down.
 import subprocess
 import sys
 
-from provision.agent.disk import Disk
+from provision.agent.dedicated_disk import Disk
 from provision.agent.faults.engine import EndFaults, end_earlier_boots
 
 

@@ -1,20 +1,28 @@
-"""Report what is running on this host, for use during provisioning."""
+"""Report what is running on this host and which ports are in use, for provisioning."""
 
 import os
+import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import TypedDict
 
+from cgroups import processes
+from cgroups.common.waiting import attempts
+from provision.agent import accounts
 from provision.agent.faults.engine import ActiveFault, ListFaults, ended_by_reboot
-from provision.agent.listeners import listeners
 from provision.agent.programs import supervisord
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
 
+ENDING_SECONDS, POLL_SECONDS = 10.0, 0.1
+LISTENING = "0A"
+#: The default limit on connections waiting to be accepted. It is higher since Linux 5.4.
+BACKLOG = 128
+
 
 class Inspection(TypedDict):
-    """The host's runtime state. The fields are documented in provision/host/gathering/facts.py."""
+    """The host's runtime state. The fields are documented in provision/host/facts.py."""
 
     programs: dict[str, str] | None
     faults: list[ActiveFault]
@@ -44,3 +52,67 @@ class Inspect(Request[Inspection]):
         found = [(port, *one) for port in self.ports for one in listeners(self.address, port)]
         faults = ListFaults().run(folder) + ended_by_reboot(folder)
         return Inspection(programs=states, faults=faults, not_ready=not_ready, listeners=found)
+
+
+class FindOverloadedPorts(Request[list[int]]):
+    """Return the TCP ports whose servers are so far behind that new connections may be dropped."""
+
+    def run(self, folder: str) -> list[int]:
+        with open("/proc/net/tcp") as lines:
+            return [
+                int(local.partition(":")[2], 16)
+                for _, local, _, state, queues, *_ in map(str.split, lines)
+                if state == LISTENING and int(queues.partition(":")[2], 16) >= BACKLOG
+            ]
+
+
+def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
+    """Return the address, process and working directory of each listener on a port.
+
+    An exiting process may still hold its socket when its working directory can no longer be read.
+    In that case, this function waits for the process to exit.
+    """
+    for _ in attempts(ENDING_SECONDS, POLL_SECONDS):
+        rows = [(*found, _holder(name)) for name, found in _sockets(address, port).items()]
+        if not any(not holder and os.geteuid() in (0, user) for _, user, holder in rows):
+            break
+    return [(at, *(holder or (f"a process owned by user {uid}", ""))) for at, uid, holder in rows]
+
+
+def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
+    """Return the address and owner UID of each socket that is listening on a port.
+
+    The result is keyed by the socket's name in /proc.
+    """
+    number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
+    names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
+    found = {}
+    for table in filter(os.path.exists, ("/proc/net/tcp", "/proc/net/tcp6")):
+        with open(table) as lines:
+            for _, local, _, state, _, _, _, user, _, inode, *_ in map(str.split, lines):
+                where, _, there = local.partition(":")
+                if state == LISTENING and there == f"{port:04X}" and where in names:
+                    found[f"socket:[{inode}]"] = names[where], int(user)
+    return found
+
+
+def _holder(socket: str) -> tuple[str, str] | None:
+    """Return the process that owns a socket, along with the process's working directory.
+
+    Return None if no visible process owns the socket.
+    """
+    for process in processes.all_processes():
+        with suppress(OSError):  # it has exited, or belongs to another user
+            owner = os.stat(folder := f"/proc/{process.pid}")
+            # In a container, root has to switch to a process's user in order to inspect it.
+            is_visible = os.access(f"{folder}/cwd", os.F_OK)
+            with nullcontext() if is_visible else accounts.acting_as(owner.st_uid, owner.st_gid):
+                if socket in map(_link, Path(folder, "fd").iterdir()):
+                    return f"{process.name} (pid {process.pid})", os.readlink(f"{folder}/cwd")
+    return None
+
+
+def _link(path: Path) -> str:
+    with suppress(FileNotFoundError):  # it has since been closed
+        return os.readlink(path)
+    return ""

@@ -1,27 +1,133 @@
-"""Backward compatibility for the `python -m faults.host...` commands from older versions.
+"""Everything that the agent does for the sake of older versions. Other requests never import it.
 
-Hosts still provide these commands (see provision/build/wheels.py) because faults injected before an
-upgrade need them in order to heal. The current version does not use them.
+A fault that was injected before an upgrade must still heal, which takes three things:
+
+- Its record is converted when it is read (`upgrade_record`).
+- Hosts still provide the `python -m faults.host...` commands that its shell scripts call (`main`,
+  and provision/build/wheels.py). A program's reaper may also still run under that name.
+- Its timer reads all records and requires the "heal" key, so new records have an empty one.
+
+In the other direction, the controller may talk to an older agent. The fields that such an agent
+leaves out of its replies are marked `NotRequired`.
 """
 
 import json
 import os
+import re
 import runpy
 import sys
 from collections.abc import Sequence
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from cgroups import processes
-from provision.agent import commands
-from provision.agent.disk import Disk, ManageDisk
-from provision.agent.faults import full_disk, nfqueue, power, process
+from provision.agent import history, system_commands
+from provision.agent.dedicated_disk import Disk, ManageDisk
+from provision.agent.fault_records import Record, Records
+from provision.agent.faults import full_disk, iptables, nfqueue, power, program_faults, tc
 from provision.agent.faults.engine import EndFaults, ListFaults, StartFault
 from provision.agent.faults.fault import Fault
+from provision.agent.faults.partition_faults import Hold, Partition
 from provision.agent.probe import MeasureRoundTrips, Probe, describe
-from provision.agent.programs import lifecycle, process_tree, stopping
+from provision.agent.programs import lifecycle, process_tree
 from provision.agent.programs.ready import AwaitReady
-from provision.agent.records import history
-from provision.agent.records.records import Record, Records
+
+
+def upgrade_record(record: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields that must change to bring an old fault record up to date."""
+    if "effect" in record:
+        return {"effect": record["effect"] | {"action": "SharedChainPartition"}}
+    return _from_shell_commands(record)
+
+
+def _from_shell_commands(record: dict[str, Any]) -> dict[str, Any]:
+    """Upgrade a record that stores a shell command to heal its fault.
+
+    Faults that can interact with other faults, such as pauses and power cuts, are converted to the
+    current `Fault` classes. So are partitions, whose scripts fail on hosts with native nftables
+    rules. Any other fault is still healed by the shell command in its record.
+    """
+    kind, before, program = record["fault"], record["before"], {"program": record["target"]}
+    arguments: dict[str, Any] = {}
+    if kind in ("pause", "pause-worker"):
+        action, arguments, before = "Pause", program, [*map(int, before.split())]
+    elif kind in ("stop", "stop-redis", "kill"):
+        action, arguments, before = "Stop", program, [*map(int, before.split())]
+    elif kind in ("power-cut", "fill-disk"):
+        action = "PowerCut" if kind == "power-cut" else "FillDisk"
+    else:
+        # The first line of a partition's script lists the affected ports.
+        heading, _, ports = record["heal"].partition("\n")[0].partition(":")
+        numbers = [*map(int, ports.split())] if heading == "# ports" else []
+        action, arguments = "ShellFault", {"undo": record["heal"], "ports": numbers}
+        if partition := _partition(record["heal"]):
+            action, arguments = "SharedChainPartition", partition | {"ports": numbers}
+            before = _holder(record)
+    return {"before": before, "effect": {"version": 1, "action": action, "arguments": arguments}}
+
+
+def _partition(script: str) -> dict[str, Any]:
+    """Return the chains and queue that a script removes. Old records name them nowhere else."""
+    if not (jumps := re.findall(r"iptables -w -t (\w+) -D (\w+) -j FL-(\S+)-(?:in|out);", script)):
+        return {}
+    handle = re.search(r"tc qdisc del dev \S+ root handle (\w+):", script)
+    return {
+        "cluster": jumps[0][2],
+        "rules": [{"table": table, "hook": hook, "text": ""} for table, hook, _ in jumps],
+        "queue": handle and {"handle": handle[1], "rate": "", "delay": 0, "jitter": 0},
+    }
+
+
+def _holder(record: dict[str, Any]) -> list[int] | None:
+    """Return the queue number, PID and start time of a partition's NFQUEUE daemon, if any."""
+    if record["before"]:
+        pid, number = map(int, record["before"].split())
+        if record["id"].encode() in processes.read(pid, "cmdline").split(b"\0"):
+            return [number, pid, processes.look(pid).start]
+    return None
+
+
+class SharedChainPartition(Partition):
+    """A partition from the time when all faults shared their chains. It can only be healed.
+
+    It has at most one tc queue, and does not know the queue's device.
+    """
+
+    cluster: str
+    rules: Sequence[iptables.Rule]
+    ports: Sequence[int] = ()
+    hold: Hold | None = None
+    queue: tc.Queue | None = None
+
+    def heal(self, folder: str, record: Record) -> None:
+        with ExitStack() as steps:  # runs every step, from last to first, even if one fails
+            if self.queue:
+                steps.callback(_remove_queue, self.queue)
+            steps.callback(remove_shared, self.cluster, record.id, self.rules)
+            if record.before:
+                steps.callback(nfqueue.stop, *record.before[1:])
+
+
+def _remove_queue(queue: tc.Queue) -> None:
+    tc.remove([queue | {"device": device} for device in tc.root_handles()])
+
+
+def remove_shared(cluster: str, fault: str, rules: Sequence[iptables.Rule]) -> None:
+    """Remove a fault's rules from the shared chains, and delete any chain that has no others."""
+    with ExitStack() as steps:
+        for shared in {iptables.chain(cluster, "", rule) for rule in rules}:
+            steps.callback(_remove_from, shared, fault)
+
+
+def _remove_from(shared: iptables.Chain, fault: str) -> None:
+    shared.try_change(f"-N {shared.name}")  # listing a missing chain would fail
+    listing = system_commands.run("iptables", "-w", "-t", shared.table, "-S", shared.name)
+    present = listing.splitlines()[1:]
+    ours = [rule for rule in present if fault in rule.replace('"', "").split()]
+    if ours == present:
+        shared.delete()
+    else:
+        shared.change(*(f"-D{rule.removeprefix('-A')}" for rule in ours))
 
 
 class ShellFault(Fault):
@@ -45,9 +151,15 @@ class ShellFault(Fault):
     def heal(self, folder: str, record: Record) -> None:
         _shell(self.undo, record.before)
 
+    def clean_up_after_reboot(self, folder: str, record: Record) -> None:
+        with suppress(OSError):  # the script may expect a process that no longer exists
+            _shell(self.undo, "")
+
 
 def _shell(command: str, before: str) -> str:
-    return commands.run("sh", "-c", command, cwd="/", env={**os.environ, "FAULT_BEFORE": before})
+    return system_commands.run(
+        "sh", "-c", command, cwd="/", env={**os.environ, "FAULT_BEFORE": before}
+    )
 
 
 def main(module: str) -> None:
@@ -87,7 +199,7 @@ def _run(words: list[Any]) -> Any:
         case ["identify", pid]:
             return f"{pid} {processes.look(int(pid)).start}"
         case ["identify", name, "--data", data]:
-            return "{} {}".format(*process.identify(data, name))
+            return "{} {}".format(*program_faults.identify(data, name))
         case ["family", pid]:
             members = process_tree.of(processes.look(int(pid)), with_children=True).members()
             return "\n".join(f"{one.pid} {one.start} {one.name}" for one in members)
@@ -125,7 +237,7 @@ def _run(words: list[Any]) -> Any:
         case ["disk", step, data, *sizes]:
             ManageDisk(step=step, size=int(sizes[0]) if sizes else None).run(data)
         case ["halt", data, name, *options]:
-            stopping.stop(data, [name], kill="--kill" in options)
+            lifecycle.stop(data, [name], kill="--kill" in options)
         case ["restart", data, *names]:
             programs = [name for name in names if name != "--empty"]
             lifecycle.RestartPrograms(names=programs, empty="--empty" in names).run(data)

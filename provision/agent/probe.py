@@ -8,7 +8,7 @@ import struct
 import time
 from collections.abc import Sequence
 
-from provision.agent import users
+from provision.agent import accounts
 from provision.agent.protocol import Request
 
 #: The number of handshakes per measurement, and the interval between them. They may overlap.
@@ -32,7 +32,7 @@ class Probe(Request[dict[str, str]]):
     cuts: str = ""
 
     def run(self, folder: str) -> dict[str, str]:
-        with users.acting_as(*users.ids(self.user)):
+        with accounts.acting_as(*accounts.ids(self.user)):
             codes = _connect(self.targets, self.seconds, self.cuts)
         return {to: errno.errorcode.get(codes.get(to, errno.ETIMEDOUT), "") for to in self.targets}
 

@@ -14,24 +14,23 @@ VERSION = 1
 #: All messages, by module. Fault records contain these names, so they must never change.
 MESSAGES = {
     "faults.engine": ("StartFault", "EndFaults", "ListFaults", "CheckFaults"),
-    "faults.process": ("Kill", "Pause", "Stop"),
-    "faults.clients": ("KillClient", "PauseClient"),
+    "faults.program_faults": ("Kill", "Pause", "Stop"),
+    "faults.client_signals": ("KillClient", "PauseClient"),
     "faults.cpu": ("LimitCpu", "MeasureCpu"),
-    "faults.word_count": ("ArmCrashPoint", "WipeRedis"),
-    "faults.partition": ("Partition", "StallClients", "RemoveRestoredRules"),
+    "faults.word_count_faults": ("ArmCrashPoint", "WipeRedis"),
+    "faults.partition_faults": ("Partition", "StallClients", "RemoveRestoredRules"),
     "faults.interfaces": ("ListInterfaces",),
     "faults.power": ("PowerCut", "FinishPowerCut"),
     "faults.full_disk": ("FillDisk",),
     "programs.lifecycle": ("StartPrograms", "RestartPrograms", "KillPrograms"),
     "programs.ready": ("AwaitReady",),
     "programs.terminate": ("TerminateAll",),
-    "disk": ("ManageDisk",),
-    "inspection": ("Inspect",),
-    "listeners": ("FindOverloadedPorts",),
+    "dedicated_disk": ("ManageDisk",),
+    "inspection": ("Inspect", "FindOverloadedPorts"),
     "logout": ("CheckLogout",),
     "probe": ("Probe", "MeasureRoundTrips"),
     "snapshot": ("TakeSnapshots",),
-    "legacy": ("ShellFault",),
+    "legacy": ("ShellFault", "SharedChainPartition"),
 }
 
 OUTDATED = "This host runs a different version of faultline. Run `fab provision`."

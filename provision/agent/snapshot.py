@@ -20,17 +20,16 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from provision.agent import users
+from provision.agent import accounts, history
+from provision.agent.fault_records import Records
 from provision.agent.faults.engine import CheckFaults, ListFaults
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
-from provision.agent.records import history
-from provision.agent.records.records import Records
 
 if TYPE_CHECKING:
-    from wc.core.records import HostState, JobFacts, Snapshot
+    from wc.core.replies import HostState, JobFacts, Snapshot
 
 #: The minimum time between two readings of a running job, and how far back to report faults.
 BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
@@ -80,7 +79,7 @@ class Observer:
     def __init__(self, request: TakeSnapshots, folder: str) -> None:
         self._request, self._folder = request, Path(folder)
         # The firewall rules for --links apply to the worker user, so read Redis as that user.
-        self._worker = users.ids(request.probe.user)
+        self._worker = accounts.ids(request.probe.user)
         self._read = {log: log.stat().st_size for log in self._logs()}
         # Read supervisord's log from its beginning, to count all restarts.
         self._read[self._folder / "log/supervisord.log"] = 0
@@ -113,7 +112,7 @@ class Observer:
                 reason = f"keeps exiting ({loop.status}). Run `fab logs` to see why."
                 process |= {"statename": "BACKOFF", "description": f"keeps exiting ({loop.status})"}
                 reasons.setdefault(process["name"], reason)
-        with users.acting_as(*self._worker):
+        with accounts.acting_as(*self._worker):
             work, row = self._work(), self._row(state["job"])
         return {
             "at": time.time(),
@@ -158,14 +157,14 @@ class Observer:
 
     def _state(self) -> HostState:
         if not self._request.counting:
-            return {"reachable": False, "job": None}
+            return cast("HostState", {"reachable": False, "job": None})
         path = self._folder / "etc/wc.json"
         try:
             from wc.core.versions import controller_mismatch
 
             if mismatch := controller_mismatch():
                 raise ValueError(mismatch)
-            with users.acting_as(*self._worker):
+            with accounts.acting_as(*self._worker):
                 # For a single snapshot, the fork server is faster than importing the Redis client.
                 if not self._request.every and (line := self._ask_fork_server(path)):
                     return cast("HostState", json.loads(line))
@@ -180,7 +179,7 @@ class Observer:
                 with closing(own_replica(config := load(path))) as replica:
                     return status(config, replica, self._request.job, *self._word_count)
         except Exception as error:  # still report the processes, which may show what is wrong
-            return {"reachable": False, "error": str(error), "job": None}
+            return cast("HostState", {"reachable": False, "error": str(error), "job": None})
 
     @cached_property
     def _word_count(self) -> list[Any]:

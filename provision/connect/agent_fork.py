@@ -20,8 +20,7 @@ from provision.agent.__main__ import main as run_agent
 from provision.agent.protocol import MESSAGES, Request, encode
 from provision.connect import agent
 from provision.connect.contract import CommandTimedOut, Connector, ShellResult, host_environment
-from provision.connect.loopback import LoopbackConnector
-from provision.connect.netns import enter
+from provision.connect.local_connectors import LoopbackConnector, enter
 
 #: Modules to preload. Importing after a fork can deadlock if another thread held the import lock.
 #: Snapshots are excluded because they need the host's version of the word count.

@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import ClassVar
 
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 from provision.reporting.exit_codes import CommandError
 from provision.system_programs import PATH
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import os
 
 from provision.connect.contract import Connector
-from provision.connect.loopback import LoopbackConnector
-from provision.connect.netns import JoiningConnector, NetnsConnector
-from provision.inventory.model import Host, Inventory
+from provision.connect.local_connectors import JoiningConnector, LoopbackConnector, NetnsConnector
+from provision.inventory.schema import Host, Inventory
 
 
 def capabilities(inventory: Inventory) -> type[Connector]:

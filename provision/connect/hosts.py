@@ -11,7 +11,7 @@ from provision.agent.protocol import Request
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 
 T = TypeVar("T")
 

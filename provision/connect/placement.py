@@ -19,9 +19,7 @@ from zlib import crc32
 
 from provision import own_namespaces, system_programs
 from provision.connect.factory import capabilities
-from provision.inventory.checks import SOCKET_PATH_BYTES
-from provision.inventory.model import Inventory
-from provision.inventory.schema import DEFAULT_DATA
+from provision.inventory.schema import DEFAULT_DATA, SOCKET_PATH_BYTES, Inventory
 from provision.reporting.exit_codes import UsageError
 
 #: The marker file in directories that provisioning created. `destroy` leaves unmarked directories

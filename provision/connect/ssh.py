@@ -36,7 +36,7 @@ from provision.connect.ssh_config import (
     revoked_keys,
     target,
 )
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 
 CONNECT_SECONDS = 10
 OPTIONS = {

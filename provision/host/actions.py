@@ -15,7 +15,7 @@ class NoOp:
 
 
 @dataclass(frozen=True)
-class Step(NoOp):
+class StepHeading(NoOp):
     """The start of a new step. All actions in a step share one row of the progress table."""
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from provision.agent.layout import ON_DISK
+from provision.agent.shared_names import ON_DISK
 from provision.connect.placement import MARK
 from provision.host.redis_users import USERS
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 
 #: The program that starts and stops extra workers on hosts that allow scaling.
 SCALER = "scaler"
@@ -30,11 +30,6 @@ def scales(inventory: Inventory, host: Host) -> bool:
     """Return True if the host's driver can request extra workers."""
     workers = inventory.workers
     return host in inventory.origins and workers.max_per_host > workers.per_host
-
-
-#: The format version of the generated files and of the commands that controllers run on hosts. Keep
-#: it in sync with wc/core/versions.py.
-FORMAT = 1
 
 
 def cuts_folder(folder: str) -> str:

@@ -13,16 +13,15 @@ import json
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterable
 from typing import Any
 
 from cgroups import processes
+from cgroups.common.waiting import attempts
 from cgroups.common.wording import sentence
 from provision.connect.contract import ConnectorError
-from provision.connect.netns import NAMESPACES
-from provision.inventory.checks import switch_address
-from provision.inventory.model import Host, Inventory
+from provision.connect.local_connectors import NAMESPACES
+from provision.inventory.schema import Host, Inventory, switch_address
 
 BRIDGE = "br0"
 KILL_SECONDS = 30  # large processes are slow to exit on a busy machine
@@ -62,12 +61,12 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
         lines += [f"link set {port} master {BRIDGE}" for port in ports if port.startswith("p-")]
     rebuilt = [host for host in hosts if host.name in changed]
     for host in rebuilt:
-        if port_name(host) in ports:
-            lines.append(f"link del {port_name(host)}")
+        if _port_name(host) in ports:
+            lines.append(f"link del {_port_name(host)}")
         lines += [
-            f"link add {port_name(host)} type veth peer name eth0"
+            f"link add {_port_name(host)} type veth peer name eth0"
             f" netns {inventory.namespace(host)}",
-            f"link set {port_name(host)} master {BRIDGE} up",
+            f"link set {_port_name(host)} master {BRIDGE} up",
         ]
     _batch(switch, lines)
     for host in rebuilt:
@@ -138,20 +137,19 @@ def kill_processes(names: Iterable[str]) -> None:
     Raises ConnectorError if the processes do not exit within KILL_SECONDS.
     """
     names = list(names)
-    deadline = time.monotonic() + KILL_SECONDS
-    while remaining := [pid for pid in pids(names) if pid != os.getpid()]:
+    for _ in attempts(KILL_SECONDS, POLL_SECONDS):
+        if not (remaining := [pid for pid in pids(names) if pid != os.getpid()]):
+            return
         for pid in remaining:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        time.sleep(POLL_SECONDS)
-        if time.monotonic() > deadline:
-            raise ConnectorError(
-                f"Could not kill processes {remaining} in {', '.join(names)}. Inspect them with"
-                " `ps -o pid,stat,wchan,args`, then try again."
-            )
+    raise ConnectorError(
+        f"Could not kill processes {remaining} in {', '.join(names)}. Inspect them with"
+        " `ps -o pid,stat,wchan,args`, then try again."
+    )
 
 
-def port_name(host: Host) -> str:
+def _port_name(host: Host) -> str:
     """Return the name of the switch port that a host is connected to."""
     return f"p-{host.name}"
 
@@ -200,7 +198,7 @@ def _is_switch(inventory: Inventory, links: dict[str, dict[str, Any]]) -> bool:
 
 
 def _is_configured(inventory: Inventory, host: Host, ports: dict[str, dict[str, Any]]) -> bool:
-    port = ports.get(port_name(host))
+    port = ports.get(_port_name(host))
     if not _is_switch(inventory, ports) or not _is_up(port) or (port or {}).get("master") != BRIDGE:
         return False
     links = _links(inventory.namespace(host))

@@ -15,8 +15,7 @@ from dataclasses import replace
 from provision import system_programs
 from provision.connect.placement import MARK
 from provision.host.actions import Action, Command, NoOp, PreconditionError, WriteFile
-from provision.host.gathering.fact_commands import unused_script
-from provision.host.gathering.facts import Facts
+from provision.host.facts import Facts, unused_script
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
 # lock file behind.

@@ -16,9 +16,9 @@ from provision.connect.contract import (
     Connector,
     ConnectorError,
 )
-from provision.host.actions import Action, Command, NoOp, Step, WriteFile
-from provision.host.gathering.facts import Facts
-from provision.report import Reporter, StepCounts
+from provision.host.actions import Action, Command, NoOp, StepHeading, WriteFile
+from provision.host.facts import Facts
+from provision.step_reporter import Reporter
 
 
 @dataclass(frozen=True)
@@ -61,8 +61,8 @@ class Plan:
         self.reporter = reporter
         self.name = connector.host.name
 
-    def apply(self, stages: Sequence[Stage], facts: Facts, tally: StepCounts) -> None:
-        """Apply all stages, and count their actions in `tally`.
+    def apply(self, stages: Sequence[Stage], facts: Facts) -> None:
+        """Apply all stages, and report their actions.
 
         Raises ConnectorError or PreconditionError at the first action that fails.
         """
@@ -71,16 +71,15 @@ class Plan:
                 self.reporter.step(self.name, stage.step)
             actions = list(stage.actions(facts))
             todo = [action for action in actions if not isinstance(action, NoOp)]
-            tally.ok += sum(type(action) is NoOp for action in actions)
+            self.reporter.counts[self.name].ok += sum(type(action) is NoOp for action in actions)
             restarts = {name for action in todo for name in action.notify}
             if restarts and not self.options.check:
                 self._add_pending(sorted(restarts))
             for action in actions:
-                if isinstance(action, Step):
+                if isinstance(action, StepHeading):
                     self.reporter.step(self.name, action.reason)
                 elif not isinstance(action, NoOp):
                     self._perform(action)
-                    tally.changed += 1
             if todo and stage.gather_again and not self.options.check:
                 facts = self.gather()
             elif todo:

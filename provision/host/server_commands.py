@@ -11,8 +11,7 @@ import shlex
 
 from provision import system_programs
 from provision.connect.factory import capabilities
-from provision.host.exposure import exposed_script
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.system_programs import NOBODY
 
 #: How long to wait for a node to start, in tenths of a second.
@@ -54,6 +53,25 @@ def python(inventory: Inventory) -> str:
     return system_programs.python_word(first)
 
 
+def exposed_script(folder: str, one_user: bool = False) -> str:
+    """Return a script that checks whether non-root users could tamper with `folder`.
+
+    The script checks `folder` and its parents, and prints each unsafe directory. Sticky directories
+    such as /tmp are safe, because users cannot remove root's files from them. The owner of / is
+    treated as root, because the real root user has a different UID inside a user namespace.
+
+    If `one_user` is set, only `folder` itself is checked, and it must belong to the current user.
+    """
+    if one_user:
+        return f"find {folder} -maxdepth 0 ! -uid $(id -u) -print -o -perm /022 -print"
+    return (
+        f"p={folder}; while [ $p != / ]; do"
+        " find -L $p -maxdepth 0 ! -uid 0 ! -uid $(stat -c %u /) -print"
+        " -o -perm /022 ! -perm -1000 -print;"
+        " p=$(dirname $p); done"
+    )
+
+
 def _unsafe_paths_script(inventory: Inventory, path: str) -> str:
     """Return a script that prints the components of `path` that non-root users can modify."""
     return ":" if inventory.redis_user == "root" else exposed_script(path)
@@ -66,6 +84,12 @@ def is_raft(inventory: Inventory) -> bool:
 def admin(inventory: Inventory) -> str:
     """Return the name of the module that initializes and checks a host's Redis."""
     return "wc.cli.raft_admin" if is_raft(inventory) else "wc.cli.redis_admin"
+
+
+def admin_command(inventory: Inventory, host: Host, action: str) -> str:
+    """Return the command that runs an action of the `admin` module on a host."""
+    folder, module = inventory.folder(host), admin(inventory)
+    return f"{folder}/env/bin/python -P -m {module} {action} --config {folder}/etc/wc.json"
 
 
 def version_command(inventory: Inventory) -> str:

@@ -21,12 +21,19 @@ from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
-from provision.host import disk, operations, sentinel, server_commands, templates, wc_config
-from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
-from provision.host.gathering.fact_commands import redis_failure
-from provision.host.gathering.facts import Facts
+from provision.host import (
+    config_files,
+    disk_image,
+    isolation_prefix,
+    operations,
+    program_files,
+    server_commands,
+    supervision,
+)
+from provision.host.actions import Action, Command, NoOp, PreconditionError, StepHeading
+from provision.host.config_files import render
+from provision.host.facts import REDIS_AT_LEAST, Facts, dotted, redis_failure
 from provision.host.layout import (
-    FORMAT,
     ROSTER,
     SERVER_KEY,
     program_names,
@@ -37,15 +44,13 @@ from provision.host.layout import (
     user_comment,
 )
 from provision.host.plan import Stage
-from provision.host.programs import isolation, steps
 from provision.host.redis_users import USERS, commands
-from provision.host.secrets import files as secret_files
+from provision.host.secrets import host_tls, passwords, secret_files
 from provision.host.secrets.passwords import Secrets
-from provision.host.supervisord import supervision
-from provision.host.supervisord.supervision import DRIVER, REDIS, RELOAD, REPAIR, UPDATE, WORKERS
-from provision.inventory.model import Host, Inventory
+from provision.host.supervision import DRIVER, REDIS, RELOAD, REPAIR, SENTINEL, UPDATE, WORKERS
+from provision.inventory.schema import Host, Inventory
+from wc.core.versions import FORMAT
 
-REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
 REDIS_WAIT_SECONDS = 60
 #: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.
 JOIN_SECONDS = 120
@@ -83,13 +88,15 @@ class Site:
         self.has_firewall = capabilities(inventory).has_firewall
         self.is_raft = server_commands.is_raft(inventory)
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
+        self.shares_machine = capabilities(inventory).is_local
+        self.own_programs = [program.name for program in inventory.programs_of(host)]
         self.stages = (
             Stage(self.software, gather_again=True, step="system packages"),
-            Stage(lambda facts: disk.mounted(facts, inventory, host), gather_again=True),
+            Stage(lambda facts: disk_image.mounted(facts, inventory, host), gather_again=True),
             Stage(self.base, step="ports and users"),
             Stage(self.files, step="Python environment"),
             Stage(
-                lambda facts: disk.moved(facts, inventory, host, self._save_redis()),
+                lambda facts: disk_image.moved(facts, inventory, host, self._save_redis()),
                 gather_again=True,
                 step="disk" if inventory.cluster.disk else "",
             ),
@@ -103,7 +110,7 @@ class Site:
         For local hosts, the programs have already been installed on this machine.
         """
         check_format(facts)
-        if not self._shares_machine:
+        if not self.shares_machine:
             yield from software(facts)
 
     def base(self, facts: Facts) -> Iterator[Action]:
@@ -124,7 +131,7 @@ class Site:
         else:
             yield from operations.cluster_user(facts, self.inventory.worker_user, comment)
         cluster_folder = self.inventory.cluster_folder(self.host)
-        yield Step("directories")
+        yield StepHeading("directories")
         kind = "" if self.has_firewall else LOOPBACK
         yield from operations.cluster_folder(facts, self.host.data, cluster_folder, kind)
         yield from operations.marked_folder(facts, self.folder)
@@ -135,8 +142,6 @@ class Site:
             yield from operations.directory(facts, path, "root", "root", 0o755)
         if self.counting:
             yield from self._word_count_folders(facts)
-        if self.has_sentinel:
-            yield from sentinel.folder(facts, self.inventory, self.host)
 
     def _word_count_folders(self, facts: Facts) -> Iterator[Action]:
         worker, redis = self.inventory.worker_user, self.inventory.redis_user
@@ -150,6 +155,8 @@ class Site:
         ):
             path = f"{self.folder}/{name}"
             yield from operations.directory(facts, path, owner, group_of_owner, mode)
+        if self.has_sentinel:  # the files that Redis and Sentinel write here contain a password
+            yield from operations.directory(facts, f"{self.folder}/sentinel", redis, redis, 0o700)
 
     def files(self, facts: Facts) -> Iterator[Action]:
         """Set up the Python environment, secrets and configuration."""
@@ -159,24 +166,24 @@ class Site:
         )
         environment = f"{self.environments}/{name}"
         yield from operations.link(facts, f"{self.folder}/env", environment)
-        redis, group = self.inventory.redis_user, self._worker_group(facts)
+        group = self._worker_group(facts)
         driver = (DRIVER,) if self.is_origin else ()
         repair = (REPAIR,) if self.repairs else ()
         readers = (*driver, *repair, WORKERS)
         clients = secret_files.Reader(self.inventory.worker_user, group, readers)
         if self.counting:
-            yield Step("secrets")
-            yield from secret_files.passwords(
-                facts, self.inventory, self.host, self.secrets, clients
-            )
+            yield StepHeading("secrets")
+            yield from passwords.install(facts, self.inventory, self.host, self.secrets, clients)
         if self.identity:
-            yield Step("certificates")
-            yield from secret_files.tls(facts, self.inventory, self.host, self.identity, clients)
-        yield Step("configuration")
-        yield from steps.files(facts, self.inventory, self.host, group, self._packages(facts))
+            yield StepHeading("certificates")
+            yield from host_tls.install(facts, self.inventory, self.host, self.identity, clients)
+        yield StepHeading("configuration")
+        yield from program_files.install(
+            facts, self.inventory, self.host, group, self._packages(facts)
+        )
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"
-        content = wc_config.render(self.inventory, self.host)
+        content = config_files.wc_json(self.inventory, self.host)
         config = operations.file(
             facts, f"{etc}/wc.json", content, group=group, mode=0o640, notify=readers
         )
@@ -184,26 +191,15 @@ class Site:
             if not self._had_redis(facts):
                 yield from config  # `convert` needs this to find data left by an earlier Redis
             yield from self._convert_data(facts)
-            for name in ("redis.conf", "users.acl"):
-                yield from operations.file(
-                    facts,
-                    f"{etc}/{name}",
-                    templates.render(name, values),
-                    group=redis,
-                    mode=0o640,
-                    secret=self.is_raft or name == "users.acl",
-                    notify=(REDIS,),
-                )
-        if self.has_sentinel:
-            yield from sentinel.files(facts, self.inventory, self.host, values)
+            yield from self._redis_files(facts, values)
         yield from config
         names = rosters.roster_file([*self.inventory.hosts, *self.orphans])
         yield from operations.file(facts, f"{etc}/{ROSTER}", names)
         for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
-            content = templates.render(name, values)
+            content = render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
         if self._unit(facts):
-            content = templates.render("faultline.service", values)
+            content = render("faultline.service", values)
             path = unit_path(self.inventory.cluster.name)
             yield from operations.file(facts, path, content, notify=(RELOAD,))
 
@@ -225,10 +221,10 @@ class Site:
             program_names(self.inventory, self.host),
             self._unit(facts),
             self._save_redis(),
-            [program.name for program in self.inventory.programs_of(self.host)],
+            self.own_programs,
         )
         if not self.inventory.redis.tls:
-            yield from secret_files.no_tls(facts, self.folder)
+            yield from host_tls.remove(facts, self.folder)
         yield from supervision.no_stale_faults(facts, self.folder)
         cluster_folder = self.inventory.cluster_folder(self.host)
         current = self._environment(facts)
@@ -250,20 +246,35 @@ class Site:
         if not restarted and library.get("ping") and library["library"] == library["needed"]:
             yield NoOp(f"Redis is running with function library {library['library']}")
             return
+        load = server_commands.admin_command(self.inventory, self.host, "load")
         if self.is_raft:
-            yield Command(
-                "join the Raft cluster and load its function library",
-                f"{self.folder}/env/bin/python -P -m wc.cli.raft_admin load"
-                f" --config {self.folder}/etc/wc.json --wait {JOIN_SECONDS}"
-                f" || {{ tail -n 5 {self.folder}/log/redis.log >&2; exit 1; }}",
+            show_log = f"{{ tail -n 5 {self.folder}/log/redis.log >&2; exit 1; }}"
+            command = f"{load} --wait {JOIN_SECONDS} || {show_log}"
+            yield Command("join the Raft cluster and load its function library", command)
+        else:
+            command = f"{load} --wait {REDIS_WAIT_SECONDS} || {redis_failure(self.folder)}"
+            yield Command("load the function library into Redis", command)
+
+    def _redis_files(self, facts: Facts, values: dict[str, object]) -> Iterator[Action]:
+        """Write the configuration of Redis, and of Sentinel in wait mode."""
+        files: list[tuple[str, bytes, tuple[str, ...]]] = [
+            (name, render(name, values), (REDIS,)) for name in ("redis.conf", "users.acl")
+        ]
+        if self.has_sentinel:
+            launcher = config_files.servers_json(self.inventory, self.host, facts.server)
+            files.append(("servers.json", launcher, (REDIS, SENTINEL)))
+            for name in ("sentinel.conf", "sentinel.acl"):
+                files.append((name, render(name, values), (SENTINEL,)))
+        for name, content, notify in files:
+            yield from operations.file(
+                facts,
+                f"{self.folder}/etc/{name}",
+                content,
+                group=self.inventory.redis_user,
+                mode=0o640,
+                secret=self.is_raft or name.endswith(".acl"),
+                notify=notify,
             )
-            return
-        yield Command(
-            "load the function library into Redis",
-            f"{self.folder}/env/bin/python -P -m wc.cli.redis_admin load"
-            f" --config {self.folder}/etc/wc.json --wait {REDIS_WAIT_SECONDS}"
-            f" || {redis_failure(self.folder)}",
-        )
 
     def _convert_data(self, facts: Facts) -> Iterator[Action]:
         """Convert the saved Redis data before redis.conf switches to another persistence format.
@@ -288,11 +299,9 @@ class Site:
         return any(server["host"] == self.host.name for server in servers)
 
     def _redis_admin(self, action: str) -> str:
-        return (
-            f"{self.folder}/env/bin/python -P -m wc.cli.redis_admin {action}"
-            f" --config {self.folder}/etc/wc.json --durability {self.inventory.redis.durability}"
-            f" --wait {REDIS_WAIT_SECONDS}"
-        )
+        command = server_commands.admin_command(self.inventory, self.host, action)
+        durability = self.inventory.redis.durability
+        return f"{command} --durability {durability} --wait {REDIS_WAIT_SECONDS}"
 
     def _save_redis(self) -> str:
         """Return a command that saves the Redis data so that it survives a restart."""
@@ -302,7 +311,7 @@ class Site:
 
     def _unit(self, facts: Facts) -> str | None:
         """Return the systemd unit name, or None if the host is local or does not use systemd."""
-        one_host = facts.systemd and not self._shares_machine
+        one_host = facts.systemd and not self.shares_machine
         return unit_name(self.inventory.cluster.name) if one_host else None
 
     def _max_memory(self, facts: Facts) -> int:
@@ -313,15 +322,11 @@ class Site:
         max_memory = self.inventory.redis.max_memory
         if isinstance(max_memory, int):
             return max_memory
-        servers = max(1, len(self.inventory.redis_hosts)) if self._shares_machine else 1
+        servers = max(1, len(self.inventory.redis_hosts)) if self.shares_machine else 1
         share = int(facts.memory * MEMORY_SHARE / servers)
         # Round down, because the total varies slightly between kernels and any change restarts
         # Redis.
         return share if share < MEMORY_STEP else share - share % MEMORY_STEP
-
-    @property
-    def _shares_machine(self) -> bool:
-        return capabilities(self.inventory).is_local
 
     def _worker_group(self, facts: Facts) -> str:
         user = facts.users.get(self.inventory.worker_user)
@@ -368,11 +373,11 @@ class Site:
             "peer_password": self.secrets.value("peer").decode() if self.is_raft else "",
             "max_memory": self._max_memory(facts),
             "scales": scales(self.inventory, self.host),
-            "down_after": sentinel.DOWN_AFTER_SECONDS,
+            "down_after": config_files.DOWN_AFTER_SECONDS,
             "servers": len(self.inventory.redis_hosts),
-            "programs": [program.name for program in self.inventory.programs_of(self.host)],
+            "programs": self.own_programs,
             "reaper": reaper.__name__,
-            "isolation": shlex.join(isolation.for_programs(self.inventory, self.host)),
+            "isolation": shlex.join(isolation_prefix.for_programs(self.inventory, self.host)),
             "worker_user": self.inventory.worker_user,
             "redis_user": self.inventory.redis_user,
             "tls_files": tls_files(self.folder, SERVER_KEY),
@@ -387,9 +392,9 @@ class Site:
 
 @lru_cache(maxsize=8)
 def _cached_packages(requirements: tuple[str, ...], platform: Platform) -> Bundle:
-    from provision.build import packages  # noqa: PLC0415 - slow, and few programs need it
+    from provision.build import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
 
-    return packages.bundle(requirements, platform)
+    return pip_bundles.bundle(requirements, platform)
 
 
 def _for_python(name: str, facts: Facts) -> str:
@@ -439,8 +444,3 @@ def check_redis(facts: Facts) -> None:
             f"{facts.server} is {dotted(facts.redis)}, but 7.0 or later is required."
             f" {system_programs.CONDA_REDIS}"
         )
-
-
-def dotted(version: tuple[int, ...]) -> str:
-    """Format a version tuple for display."""
-    return ".".join(map(str, version)) or "an unknown version"

@@ -1,7 +1,7 @@
 """Field types for the inventory, such as strings, numbers, addresses and sizes.
 
-A field consists of a description of the valid values, a validator and a default. `schema.py`
-defines each table's fields, and `read_table` validates a table against them.
+A field consists of a description of the valid values, a validator and a default. A table is a
+dataclass whose attributes are annotated with fields, and `read_table` validates it.
 """
 
 from __future__ import annotations
@@ -10,13 +10,17 @@ import difflib
 import ipaddress
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import Any, get_type_hints
 
 from provision.inventory import units
 from provision.reporting.formats import format_list
+from wc.core.host_settings import Key
 
 REQUIRED = object()
+#: The pattern for the names of clusters, hosts and programs, and its description.
+NAME = r"[a-z][a-z0-9-]{0,11}"
+NAME_ALLOWED = "1 to 12 lowercase letters, digits or hyphens, starting with a letter"
 
 
 @dataclass(frozen=True)
@@ -24,12 +28,15 @@ class Field:
     """The definition of one inventory key.
 
     `accept` returns the parsed value or raises ValueError. `allowed` describes the valid values for
-    error messages.
+    error messages. A key without a default is required.
     """
 
     allowed: str
     accept: Callable[[Any], Any]
     default: Any = REQUIRED
+
+    def or_default(self, default: Any) -> Field:
+        return replace(self, default=default)
 
 
 def _require(condition: bool) -> None:
@@ -37,45 +44,43 @@ def _require(condition: bool) -> None:
         raise ValueError
 
 
-def _validated(allowed: str, test: Callable[[Any], bool], default: Any) -> Field:
+def _validated(allowed: str, test: Callable[[Any], bool]) -> Field:
     """Return a field that validates values with `test`, without converting them."""
 
     def accept(value: Any) -> Any:
         _require(test(value))
         return value
 
-    return Field(allowed, accept, default)
+    return Field(allowed, accept)
 
 
-def text(pattern: str, allowed: str, default: Any = REQUIRED) -> Field:
+def text(pattern: str, allowed: str) -> Field:
     match = re.compile(pattern).fullmatch
-    return _validated(allowed, lambda value: isinstance(value, str) and bool(match(value)), default)
+    return _validated(allowed, lambda value: isinstance(value, str) and bool(match(value)))
 
 
-def number(low: int, high: int, default: Any = REQUIRED) -> Field:
-    """Return an integer field. If `default` is "auto", the field also accepts "auto"."""
-    words = ["auto"] if default == "auto" else []
+def number(low: int, high: int, *, auto: bool = False) -> Field:
+    """Return an integer field. If `auto` is set, the field also accepts "auto"."""
+    words = ["auto"] if auto else []
     allowed = f"an integer between {low} and {high}"
     if words:
         allowed = f'"auto" or {allowed}'
     # bool is a subclass of int, but `port = true` is a mistake and not port 1.
     return _validated(
-        allowed,
-        lambda value: value in words or (type(value) is int and low <= value <= high),
-        default,
+        allowed, lambda value: value in words or (type(value) is int and low <= value <= high)
     )
 
 
-def boolean(default: Any = REQUIRED) -> Field:
-    return _validated("true or false", lambda value: isinstance(value, bool), default)
+def boolean() -> Field:
+    return _validated("true or false", lambda value: isinstance(value, bool))
 
 
-def choice(*options: str, default: Any = REQUIRED) -> Field:
+def choice(*options: str) -> Field:
     allowed = format_list((f'"{option}"' for option in options), "or")
-    return _validated(allowed, lambda value: value in options, default)
+    return _validated(allowed, lambda value: value in options)
 
 
-def texts(allowed: str, default: Any = REQUIRED, pattern: str = r"(?s).*") -> Field:
+def texts(allowed: str, pattern: str = r"(?s).*") -> Field:
     """Return a field that accepts a list of strings and stores it as a tuple."""
 
     def accept(value: Any) -> tuple[str, ...]:
@@ -83,7 +88,7 @@ def texts(allowed: str, default: Any = REQUIRED, pattern: str = r"(?s).*") -> Fi
         _require(all(re.fullmatch(pattern, item) for item in value))
         return tuple(value)
 
-    return Field(allowed, accept, default)
+    return Field(allowed, accept)
 
 
 def or_table(field: Field) -> Field:
@@ -94,7 +99,7 @@ def or_table(field: Field) -> Field:
             return {name: field.accept(one) for name, one in value.items()}
         return field.accept(value)
 
-    return Field(f"{field.allowed} (or a table with one value per host)", accept, field.default)
+    return Field(f"{field.allowed} (or a table with one value per host)", accept)
 
 
 def variables() -> Field:
@@ -107,7 +112,7 @@ def variables() -> Field:
         return tuple(value.items())
 
     names = "names may contain letters, digits and underscores, but cannot start with a digit"
-    return Field(f'a table of strings such as {{ LOG = "debug" }} ({names})', accept, ())
+    return Field(f'a table of strings such as {{ LOG = "debug" }} ({names})', accept)
 
 
 def address() -> Field:
@@ -118,7 +123,7 @@ def address() -> Field:
     return Field('an IPv4 address such as "198.18.0.1"', accept)
 
 
-def network(default: str) -> Field:
+def network() -> Field:
     def accept(value: Any) -> ipaddress.IPv4Network:
         _require(isinstance(value, str))
         subnet = ipaddress.IPv4Network(value)
@@ -128,11 +133,10 @@ def network(default: str) -> Field:
     return Field(
         'an IPv4 network with at least 8 addresses and no host bits set, such as "198.18.0.0/24"',
         accept,
-        ipaddress.IPv4Network(default),
     )
 
 
-def absolute_path(default: Any = REQUIRED) -> Field:
+def absolute_path() -> Field:
     """Return a field for an absolute path on a host.
 
     Spaces and quotes are rejected because the path is embedded in scripts and config files.
@@ -142,23 +146,48 @@ def absolute_path(default: Any = REQUIRED) -> Field:
         "an absolute path that uses only ASCII letters, digits, dots, underscores and hyphens"
         " (no '..', '//' or trailing slash)"
     )
-    return text(rf"({part})+", allowed, default)
+    return text(rf"({part})+", allowed)
 
 
-def size(default: int | str, minimum: int = 1) -> Field:
+def size(minimum: int = 1, *, auto: bool = False) -> Field:
     """Return a field for a size, given in bytes or with a unit such as MiB.
 
-    If `default` is "auto", the field also accepts "auto".
+    If `auto` is set, the field also accepts "auto".
     """
     quantity: units.Quantity[int | str] = units.size(minimum)
-    if default == "auto":
+    if auto:
         quantity = quantity.or_word("auto", "auto")
 
     def accept(value: Any) -> int | str:
         _require(type(value) in (int, str))
         return quantity.parse(str(value))
 
-    return Field(quantity.allowed, accept, default)
+    return Field(quantity.allowed, accept)
+
+
+def of_host_setting(key: Key, default: Any) -> Field:
+    """Return the field for a setting that is declared in wc/core/host_settings.py."""
+    if key.between:
+        field = number(*key.between)
+    elif key.min_bytes:
+        field = size(key.min_bytes)
+    else:
+        field = choice(*key.choices) if key.choices else boolean()
+    return field.or_default(None if key.computed else default)
+
+
+def declarations(table: type) -> dict[str, Any]:
+    """Return the `X` of each attribute of a dataclass that has the type `Annotated[..., X]`."""
+    hints = get_type_hints(table, include_extras=True).items()
+    return {name: hint.__metadata__[0] for name, hint in hints if hasattr(hint, "__metadata__")}
+
+
+def of_table(table: type) -> dict[str, Field]:
+    """Return the fields that a dataclass declares, with its attributes' defaults."""
+    return {
+        name: field.or_default(getattr(table, name, REQUIRED))
+        for name, field in declarations(table).items()
+    }
 
 
 def read_table(

@@ -8,27 +8,25 @@ from dataclasses import dataclass
 from typing import Any
 
 from provision.inventory import command_lines, fields
-from provision.inventory.schema import NAME, NAME_ALLOWED
 from wc.core.requirements import REQUIREMENT
 
 #: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
-BY_HOST = {
-    "command": fields.text(r"(?s).*\S.*", "a command line"),
-    "init": fields.text(r"(?s).*", "a command line", default=""),
-    "ready": fields.text(
-        r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
-        '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
-        default="",
-    ),
-}
+BY_HOST = ("command", "init", "ready")
 OTHERS, RUN = "others", "run:"
+_READY = fields.text(
+    r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
+    '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
+)
+_PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
 TABLE = {
-    "name": fields.text(NAME, NAME_ALLOWED),
-    **{key: fields.or_table(field) for key, field in BY_HOST.items()},
-    "hosts": fields.texts("a list of host names", default=()),  # default: all hosts
-    "files": fields.texts("a list of paths relative to the inventory file", default=()),
-    "environment": fields.variables(),
-    "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), REQUIREMENT),
+    "name": fields.text(fields.NAME, fields.NAME_ALLOWED),
+    "command": fields.or_table(fields.text(r"(?s).*\S.*", "a command line")),
+    "init": fields.or_table(fields.text(r"(?s).*", "a command line")).or_default(""),
+    "ready": fields.or_table(_READY).or_default(""),
+    "hosts": fields.texts("a list of host names").or_default(()),  # default: all hosts
+    "files": fields.texts("a list of paths relative to the inventory file").or_default(()),
+    "environment": fields.variables().or_default(()),
+    "pip": _PIP.or_default(()),
 }
 #: The names of the word count's processes, groups and logs. They are free if counting is disabled.
 WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?workers?(-.*)?")

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from provision.inventory.model import Inventory
-from provision.inventory.schema import LOCAL, NAME, NAME_ALLOWED
+from provision.inventory.fields import NAME, NAME_ALLOWED
+from provision.inventory.schema import LOCAL, Inventory
 from provision.reporting.exit_codes import UsageError
 
 #: The variables that this process has set. They still apply if a test clears `os.environ`.

@@ -12,12 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from cgroups import enter
-from cgroups import probe as probe_module
-from cgroups.__main__ import main
+from cgroups import cpu_share as probe_module
+from cgroups.__main__ import enter, main
+from cgroups.cpu_share import Measurement, probe
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
-from cgroups.probe import Measurement, probe
 from cgroups.signals import Signals
 from tests.machine import require_root, skip
 from tests.netns import poll, unique_name
@@ -86,7 +85,7 @@ def limited_to(tree: Hierarchy, group: str, most: float, seconds: float = 0.5) -
 @pytest.fixture
 def cli(tree: Hierarchy, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
     """Return a function that runs `python -m cgroups` in this process and returns its output."""
-    monkeypatch.setattr("cgroups.detect.hierarchy", lambda: tree)
+    monkeypatch.setattr("cgroups.__main__.hierarchy", lambda: tree)
 
     def cli(*arguments: str, code: int = 0) -> str:
         assert main(list(arguments)) == code
@@ -215,7 +214,7 @@ def test_invalid_group_names_are_refused(tree: Hierarchy, name: str) -> None:
 def test_failing_to_join_a_group_is_only_a_warning(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    assert enter.enter("lab/../worker-0") is False
+    assert enter("lab/../worker-0") is False
     output = capsys.readouterr().err
     assert output.count("\n") == 1
     assert "cannot be slowed down" in output

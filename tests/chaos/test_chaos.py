@@ -13,10 +13,9 @@ from unittest.mock import Mock, patch
 import pytest
 
 from faultline.api import COMMANDS
-from faultline.chaos import leftovers, scenario
+from faultline.chaos import aftermath, scenario
+from faultline.chaos.chaos_commands import SCENARIOS, rehearse
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
-from faultline.chaos.commands import SCENARIOS
-from faultline.chaos.rehearsal import rehearse
 from faultline.chaos.run import ChaosRun
 from faultline.chaos.scenario import Scenario, Step
 from faultline.faults.answers import targets_hit
@@ -24,9 +23,8 @@ from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
 from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from faultline.observe.runs import timeline
-from faultline.runs.folder import RunError, RunFolders
-from faultline.runs.run import RUN
-from provision.inventory.model import load
+from faultline.runs.run_folders import RUN, RunError, RunFolders
+from provision.inventory.inventory_file import load
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.printer import Printer
 from provision.reporting.result import Listener
@@ -152,7 +150,7 @@ def test_a_target_counts_as_hit_only_if_the_fault_was_injected() -> None:
 def test_cleanup_deletes_only_the_jobs_of_its_own_run() -> None:
     """The map phase of a map-reduce job is a separate job, whose name ends in `-map`."""
     jobs = [{"name": name} for name in ("chaos-1-1", "chaos-1-1-map", "chaos-12-1", "books")]
-    leftovers.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
+    aftermath.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
     deleted = [call.kwargs["job"] for call in cluster.cancel_job.call_args_list]
     assert deleted == ["chaos-1-1", "chaos-1-1-map"]
 
@@ -255,7 +253,7 @@ def test_the_same_seed_generates_the_same_scenario() -> None:
 
 def test_repeated_runs_generate_scenarios_from_consecutive_seeds() -> None:
     options = {"runs": 2, "seed": 7, "duration": 30, "workload": "stream", "faults": "partition"}
-    with patch("faultline.chaos.commands.trials") as trials:
+    with patch("faultline.chaos.chaos_commands.trials") as trials:
         play = trials.return_value.__enter__.return_value.play
         play.return_value = {"verdict": "valid"}
         reply = COMMANDS["chaos"].reply("inventory.toml", options)

@@ -11,11 +11,11 @@ import toml
 
 from faultline.api import COMMANDS
 from faultline.dispatch.command_line import parse
-from faultline.jobs.planning.options import job_request
-from faultline.jobs.planning.specifying import JobRequest, require_same, warn_of_ignored
-from faultline.jobs.state.job_names import JobError
+from faultline.jobs.job_lookup import JobError
+from faultline.jobs.job_request import JobRequest, job_request, require_same, warn_of_ignored
 from faultline.tasks.command import Commands
-from provision.inventory.model import Inventory, load
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
 from wc.jobs.spec import JobSpec
@@ -100,9 +100,9 @@ def test_options_cause_no_warning_if_they_match_the_existing_job(inventory: Inve
         ("windows --limit 21", "jobs.run_stream.windows", "--limit"),
         ("kill-redis --primary --seed 1", "faults.kinds.kill.kill", "--seed"),
         ("crash-worker --off --for 5", "faults.kinds.crash.crash_worker", "--for"),
-        ("fill-disk --off --seed 1", "faults.kinds.disk.fill_disk", "--seed"),
+        ("fill-disk --off --seed 1", "faults.kinds.disk_faults.fill_disk", "--seed"),
         ("chaos --replay a --seed 1 --interval 2", "chaos.commands.chaos", "--seed --interval"),
-        ("grade a --csv", "grader.command.grade", "--csv"),
+        ("grade a --csv", "grader.grade_command.grade", "--csv"),
     ],
 )
 def test_a_harmless_option_causes_a_warning_if_it_is_ignored(
@@ -133,7 +133,7 @@ def test_fab_chaos_refuses_conflicting_options(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, options: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)
-    monkeypatch.delattr("faultline.chaos.commands.trials")  # never run a real trial
+    monkeypatch.delattr("faultline.chaos.chaos_commands.trials")  # never run a real trial
     command, given = parse(["chaos", *options.split()], COMMANDS)
     with pytest.raises(UsageError, match=f"^{options.split()[2]} (does not match|cannot be used)"):
         command.run(None, given, Listener())

@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 
 from faultline.jobs import option_values
-from faultline.jobs.planning.options import job_request
-from provision.inventory.model import Inventory, load
+from faultline.jobs.job_request import job_request
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
+from wc.jobs.job_options import JOB_OPTIONS
 
 INVENTORY = """
 [cluster]
@@ -82,13 +84,14 @@ def test_an_invalid_interval_is_refused(typed: str) -> None:
 
 
 def test_the_tokenizer_and_publish_options_reject_unknown_keywords() -> None:
-    assert option_values.TOKENIZER.option("--tokenizer", "tweets-csv") == "tweets-csv"
+    typed = {"tokenizer": "tweets-csv"}
+    assert option_values.parse_options(JOB_OPTIONS, typed) == typed
     assert option_values.PUBLISH.option("--publish", "all") == 0
     assert (
         option_values.PUBLISH.option("--publish", "auto") == option_values.DEFAULT_PUBLISHED_WORDS
     )
     with pytest.raises(UsageError, match=r"whitespace, letters, tweets.*'words'"):
-        option_values.TOKENIZER.option("--tokenizer", "words")
+        option_values.parse_options(JOB_OPTIONS, {"tokenizer": "words"})
     with pytest.raises(UsageError, match=r"auto.*all.*at least 1, got '0'"):
         option_values.PUBLISH.option("--publish", "0")
 
@@ -98,7 +101,7 @@ def test_split_size_defaults_to_the_inventory_setting(
     written: str, value: int | str, tmp_path: Path
 ) -> None:
     request = job_request(inventory(tmp_path, f"split_size = {written}"), ["/x/*"])
-    assert request.split_size == value
+    assert request["split_size"] == value
 
 
 def test_an_invalid_default_in_the_inventory_is_refused(tmp_path: Path) -> None:
@@ -138,4 +141,4 @@ def test_a_compatible_commit_method_is_accepted(
     mode: str, typed: str | None, tmp_path: Path
 ) -> None:
     given = inventory(tmp_path, "", f'replication = "{mode}"')
-    assert job_request(given, ["/x/*"], commit=typed).commit == typed
+    assert job_request(given, ["/x/*"], commit=typed).given.get("commit") == typed

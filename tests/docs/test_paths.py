@@ -98,7 +98,7 @@ def test_the_reference_check_reports_only_broken_references() -> None:
     text = """
 Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.md#first-count),
 `wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,
-`faultline.jobs.planning.submission.start`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
+`faultline.jobs.submit_job.submit`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
 
     fab no-such-task --all
 """

@@ -23,8 +23,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from faultline.jobs.state.job_state import JobState, ask, job_state
-from faultline.wc_client.hosts import JobHosts
+from faultline.jobs.progress.job_state import JobState, ask, job_state
+from faultline.wc_client.job_hosts import JobHosts
 from tests.holding import Hold
 from tests.netns import TestCluster, poll
 from wc.backends.redis.keys import JobKeys

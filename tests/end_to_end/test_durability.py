@@ -14,8 +14,8 @@ import pytest
 from redis import RedisError
 
 from cgroups import processes
-from provision.agent.programs import stopping
-from provision.host.gathering.facts import Facts
+from provision.agent.programs import lifecycle
+from provision.host.facts import Facts
 from provision.host.redis_users import USERS
 from provision.host.secrets.passwords import Secrets
 from provision.host.site import Site
@@ -166,7 +166,7 @@ def test_the_driver_logs_a_failed_checkpoint(cluster):
 @pytest.mark.cluster
 def test_durability_can_change_while_redis_is_stopped(cluster):
     configure(cluster, FREQUENT_CHECKPOINTS)
-    stopping.stop(str(cluster.folder("h1")), ["redis"])
+    lifecycle.stop(str(cluster.folder("h1")), ["redis"])
     configure(cluster, AOF)
 
 

@@ -8,8 +8,8 @@ from threading import Event, Thread
 
 import pytest
 
-from provision.agent.programs import stopping
-from provision.host.supervisord.supervision import supervisorctl
+from provision.agent.programs import lifecycle
+from provision.host.supervision import supervisorctl
 from tests.end_to_end.support import (
     admin,
     applied,
@@ -132,7 +132,7 @@ def test_the_scaler_does_not_restart_a_worker_during_a_stop_or_kill_fault(one_ho
         one_host.call(fault, "--worker", "1", "--for", "600")
         # For comparison, stop worker 2 without a fault. The scaler should restart only worker 2.
         old = workers(one_host)[SECOND_EXTRA]
-        stopping.request_stop(str(one_host.folder("h1")), "worker-2")
+        lifecycle.request_stop(str(one_host.folder("h1")), "worker-2")
         until(lambda: workers(one_host).get(SECOND_EXTRA, old) != old)
         assert FIRST_EXTRA not in workers(one_host)
         assert len(one_host.call("start", "--worker", "1")["healed"]) == 1
@@ -153,7 +153,7 @@ def test_provisioning_reconfigures_extra_workers_without_restarting_redis(one_ho
 
         # Extra workers can be disabled even while one of them is slow to stop.
         os.kill(workers(one_host)[FIRST_EXTRA], signal.SIGSTOP)
-        stopping.request_stop(str(one_host.folder("h1")), "worker-1")
+        lifecycle.request_stop(str(one_host.folder("h1")), "worker-1")
         assert provision(one_host, max_per_host=1) > 0
     until(lambda: one_host.programs("h1").keys() == {"redis", "commands", "driver", PERMANENT})
 

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.job_hosts import JobHosts
 from tests.end_to_end.support import (
     JOB_SECONDS,
     count_of,
@@ -21,7 +21,7 @@ from tests.end_to_end.support import (
     until,
     write_texts,
 )
-from wc.requests.base import WordCountRequest
+from wc.requests.word_count_request import WordCountRequest
 
 pytestmark = pytest.mark.cluster
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from psutil import process_iter
 
-from provision.build.packages import install_in_cache
+from provision.build.pip_bundles import install_in_cache
 from tests.end_to_end.support import ended, jobs_on_disk, start, until
 from tests.netns import TestCluster, netns_cluster
 from tests.provision.build import own_wheels

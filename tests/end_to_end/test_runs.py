@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from faultline.api import COMMANDS
-from faultline.jobs.progress.recording import csv_text
-from faultline.observe.timeline import html, png
+from faultline.jobs.progress.run_recording import csv_text
+from faultline.observe import timeline_html, timeline_png
 from faultline.runs.seconds import rows_since, seconds
 from tests.end_to_end.support import (
     in_background,
@@ -31,8 +31,8 @@ def timeline(cluster, **options):
 
 @pytest.fixture
 def no_drawing(monkeypatch):
-    monkeypatch.setattr(png, "draw", lambda _, everything: b"")
-    monkeypatch.setattr(html, "draw", lambda _, everything: f"{everything=}")
+    monkeypatch.setattr(timeline_png, "draw", lambda _, everything: b"")
+    monkeypatch.setattr(timeline_html, "draw", lambda _, everything: f"{everything=}")
 
 
 def facts(run):

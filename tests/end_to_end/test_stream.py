@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.jobs.stream import max_rate
+from faultline.jobs import max_rate
 from faultline.runs.events import DIVERGED_SECONDS
 from faultline.runs.seconds import rows_since, seconds
 from tests.end_to_end.support import (

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from faultline.observe.status import snapshot
+from faultline.observe import cluster_status
 from tests.end_to_end.old_versions import old_version
 from tests.faults.network.wires import all_rules
 from tests.faults.worker import Worker, records
@@ -37,7 +37,9 @@ def test_old_faults_can_be_healed_before_and_after_the_upgrade(tmp_path):
         status = new.json("status", code=1)
         assert {one["fault"] for one in status["faults"]} == {"partition", "pause-worker", "kill"}
         assert status["hosts"]["h2"]["not_ready"] == {"node": "does not run"}
-        with closing(snapshot.follow(new.connector("h1"), new.inventory, 0.1)) as snapshots:
+        with closing(
+            cluster_status.follow_snapshots(new.connector("h1"), new.inventory, 0.1)
+        ) as snapshots:
             assert len(next(snapshots)["faults"]) == len(next(snapshots)["faults"]) == 2
         assert "fab provision" in new.fab("kill-worker", code=1).stderr
         assert new.json("heal", "--all")["reachability"]["h1"]["h2:7000"]

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from faultline.counts import comparison
+from faultline.counts import verify
 from tests.end_to_end.support import (
     JOB_SECONDS,
     admin,
@@ -120,7 +120,7 @@ def test_a_changed_input_file_makes_the_verdict_unknown(cluster, inputs, change,
 
 
 def test_verify_waits_for_a_wiped_replica_to_recover(cluster, monkeypatch):
-    monkeypatch.setattr(comparison, "CONVERGENCE_TIMEOUT", JOB_SECONDS)
+    monkeypatch.setattr(verify, "CONVERGENCE_TIMEOUT", JOB_SECONDS)
     cluster.call("delete-job", "--all-but", "1")  # so that h2 has only this job to recover
     cluster.call("wipe-redis", "--host", "h2", "--yes")
     assert cluster.call(*VERIFY)["verdict"] == "valid"

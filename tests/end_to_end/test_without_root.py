@@ -13,7 +13,7 @@ from tempfile import mkdtemp
 
 import pytest
 
-from faultline.grader.environment import prepare
+from faultline.grader.course_environment import prepare
 from provision.build.cache import cache
 from tests.docs.blocks import shell_blocks
 from tests.machine import require_root

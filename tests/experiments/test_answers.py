@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from selenium import webdriver
 
-from faultline.experiments.custom import load
-from faultline.experiments.figures import Result, Yes, answer, conclusion, interval
+from faultline.experiments.conclusions import answer, conclusion, interval
+from faultline.experiments.experiment_result import Result, Yes
+from faultline.experiments.experiment_runner import run
 from faultline.experiments.lab import LabCluster
-from faultline.experiments.model import all_experiments
-from faultline.experiments.running import run
+from faultline.experiments.model import all_experiments, load_custom
 from provision.reporting.exit_codes import UsageError
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.experiments.scripted_meter import ScriptedMeter
@@ -87,7 +87,7 @@ def test_an_experiment_restarts_with_more_work_if_a_fault_comes_too_late(tmp_pat
     file.write_text(CUSTOM_EXPERIMENT)
     with LabCluster(tmp_path, "unused", quick=True) as lab:
         lab.meter = ScriptedMeter()
-        found = run(load(str(file)), lab, tmp_path, 2, 1, lambda _: None)
+        found = run(load_custom(str(file)), lab, tmp_path, 2, 1, lambda _: None)
     assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
     assert re.match('Yes: "late" .*2.00 times', conclusion(found))
     assert found.effects["late"] == [["injected at scale 4"]] * 2
@@ -97,10 +97,10 @@ def test_an_error_in_a_custom_experiment_is_reported_with_its_line_number(tmp_pa
     file = tmp_path / "mine.py"
     file.write_text(CUSTOM_EXPERIMENT.replace("return {", "return [}"))
     with pytest.raises(UsageError, match=r"mine.py, line 11: SyntaxError"):
-        load(str(file))
+        load_custom(str(file))
     file.write_text("import nothing_like_this")
     with pytest.raises(UsageError, match=r"mine.py, line 1: ModuleNotFoundError"):
-        load(str(file))
+        load_custom(str(file))
 
 
 def test_every_lab_has_questions() -> None:
@@ -114,17 +114,17 @@ def test_every_lab_has_questions() -> None:
 SMALL_FAULTLINE = """
 import signal
 from faultline import program
-from faultline.experiments import bed, running
+from faultline.experiments import experiment_runner, lab
 from tests.experiments.scripted_meter import ScriptedMeter
 
-def save(folder, result, save=running.save):
+def save(folder, result, save=experiment_runner.save):
     save(folder, result)
     if result.done == 1:
         signal.raise_signal(signal.SIGINT)
 
-running.save = save
-bed.Meter = ScriptedMeter
-bed.Bed.pick = lambda *_: 0.01
+experiment_runner.save = save
+lab.Meter = ScriptedMeter
+lab.LabCluster.pick = lambda *_: 0.01
 program.run()
 """
 

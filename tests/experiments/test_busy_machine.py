@@ -13,8 +13,9 @@ from subprocess import PIPE
 
 import pytest
 
-from faultline.experiments import report, running
-from faultline.experiments.figures import Result, Yes, answer
+from faultline.experiments import experiment_runner, report_pages
+from faultline.experiments.conclusions import answer
+from faultline.experiments.experiment_result import Result, Yes
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import about, explanation
@@ -76,8 +77,8 @@ def test_background_load_includes_only_processes_outside_the_experiment(cores: i
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stop experiments from waiting for a quiet machine. They check the load only once."""
-    monkeypatch.setattr(running, "QUIET_SECONDS", 0)
-    monkeypatch.setattr(running, "PATIENCE_SECONDS", -1)
+    monkeypatch.setattr(experiment_runner, "QUIET_SECONDS", 0)
+    monkeypatch.setattr(experiment_runner, "PATIENCE_SECONDS", -1)
 
 
 def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = False) -> Result:
@@ -102,7 +103,7 @@ def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = Fa
 
     with LabCluster(folder, "unused", quick=True) as lab:
         lab.meter = meter
-        result = running.run(mine, lab, folder, 1, 1, lambda _: None)
+        result = experiment_runner.run(mine, lab, folder, 1, 1, lambda _: None)
     assert meter.left == []
     return result
 
@@ -111,7 +112,7 @@ def test_a_run_is_repeated_if_background_load_disturbed_it(tmp_path: Path) -> No
     result = measured(tmp_path, 0.5, 0, 0, 0)
     assert (result.figures, result.repeated) == ({"single": [1], "double": [2]}, 1)
     assert answer(result).startswith('Yes: "double" took 2.00 times')
-    assert "1 run had to be repeated" in report.method(result)
+    assert "1 run had to be repeated" in report_pages.method(result)
 
 
 def test_a_disturbed_run_is_repeated_at_most_twice(tmp_path: Path) -> None:
@@ -125,9 +126,9 @@ def test_the_answer_is_withheld_until_the_disturbed_run_has_been_repeated(
     tmp_path: Path,
 ) -> None:
     result = measured(tmp_path, 0.62, 0, 0.5)
-    page = " ".join(" ".join(report.markdown([result])).split())
+    page = " ".join(" ".join(report_pages.markdown([result])).split())
     assert re.search("No answer: .*busy.* 1 of 2 runs.* up to 62%.*command again", page)
-    assert "ratio" not in report.table(result)[0]
+    assert "ratio" not in report_pages.table(result)[0]
     stored = json.loads((tmp_path / "mine.json").read_text())
     assert (stored["disturbed"], stored["agrees"]) == (1, None)
     assert stored["explanation"].startswith("In theory: ")
@@ -154,14 +155,14 @@ def test_an_experiment_can_be_resumed_from_a_result_in_an_older_format(tmp_path:
         "figures": {"single": [4.0], "double": []}, "base": {"single": "single"},
     }  # fmt: skip
     (tmp_path / "mine.json").write_text(json.dumps(stored))
-    assert "not measured" in report.method(Result.of(stored))
+    assert "not measured" in report_pages.method(Result.of(stored))
     result = measured(tmp_path, 0)
     assert result.figures == {"single": [4], "double": [2]}
-    assert [row[-1] for row in report.table(result)] == ["background CPU load", "?", "0%"]
+    assert [row[-1] for row in report_pages.table(result)] == ["background CPU load", "?", "0%"]
 
 
 def test_the_report_notes_when_the_background_load_is_an_estimate(tmp_path: Path) -> None:
     result = measured(tmp_path, 0, 0)
-    assert "estimated" not in report.method(result)
+    assert "estimated" not in report_pages.method(result)
     result.estimated = True
-    assert "estimated from idle time" in report.method(result)
+    assert "estimated from idle time" in report_pages.method(result)

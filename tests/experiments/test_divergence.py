@@ -9,13 +9,14 @@ from typing import Any
 
 import pytest
 
-from faultline.experiments import report
-from faultline.experiments.figures import Result, conclusion
+from faultline.experiments import report_pages
+from faultline.experiments.conclusions import conclusion
+from faultline.experiments.experiment_result import Result
+from faultline.experiments.experiment_runner import run, stored
 from faultline.experiments.lab import MAX_SCALE, LabCluster
 from faultline.experiments.questions import lab5
-from faultline.experiments.running import run, stored
 from faultline.runs.events import event
-from faultline.runs.folder import RunFolders
+from faultline.runs.run_folders import RunFolders
 from tests.experiments.scripted_meter import ScriptedMeter
 
 START = 1000.0
@@ -101,7 +102,7 @@ def test_the_chart_of_a_stored_result_shows_divergence_and_repair(tmp_path: Path
         "repairs": [1.5],
         "adoptions": [3],
     }
-    report.write(tmp_path, [result])
+    report_pages.write(tmp_path, [result])
     chart = (tmp_path / "partitions.svg").read_text()
     for text in ("splits missing", "h2 isolated", "healed", "repair", "adopts", "1 of 1 correct"):
         assert text in chart
@@ -121,7 +122,7 @@ def test_a_result_stored_by_an_older_version_is_drawn_without_divergence(tmp_pat
         "unit": "seconds", "yes": "right", "quick": True, "seed": 1, "runs": 1,
         "machine": "a machine", "figures": {"0 cuts": [11.2], "2 cuts": [12.1]},
     }  # fmt: skip
-    report.write(tmp_path, [Result.of(older)])
+    report_pages.write(tmp_path, [Result.of(older)])
     chart = (tmp_path / "partitions.svg").read_text()
     assert "1 of 1 correct" in chart
     assert "splits missing" not in chart

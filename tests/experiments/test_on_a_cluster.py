@@ -18,10 +18,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
-from faultline.chaos import work
+from faultline.chaos import workloads
 from faultline.chaos.nemesis import Nemesis
 from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.trials import trials
+from faultline.chaos.scenario_runner import trials
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.history.operation import OK, read
 from faultline.history.recording import History
@@ -192,8 +192,10 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
 
     monkeypatch.setattr("faultline.chaos.run.History", lambda: history)
     monkeypatch.setattr(Nemesis, "take", inject_when_allowed)
-    monkeypatch.setattr(work.Work, "until", lambda self, _: self._count(SECONDS))  # just one job
-    monkeypatch.setitem(work.TEXT, "job", (0.5, 4))
+    monkeypatch.setattr(
+        workloads.Work, "until", lambda self, _: self._count(SECONDS)
+    )  # just one job
+    monkeypatch.setitem(workloads.TEXT, "job", (0.5, 4))
     faults = ("kill-worker --host h2", "kill-driver --host h1", "partition --isolate h2 --for 1")
     scenario = Scenario("job", 1, tuple(Step(0, fault) for fault in faults))
     with trials(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from faultline.experiments import text
-from faultline.experiments.figures import Expected, Result
+from faultline.experiments import generated_text
+from faultline.experiments.experiment_result import Expected, Result
+from faultline.experiments.experiment_runner import run
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, all_experiments, experiment, groups
-from faultline.experiments.running import run
 from faultline.experiments.theory import HIGHER, LOWER, about, agrees, explanation, figure, ratio
 from provision.reporting.exit_codes import UsageError
 from tests.experiments.scripted_meter import ScriptedMeter
@@ -64,7 +64,7 @@ def test_a_theory_is_not_confirmed_if_a_run_had_wrong_counts() -> None:
 def test_every_question_has_an_explanation_and_valid_predictions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quick: bool
 ) -> None:
-    monkeypatch.setattr(text, "make", lambda *_: "gigabytes of text")
+    monkeypatch.setattr(generated_text, "make", lambda *_: "gigabytes of text")
     values = {}
     for name, question in all_experiments().items():
         lab = LabCluster(tmp_path, "unused", quick=quick)

@@ -14,7 +14,7 @@ from faultline.chaos.judgement import judged, lines
 from faultline.chaos.nemesis import Nemesis
 from faultline.faults.kinds.crash import REACHED
 from faultline.history.recording import History
-from provision.inventory.model import load
+from provision.inventory.inventory_file import load
 from provision.reporting.exit_codes import UsageError
 from tests.faults.commands import run
 

@@ -17,7 +17,7 @@ import pytest
 
 import faultline
 from cgroups.detect import hierarchy
-from faultline.faults.recorded_faults import history
+from faultline.faults.past_faults import history
 from provision.agent.programs import supervisord
 from tests.faults.commands import active_faults, kill_controller, run
 from tests.faults.worker import records, timers

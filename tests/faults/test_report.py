@@ -3,8 +3,8 @@
 import pytest
 
 from faultline.faults.answers import Answer
+from faultline.faults.injection import FaultReport
 from faultline.faults.network import reachability
-from faultline.faults.report import FaultReport
 from provision.reporting.result import Listener
 
 

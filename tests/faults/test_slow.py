@@ -8,8 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from faultline.faults.fault_call import FaultCall
 from faultline.faults.kinds.slow import slow
-from faultline.faults.options import FaultCall
 from provision.agent.faults.cpu import MeasureCpu
 from provision.connect.hosts import Hosts
 from provision.reporting.result import Listener

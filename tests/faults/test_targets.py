@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.faults import table
+from faultline.faults import registry
+from faultline.faults.fault_call import FaultCall
 from faultline.faults.kind import ANY
 from faultline.faults.kinds.crash import POINTS
-from faultline.faults.options import FaultCall
 from faultline.faults.targets import select
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
 from tests.netns import write_inventory
@@ -97,8 +97,8 @@ def test_the_crash_command_and_the_worker_define_the_same_crash_points() -> None
 
 
 def test_every_kind_of_fault_has_commands_to_inject_and_heal_it() -> None:
-    assert set(table.COMMANDS) <= CoreCluster.commands().keys()
-    assert all(kind.ends for kind in table.KINDS.values() if kind.lasts)
+    assert set(registry.COMMANDS) <= CoreCluster.commands().keys()
+    assert all(kind.ends for kind in registry.KINDS.values() if kind.lasts)
 
 
 ALIASES = [
@@ -118,5 +118,5 @@ def test_an_alias_runs_the_general_command_with_a_preset_process(name: str) -> N
 
 def test_a_healing_command_is_recognized_whether_or_not_it_uses_an_alias() -> None:
     for line in ("kill-redis --off", "kill --process redis --off"):
-        assert table.ended_by(line.split()) is table.KINDS["kill-redis"]
-    assert table.ended_by(["kill", "--process", "redis"]) is None
+        assert registry.ended_by(line.split()) is registry.KINDS["kill-redis"]
+    assert registry.ended_by(["kill", "--process", "redis"]) is None

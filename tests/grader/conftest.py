@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from faultline.grader.environment import Environment, prepare
+from faultline.grader.course_environment import Environment, prepare
+from faultline.grader.generated_tweets import make_data
 from faultline.grader.grading import Data
-from faultline.grader.tweets import make_data
 from tests.machine import require_root
 
 

@@ -277,7 +277,7 @@ UNDER_WORKER_FAULTS = {
         "wrong",
         "straggler's file was not taken over",
         edits=(PACED, NO_TAKEOVER),
-        sandbox_edits=(("nemesis.py", "STOPPED_SECONDS = 30.0", "STOPPED_SECONDS = 0.5"),),
+        sandbox_edits=(("sandbox_nemesis.py", "STOPPED_SECONDS = 30.0", "STOPPED_SECONDS = 0.5"),),
     ),
     "counts-a-taken-over-file-twice": Planted(
         "slow",
@@ -322,7 +322,9 @@ UNDER_REDIS_FAULTS = {
         "never saved a checkpoint",
         edits=(PACED,),
         deleted=("checkpoint.py",),
-        sandbox_edits=(("rollback.py", "CHECKPOINT_SECONDS = 8.0", "CHECKPOINT_SECONDS = 0.5"),),
+        sandbox_edits=(
+            ("sandbox_nemesis.py", "CHECKPOINT_SECONDS = 8.0", "CHECKPOINT_SECONDS = 0.5"),
+        ),
     ),
     # The next two variants are slowed down, so that the client restarts Redis during the job.
     "restart-raises-in-the-older-layout": Planted(

@@ -12,9 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from faultline.grader.grades import batch
-from faultline.grader.grades.records import Store
-from faultline.grader.grades.settings import Settings
-from faultline.grader.intake.submissions import Submission
+from faultline.grader.grades.grade_store import Settings, Store
+from faultline.grader.submissions import Submission
 from tests.netns import poll
 
 

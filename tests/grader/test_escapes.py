@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from faultline.grader.environment import prepare
+from faultline.grader.course_environment import prepare
 from faultline.grader.grading import Data
 from faultline.grader.judge import judge
-from faultline.grader.sandbox.task import Outcome, Task
+from faultline.grader.sandbox.sandbox_messages import Outcome, Task
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll
 
@@ -31,7 +31,7 @@ GRADER = f"""
 import json, socket, sys
 from pathlib import Path
 from faultline.grader import bubblewrap
-from faultline.grader.sandbox.task import Task
+from faultline.grader.sandbox.sandbox_messages import Task
 
 task = Task(**json.load(sys.stdin))
 with socket.create_server(({ADDRESS!r}, 80)):

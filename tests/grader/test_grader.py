@@ -20,15 +20,14 @@ import psutil
 import pytest
 import redis
 
-from faultline.grader.environment import prepare
-from faultline.grader.grades import course
+from faultline.grader import grade_command
+from faultline.grader.course_environment import prepare
+from faultline.grader.generated_tweets import make_data
 from faultline.grader.grades.batch import grade_all
-from faultline.grader.grades.printed import Progress
-from faultline.grader.grades.records import Store
-from faultline.grader.grades.settings import Settings
+from faultline.grader.grades.grade_store import Settings, Store
+from faultline.grader.grades.terminal_output import Progress
 from faultline.grader.grading import Data, grade
-from faultline.grader.intake.submissions import Submission
-from faultline.grader.tweets import make_data
+from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
 from tests import forked
@@ -38,13 +37,13 @@ from tests.netns import CHECKOUT, FAB, FAB_SECONDS, poll
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
 
-def grade_command(folder: Path, *options: str) -> list[str]:
+def command_line(folder: Path, *options: str) -> list[str]:
     """Return a `fab grade` command that writes to the folder "grades" next to ``folder``."""
     return [str(FAB), "grade", str(folder), f"--output={folder.parent}/grades", *options]
 
 
 def fab_grade(folder: Path, *options: str, code: int) -> subprocess.CompletedProcess[str]:
-    done = forked.run(grade_command(folder, *options), CHECKOUT, FAB_SECONDS)
+    done = forked.run(command_line(folder, *options), CHECKOUT, FAB_SECONDS)
     assert done.returncode == code, done.stdout + done.stderr
     return done
 
@@ -63,7 +62,7 @@ def test_grading_resumes_after_an_interruption(tweets, tmp_path):
     (folder / "robert").mkdir()
     (folder / "robert/worker.py").write_text("import signal; signal.pause()")
     runs = output / "runs.jsonl"
-    with subprocess.Popen(grade_command(folder, *options), cwd=CHECKOUT) as first:
+    with subprocess.Popen(command_line(folder, *options), cwd=CHECKOUT) as first:
         try:
             poll(lambda: runs.exists() and '"run"' in runs.read_text())
         finally:
@@ -91,11 +90,11 @@ def test_grading_resumes_after_an_interruption(tweets, tmp_path):
 
 
 def test_generated_tweets_are_the_default_input(environment, tmp_path, monkeypatch):
-    monkeypatch.setattr(course, "make_data", partial(make_data, tweets=1))
+    monkeypatch.setattr(grade_command, "make_data", partial(make_data, tweets=1))
     submission = copy_with_edits(REFERENCE, tmp_path / "ada", NO_PANDAS)
     settings = Settings(("one-worker",), 1, 1, 120, keep_client=False, all_runs=False)
     progress = Progress(Listener(), {}, as_csv=False)
-    course.grade_folder(str(submission), tmp_path / "grades", settings, {}, 1, progress)
+    grade_command.grade_folder(str(submission), tmp_path / "grades", settings, {}, 1, progress)
     rows = rows_by_submission((tmp_path / "grades/grades.csv").read_text("utf-8-sig"))
     assert rows["ada"]["result"] == "correct"
 

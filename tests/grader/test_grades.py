@@ -8,17 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from faultline.grader.grades import table
-from faultline.grader.grades.common_failure import common_failure
-from faultline.grader.grades.course import caveats
+from faultline.grader.grade_command import caveats
+from faultline.grader.grades import gradebook
 from faultline.grader.grades.feedback import feedback
+from faultline.grader.grades.grade_store import GRADES, RUNS, Settings, Store
 from faultline.grader.grades.points import read_points
-from faultline.grader.grades.records import RUNS, Store
-from faultline.grader.grades.settings import GRADES, Settings
+from faultline.grader.grades.terminal_output import common_failure
 from faultline.grader.grading import GradedRun
-from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import CORRECT, Result, RunVerdict
-from faultline.grader.sandbox.task import Outcome
+from faultline.grader.sandbox.sandbox_messages import Outcome
+from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import UsageError
 
 SETTINGS = Settings(
@@ -136,8 +135,8 @@ def test_the_points_for_a_fault_are_awarded_only_if_all_its_runs_are_correct(
         store.add(run(name, "crash", 1))
         store.add(run(name, "crash", 2, result))
     store.record(Submission("nul", reason="no worker.py"))
-    assert table.write(tmp_path, store.shown(), points)
-    assert not table.write(tmp_path, store.shown(), points)
+    assert gradebook.write_grades(tmp_path, store.shown(), points)
+    assert not gradebook.write_grades(tmp_path, store.shown(), points)
     with (tmp_path / GRADES).open(encoding="utf-8-sig") as file:
         rows = {row["submission"]: row for row in csv.DictReader(file)}
     assert {name: row["points"] for name, row in rows.items()} == {
@@ -161,7 +160,7 @@ def test_a_tokenizer_error_is_explained_even_if_every_fault_test_passed(tmp_path
     record = store.record(Submission("ada"))
     words = RunVerdict("wrong", 0, {}, "It splits on any whitespace.")
     store.add(replace(run("ada", "crash", 1), words=words))
-    assert table.cause(record) == "words: It splits on any whitespace."
+    assert gradebook.cause(record) == "words: It splits on any whitespace."
     assert "## words: wrong\n\nReason: It splits on any whitespace." in feedback(record, {})
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from faultline.grader.baseline import BaselineChecker
 from faultline.grader.judge import RunVerdict, judge
-from faultline.grader.sandbox.task import MISSED, MISSED_COMMIT, NO_CHECKPOINT, Outcome
-from faultline.grader.tokenizers import describe_tokenizer
+from faultline.grader.miscounts import describe_tokenizer
+from faultline.grader.sandbox.sandbox_messages import MISSED, MISSED_COMMIT, NO_CHECKPOINT, Outcome
 
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
 RIGHT = {"x": 5, "y": 6, "z": 2}

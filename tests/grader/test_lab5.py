@@ -11,9 +11,9 @@ import pytest
 
 from faultline.grader import bubblewrap
 from faultline.grader.baseline import BaselineChecker
-from faultline.grader.grades.measurements import describe
+from faultline.grader.grades.feedback import describe_measurements
 from faultline.grader.grading import Data, grade
-from faultline.grader.sandbox.task import LABS, Outcome
+from faultline.grader.sandbox.sandbox_messages import LABS, Outcome
 from provision.reporting.exit_codes import UsageError
 from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
 
@@ -191,7 +191,7 @@ def details(graded):
 def test_each_correct_design_passes(run, design, fault):
     graded = run(fault, design)
     assert (graded.verdict.result, graded.words.result) == ("correct", "correct"), details(graded)
-    measured = " ".join(describe([graded]))
+    measured = " ".join(describe_measurements([graded]))
     if fault == "healthy":
         assert re.search(r"three servers and .* with one\. The ratio was \d", measured)
     if fault == "partition":

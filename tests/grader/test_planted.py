@@ -13,7 +13,7 @@ import pytest
 from faultline.grader import bubblewrap
 from faultline.grader.baseline import BaselineChecker
 from faultline.grader.grading import Data, grade
-from faultline.grader.sandbox.task import NO_FAULTS, Outcome
+from faultline.grader.sandbox.sandbox_messages import NO_FAULTS, Outcome
 from tests.grader.planted import (
     NOT_ATOMIC,
     NOT_ATOMIC_CAUSE,

@@ -12,7 +12,7 @@ import pytest
 from faultline.grader import bubblewrap
 from faultline.grader.sandbox import activity
 from faultline.grader.sandbox.redis_service import Entries
-from faultline.grader.sandbox.task import Task
+from faultline.grader.sandbox.sandbox_messages import Task
 from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
 from tests.netns import poll
 

@@ -13,10 +13,10 @@ import pytest
 
 import faultline
 from faultline.history.checker import judge
-from faultline.history.counters.sums import Sums
+from faultline.history.counters import Sums
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
 from tests.history.test_evidence import done
-from tests.history.test_values import judged
+from tests.history.test_operation_values import judged
 
 
 def inc(amount: Any, result: str = OK, by: str = "a") -> tuple[Any, ...]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.contract import ShellResult
 from tests.netns import unique_name, write_inventory
 from tests.wc.stepping.cluster import stepped_cluster

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from faultline.counts import each_replica
 from faultline.counts.verify import verdict_lines
-from faultline.counts.words import absence_lines
-from faultline.jobs.progress.word_table import window_table, word_table
-from faultline.replicas.read_repair import repair_lines
-from faultline.wc_client import old_hosts
+from faultline.counts.words import absence_lines, replica_lines
+from faultline.jobs.progress.stream_results import window_table
+from faultline.jobs.progress.top_words import word_table
+from faultline.replicas.repair_report import repair_lines
+from faultline.wc_client.old_hosts import upgrade
 
 WORDS = [("", 7), ("the", 3)]
 
@@ -22,7 +22,7 @@ WORDS = [("", 7), ("the", 3)]
     [
         word_table(WORDS),
         window_table([{"from": 0, "to": 1, "inputs": 1, "late": 0, "words": WORDS}]),
-        "\n".join(each_replica.lines({"h1": {"applied": 1, "words": WORDS}})),
+        "\n".join(replica_lines({"h1": {"applied": 1, "words": WORDS}})),
     ],
     ids=["top", "windows", "each replica"],
 )
@@ -53,6 +53,6 @@ def test_read_repair_distinguishes_the_empty_word_from_a_missing_word(
     answer |= {"jobs": ["tweets"], "unreachable": [], "converged": True}
     answer["before"] = {"tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d"}}}
     answer["after"] = answer["before"]
-    heading, row, *_ = repair_lines(old_hosts.upgrade("repair", answer), check=True)
+    heading, row, *_ = repair_lines(upgrade("repair", answer), check=True)
     assert ("(empty word)" in heading) == (word == "")
     assert row.split()[3] == shown

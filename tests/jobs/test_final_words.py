@@ -12,7 +12,9 @@ from faultline.jobs.progress.job_progress import Progress
 from provision.reporting.result import Listener
 
 
-@pytest.mark.parametrize("last", [{"digest": "end"}, {}], ids=["current host", "older host"])
+@pytest.mark.parametrize(
+    "last", [{"digest": "end"}, {"digest": None}], ids=["current host", "older host"]
+)
 def test_start_job_warns_once_and_retries_while_the_counts_are_stale(
     monkeypatch: pytest.MonkeyPatch, last: dict[str, str]
 ) -> None:
@@ -31,7 +33,7 @@ def test_start_job_warns_once_and_retries_while_the_counts_are_stale(
 def test_a_host_is_queried_last_if_it_was_unreachable_when_the_job_finished() -> None:
     cluster: Any = SimpleNamespace(
         inventory=SimpleNamespace(replicas=[SimpleNamespace(name=name) for name in ("h1", "h2")]),
-        first=lambda _, hosts: {"host": hosts[0].name, "words": []},
+        first=lambda _, hosts: {"host": hosts[0].name, "words": [], "digest": "end"},
     )
     progress = Progress({"h1": {"phase": "unreachable"}, "h2": {"outcome": {"state": "end"}}})
     assert start_job.final_words(cluster, "job", lambda: progress, 1, Listener())[1]["host"] == "h2"

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faultline.jobs.planning import revisions
+from faultline.jobs import revisions
 from faultline.replicas import merge_counters
 from provision.reporting.result import Listener
 from tests.wc.support.texts import write_files

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from faultline.jobs.planning.input_patterns import is_same, joined, of_inventory
-from provision.inventory.model import load
+from faultline.jobs.input_patterns import is_same, joined, of_inventory
+from provision.inventory.inventory_file import load
 from provision.reporting.exit_codes import UsageError
 from wc.inputs.expand import expand_all
-from wc.jobs.reading import Reading
+from wc.jobs.job_options import Reading
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from faultline.jobs.progress import job_progress
-from faultline.wc_client.hosts import HostError
+from faultline.wc_client.job_hosts import HostError
 from wc.jobs.spec import JobSpec
 
 ORIGINS = ["h1", "h2", "h3"]
@@ -67,3 +67,10 @@ def test_the_totals_include_the_splits_of_a_lost_host() -> None:
     for progress in (followed, job_progress.current_progress(hosts, SPEC)):
         assert (progress.settled, progress.splits, progress.bytes) == (6, 6, 90)
         assert (progress.phase, progress.away) == ("done", ["h3"])
+
+
+def test_a_job_had_already_ended_only_if_every_host_said_so_at_once() -> None:
+    hosts: Any = Hosts(dict.fromkeys(ORIGINS, DONE))
+    assert job_progress.follow(hosts, SPEC, lambda _: None).had_ended
+    hosts.follow = lambda *_: iter([{"phase": "counting"}, DONE])
+    assert not job_progress.follow(hosts, SPEC, lambda _: None).had_ended

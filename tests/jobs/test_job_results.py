@@ -14,8 +14,9 @@ from faultline.counts.words import absence_lines, title
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.job_results import figures, summary_lines
-from faultline.jobs.progress.word_table import word_table
-from faultline.jobs.state.job_state import JobState
+from faultline.jobs.progress.job_state import JobState
+from faultline.jobs.progress.top_words import word_table
+from faultline.wc_client.old_hosts import upgrade
 from provision.reporting.formats import format_duration, format_size
 from wc.jobs.spec import JobSpec
 
@@ -52,7 +53,7 @@ def test_durations_use_at_most_two_units(seconds: float, text: str) -> None:
 
 
 def update(phase: str, **figures: Any) -> dict[str, Any]:
-    return {
+    progress = {
         "phase": phase,
         "splits": 10,
         "applied": 4,
@@ -61,6 +62,7 @@ def update(phase: str, **figures: Any) -> dict[str, Any]:
         "counted": 400,
         **figures,
     }
+    return upgrade("watch", progress)
 
 
 def test_the_progress_line_adds_up_all_hosts() -> None:

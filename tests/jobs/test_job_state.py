@@ -8,8 +8,11 @@ import pytest
 
 from faultline.counts.words import title
 from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.progress.job_state import job_state, merge_wait_reasons
 from faultline.jobs.progress.progress_bar import line, notes
-from faultline.jobs.state.job_state import job_state, merge_wait_reasons
+from faultline.wc_client.old_hosts import upgrade
+
+OUTCOME = {"ended": 2.0, "away": []}
 
 
 def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[str, Any]:
@@ -25,6 +28,11 @@ def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[
     } | more
 
 
+def host_state(job: dict[str, Any] | None, **keys: Any) -> Any:
+    """Return a HostState, with defaults for the keys that are not given."""
+    return upgrade("state", {"reachable": True, "job": job, **keys})
+
+
 def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dict[str, Any]:
     """Return a host's response. By default, it has all 4 splits from h1 and all 5 from h2."""
     job = {
@@ -32,15 +40,15 @@ def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dic
         "digest": "d",
         "published": published,
         "dead": {},
-        "outcome": {"away": []} if ended else None,
+        "outcome": OUTCOME if ended else None,
         "origins": {"h1": origin(4, 4), "h2": origin(5, 5)},
     }
     origins = job["origins"] | {name: changes.pop(name) for name in ("h1", "h2") if name in changes}
-    return {"reachable": True, "job": job | {"origins": origins} | changes}
+    return host_state(job | {"origins": origins} | changes)
 
 
-SILENT = {"reachable": False, "error": "timed out", "job": None}
-UNAWARE = {"reachable": True, "job": None}
+SILENT = host_state(None, reachable=False, error="timed out")
+UNAWARE = host_state(None)
 DEAD = {"h1/3": {"error": "not UTF-8"}}
 
 
@@ -78,7 +86,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
         ),
         # The hosts are partitioned, and h1 has finished the job without h2.
         (
-            answer(outcome={"away": ["h2"]}),
+            answer(outcome=OUTCOME | {"away": ["h2"]}),
             answer(published=False, ended=False, h1=origin(4, 0), digest="other"),
             "converging",
             ["h2 to receive 4 splits from h1 (the other hosts finished without it)"],
@@ -111,7 +119,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             [],
         ),
         # The job is a stream that shed some of its files.
-        (answer(outcome={"shed": 3}), answer(), "incomplete", []),
+        (answer(outcome=OUTCOME | {"shed": 3}), answer(), "incomplete", []),
         # An update was interrupted, so only h1 has started the new revision.
         (
             answer(ended=False, h1=origin(5, 5, revision=1)),

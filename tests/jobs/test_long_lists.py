@@ -8,12 +8,11 @@ from collections import Counter
 import pandas as pd
 import pytest
 
-from faultline.counts import each_replica
-from faultline.counts.file_formats import CSV, JSON_LINES, TSV
-from faultline.jobs.progress.top_words import ask_top, table
-from faultline.wc_client import local_command
-from faultline.wc_client.hosts import HostError, JobHosts
-from faultline.wc_client.word_stream import WordList
+from faultline.counts.export import CSV, JSON_LINES, TSV
+from faultline.counts.words import replica_lines
+from faultline.jobs.progress.top_words import WordList, ask_top, table
+from faultline.wc_client import local_fork_server
+from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.contract import CommandFailed, ShellResult
 from provision.reporting.output import json_pieces
 from tests.netns import unique_name, write_inventory
@@ -72,7 +71,7 @@ def test_a_long_table_has_one_line_per_word():
 def test_the_counts_of_differing_replicas_are_shown_side_by_side():
     counts = {"h1": {"a": 2, "b": 2, "c": 0}, "h2": {"a": 1000, "b": 1, "c": 1}}
     replicas = {host: {"applied": 3, "words": list(one.items())} for host, one in counts.items()}
-    assert list(each_replica.lines(replicas))[2:] == [
+    assert list(replica_lines(replicas))[2:] == [
         " 2  1,000  a",
         " 2      1  b",
         " 0      1  c",
@@ -90,7 +89,7 @@ def hosts(tmp_path):
 def test_a_truncated_word_list_is_an_error_even_if_the_host_command_succeeds(
     hosts, monkeypatch, lines
 ):
-    monkeypatch.setattr(local_command, "stream", lambda *_: lines)
+    monkeypatch.setattr(local_fork_server, "stream", lambda *_: lines)
     with pytest.raises(HostError):
         ask_top(hosts, "job", 0, hosts.inventory.hosts)
 
@@ -99,6 +98,6 @@ def test_fab_top_lists_all_words_even_if_the_host_cannot_send_them_in_groups(hos
     def refuse(*_):
         raise CommandFailed("h1", ShellResult("top", 2, "", "unrecognized arguments: --groups"))
 
-    monkeypatch.setattr(local_command, "stream", refuse)
+    monkeypatch.setattr(local_fork_server, "stream", refuse)
     monkeypatch.setattr(hosts, "call", lambda *_: {"words": PAIRS})
     assert ask_top(hosts, "job", 0, hosts.inventory.hosts)["words"] == PAIRS

@@ -2,16 +2,16 @@
 
 import pytest
 
-from faultline.jobs.state.job_state import ask, job_state
-from faultline.replicas.read_repair import repair_replicas
+from faultline.jobs.progress.job_state import ask, job_state
+from faultline.replicas.read_repair_command import repair_replicas
 from faultline.wc_client import drift
 from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 from wc.backends.replica_set import ReplicaSet
 from wc.jobs.manifests.schedule import Schedule
-from wc.jobs.stream import Stream
-from wc.replication.bases.compaction import compact
-from wc.replication.bases.delta_archive import Archive
+from wc.jobs.spec import Stream
+from wc.replication.compaction import compact
+from wc.replication.delta_archive import Archive
 
 pytestmark = pytest.mark.cluster
 

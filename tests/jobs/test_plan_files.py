@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from faultline.jobs.planning import plan_files
-from faultline.wc_client.hosts import HostError
-from provision.inventory.model import load
+from faultline.jobs import plan_files
+from faultline.wc_client.job_hosts import HostError
+from provision.inventory.inventory_file import load
 from tests.netns import CHECKOUT
 from wc.jobs.findings import Findings
-from wc.jobs.reading import Reading
+from wc.jobs.job_options import Reading
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from faultline.jobs.planning import revisions
-from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import JobHosts
+from faultline.jobs import revisions
+from faultline.jobs.job_lookup import JobError
+from faultline.wc_client.job_hosts import JobHosts
 from wc.jobs.spec import JobSpec
 
 HOSTS = ("h1", "h2", "h3")

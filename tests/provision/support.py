@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from provision import provisioning
 from provision.host.plan import Options
-from provision.report import Reporter, StepCounts
+from provision.step_reporter import Reporter, StepCounts
 from tests.environments import preinstall
 from tests.netns import poll
 
@@ -35,7 +35,8 @@ def provision(cluster, *, limit=(), check=False, diff=False, failing=()):
     inventory, output = cluster.inventory, io.StringIO()
     hosts = [host for host in inventory.hosts if not limit or host.name in limit]
     reporter = Reporter([host.name for host in hosts], output)
-    counts = provisioning.provision(inventory, hosts, Options(check, diff), reporter)
+    provisioning.provision(inventory, hosts, Options(check, diff), reporter)
+    counts = reporter.counts
     assert [name for name in counts if counts[name].failed] == list(failing), output.getvalue()
     return Provisioned(counts, reporter.notes, output.getvalue())
 

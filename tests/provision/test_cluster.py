@@ -9,10 +9,10 @@ import pytest
 
 from cgroups import processes
 from provision import exclusive
-from provision.agent.programs import stopping
-from provision.destroy.destroying import destroy
+from provision.agent.programs import lifecycle
+from provision.destroy import destroy
 from provision.host import namespaces
-from provision.report import Reporter
+from provision.step_reporter import Reporter
 from tests.netns import CHECKOUT, SECONDS, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, wait_for_programs
 
@@ -44,7 +44,7 @@ def test_reprovisioning_changes_nothing(cluster):
 
 def test_provisioning_reverts_manual_edits_unless_it_is_a_dry_run(cluster):
     wait_for_programs(cluster)
-    stopping.stop(str(cluster.folder("h1")), ["worker-0"])
+    lifecycle.stop(str(cluster.folder("h1")), ["worker-0"])
     edited = {
         "h1": cluster.folder("h1") / "etc/users.acl",
         "h2": cluster.folder("h2") / "etc/wc.json",
@@ -96,7 +96,7 @@ def test_a_damaged_checkpoint_is_moved_aside(cluster):
     """Provisioning runs twice: once to start Redis and find the damage, and once to repair it."""
     wait_for_programs(cluster)
     folder = cluster.folder("h1")
-    stopping.stop(str(folder), ["redis"])
+    lifecycle.stop(str(folder), ["redis"])
     (folder / "redis/dump.rdb").write_bytes(b"garbage")
 
     error = provision(cluster, failing=["h1"]).hosts["h1"].error

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
+from provision import connectivity
 from provision.connect.hosts import Hosts
-from provision.connectivity import survey
-from provision.connectivity.ports import check_ports
-from provision.inventory.model import Host
-from provision.report import Reporter, StepCounts
+from provision.connectivity import check_ports
+from provision.inventory.schema import Host
+from provision.step_reporter import Reporter
 from tests.provision.support import provision
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
@@ -18,8 +18,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 @pytest.fixture(autouse=True)
 def _short_probes(monkeypatch):
     """Shorten the probes' timeouts. The kernel answers at once unless a packet is dropped."""
-    monkeypatch.setattr(survey, "QUICK_SECONDS", 0.1)
-    monkeypatch.setattr(survey, "PATIENT_SECONDS", 2.0)
+    monkeypatch.setattr(connectivity, "QUICK_SECONDS", 0.1)
+    monkeypatch.setattr(connectivity, "PATIENT_SECONDS", 2.0)
 
 
 @contextmanager
@@ -33,10 +33,10 @@ def firewall(cluster, host, rule):
 
 def check(inventory, *names):
     """Check the ports of the named hosts without provisioning. Return the errors and notes."""
-    counts, reporter = {name: StepCounts() for name in names}, Reporter(names, None)
+    reporter = Reporter(names, None)
     with Hosts(inventory) as hosts:
-        check_ports(hosts, counts, names, reporter, dry_run=False)
-    return {name: counts[name].error for name in names}, " ".join(reporter.notes)
+        check_ports(hosts, names, reporter, dry_run=False)
+    return {name: reporter.counts[name].error for name in names}, " ".join(reporter.notes)
 
 
 def with_sentinel(inventory):

@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.doctor.examination import Finding, examine
-from provision.doctor.summary import lines
+from provision.doctor import Finding, examine, summary
 from provision.host import namespaces
 from tests.machine import require_root
 from tests.netns import TestCluster, poll, unique_name, write_inventory
@@ -54,7 +53,7 @@ def test_doctor_reports_the_namespaces_of_other_clusters(tmp_path: Path) -> None
 def test_fab_doctor_prints_problems_before_warnings() -> None:
     leftover = Finding("warning", "leftover", "cluster old", "remove it")
     found = [Finding("ok", "ip", "works"), *[leftover] * 50, Finding("problem", "root", "no", "su")]
-    printed = list(lines(found))
+    printed = list(summary(found))
     assert printed[:2] == ["problem  root: no", "           -> su"]
     assert printed[-2:] == ["         and 47 more (see `fab doctor --json`)", "ok       ip"]
     assert len(printed) < 12

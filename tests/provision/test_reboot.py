@@ -15,8 +15,8 @@ from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARDED
 from provision.exclusive import exclusive_hosts
-from provision.host import namespaces, templates
-from provision.inventory.model import Inventory
+from provision.host import config_files, namespaces
+from provision.inventory.schema import Inventory
 from tests.disks import devices, give_disks
 from tests.netns import SECONDS, TestCluster, poll, ssh_cluster, start_sshd
 from tests.provision.support import MINIMAL, provision
@@ -69,7 +69,7 @@ def reboot(host: TestCluster) -> None:
 def start_unit(host: TestCluster) -> None:
     """Run the systemd unit's start commands as if the host's default locale were missing."""
     values = {"folder": host.folder("h1"), "host": "h1", "cluster": host.name}
-    unit = templates.render("faultline.service", values).decode()
+    unit = config_files.render("faultline.service", values).decode()
     *before, main = re.findall(r"^ExecStart(?:Pre)?=(.*)", unit, re.MULTILINE)
     assert all(command.startswith("/usr/bin/") for command in (*before, main))  # for SELinux
     script = ["export LC_ALL=xx_XX.UTF-8", *before, f"setsid -f {main} >/dev/null 2>&1"]

@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from provision import rosters
-from provision.host.gathering import facts
-from provision.inventory.model import load
+from provision.host import facts
+from provision.inventory.inventory_file import load
 
 INVENTORY = """
 cluster = { name = "field", connection = "ssh", known_hosts = "known_hosts" }

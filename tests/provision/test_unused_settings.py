@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.inventory.model import load
+from provision.inventory.inventory_file import load
 from provision.provisioning import unused_settings
 
 

@@ -23,7 +23,7 @@ SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
 KILL_WORKER, KILL, DOWNTIME, REFILLED = 8.4, 95.0, 2.6, 104.0
 RANGE = hdrh().HdrHistogram(1, 3_600_000_000, 2)
 
-#: The faults, in the format of faultline/faults/recorded_faults.py.
+#: The faults, in the format of faultline/faults/past_faults.py.
 FAULTS: list[dict[str, Any]] = [
     {
         "id": "slow-worker-worker-0-1", "fault": "slow-worker", "host": "h1", "target": "worker-0",

@@ -12,7 +12,7 @@ import faultline
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation
 from faultline.runs.record_history import keep_history
-from provision.inventory.model import load
+from provision.inventory.inventory_file import load
 
 
 def record(project: Path, value: int) -> Path:

@@ -13,7 +13,7 @@ import faultline
 from faultline.history.checker import judge
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.runs.record_history import client_events, keep_history, seconds
-from provision.inventory.model import load
+from provision.inventory.inventory_file import load
 from tests.machine import needs_root
 from tests.netns import unique_name
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from faultline.runs.run import Run
+from faultline.runs.run_folders import Run
 
 
 def test_matching_uses_the_revised_flag_if_a_run_has_no_revision_number():

@@ -10,11 +10,11 @@ from random import Random
 
 from faultline import Cluster, Error
 from faultline.chaos import scenario
+from faultline.chaos.aftermath import remove_job
 from faultline.chaos.judgement import lines
-from faultline.chaos.leftovers import remove_job
 from faultline.chaos.scenario import Scenario, Step
 from faultline.dispatch.temporary_cluster import own_cluster
-from faultline.experiments import text
+from faultline.experiments import generated_text
 from faultline.history.operation import UNKNOWN, read
 from provision.reporting.exit_codes import handle_interruptions
 from tests.netns import TestCluster, poll
@@ -43,7 +43,7 @@ def play(own: TestCluster, rng: Random) -> None:
     def fab(*words: str, codes: tuple[int, ...] = (0,)) -> None:
         cluster.run(*words, codes=codes, timeout=LIMIT)
 
-    text.add_random(folder, rng, 3)
+    generated_text.add_random(folder, rng, 3)
     fab("start-job", "--name", "cancelled", "--input", pattern, "--no-wait")
     remove_job(cluster, "cancelled")
     kinds, seed = list(scenario.faults_of(own.inventory)), rng.randrange(10**6)

@@ -16,10 +16,9 @@ import pytest
 
 import faultline
 from faultline.testing import locks
-from faultline.testing.conflicts import obstacle
 from faultline.testing.locks import lock_path
-from faultline.testing.reservation import Reservation
-from faultline.testing.session import Clusters
+from faultline.testing.reservation import Reservation, obstacle
+from faultline.testing.session_cluster import Clusters
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
 from provision.reporting.exit_codes import CommandError

@@ -11,9 +11,9 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 
-from wc.backends.raft.replica import RaftReplica
+from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.replica import Replica, local_server, server
-from wc.backends.sentinel.replica import SentinelReplica
+from wc.backends.sentinel.sentinel_replica import SentinelReplica
 from wc.core.config import Config, ConfigError
 
 

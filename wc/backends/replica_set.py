@@ -14,7 +14,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import TypeVar
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica

@@ -20,7 +20,7 @@ from wc import requests
 from wc.cli import fork_client, main
 from wc.core import forks
 from wc.core.config import Config
-from wc.jobs.stream import Stream
+from wc.jobs.spec import Stream
 from wc.jobs.tasks import Tasks
 
 #: Maximum number of pending connections.

@@ -19,6 +19,7 @@ from typing import Any, Literal, get_args, get_origin
 import msgspec
 
 from wc.core import config, hold_points
+from wc.core.errors import WordCountError
 from wc.requests import (  # noqa: F401 - importing a request adds it to COMMANDS
     input_requests,
     job_requests,
@@ -27,8 +28,8 @@ from wc.requests import (  # noqa: F401 - importing a request adds it to COMMAND
     stream_requests,
     word_requests,
 )
-from wc.requests.base import COMMANDS, Stdin, WordCountRequest, option_name
 from wc.requests.local_host import LocalHost
+from wc.requests.word_count_request import COMMANDS, Stdin, WordCountRequest, option_name
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -39,35 +40,13 @@ def main(argv: list[str] | None = None) -> int:
         reply = _request(COMMANDS[options.pop("command")], options).run(host)
         for line in reply if isinstance(reply, Iterator) else [reply]:
             print(json.dumps(line), flush=True)
-    except _expected_errors() as error:
-        is_full = isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
-        remedy = ". Free up disk space on this host and try again." if is_full else ""
-        print(f"{error}{remedy}", file=sys.stderr)
+    except (WordCountError, ValueError, OSError) as error:
+        message = str(error)
+        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+            message = f"{error.strerror}. Free up disk space on this host and try again."
+        print(message, file=sys.stderr)
         return 1
     return 0
-
-
-# ruff: noqa: PLC0415
-def _expected_errors() -> tuple[type[Exception], ...]:
-    from wc.backends.api import Unavailable
-    from wc.inputs.expand import InputError
-    from wc.jobs.manifests.manifest import ManifestError
-    from wc.mapreduce.errors import AppError
-    from wc.replication.merged_view import UnreadableCounts
-    from wc.verify.compare import NotVerifiable
-
-    return (
-        config.ConfigError,
-        Unavailable,
-        InputError,
-        ManifestError,
-        AppError,
-        UnreadableCounts,
-        NotVerifiable,
-        ValueError,
-        OSError,
-        LookupError,
-    )
 
 
 @cache

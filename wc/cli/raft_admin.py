@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from cgroups.common.waiting import attempts
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.raft.membership import Member
 from wc.backends.redis import functions
 from wc.cli.redis_admin import run_admin_action

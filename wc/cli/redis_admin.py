@@ -15,13 +15,12 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from cgroups.common.waiting import wait_until
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, functions, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
@@ -112,7 +111,7 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
     """
     if config.tls and not check(config)["ping"]:
         # A server that is too old to have a Unix socket predates TLS too, so try without it.
-        plain = msgspec.structs.replace(config, tls=None)
+        plain = replace(config, tls=None)
         config = plain if check(plain)["ping"] else config
     # If Redis comes up after this check, all of its data is already on disk.
     was_up = check(config)["ping"]

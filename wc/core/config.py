@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
 
 from cgroups.common.wording import sentence
+from wc.core.errors import WordCountError
+from wc.core.host_settings import HostSettings
 from wc.core.versions import FORMAT
 
 
-class ConfigError(Exception):
+class ConfigError(WordCountError):
     """The configuration file is missing, unreadable or incomplete."""
 
 
@@ -35,13 +38,13 @@ class TLSFiles(msgspec.Struct, frozen=True):
     key: Path
 
 
-class Config(msgspec.Struct, frozen=True):
-    """One host's view of the cluster.
+@dataclass(frozen=True, kw_only=True)
+class Config(HostSettings):
+    """One host's view of the cluster, in addition to the settings from the inventory.
 
-    - ``repair_interval_seconds``, ``checkpoint_seconds``: 0 disables the feature.
+    - ``checkpoint_seconds``: 0 disables checkpoints.
     - ``checkpoint_by_cost``: whether to delay expensive checkpoints beyond ``checkpoint_seconds``.
     - ``data``: the host's data directory, or None if the host only has a ``jobs`` directory.
-    - ``replication``: the replication mode.
 
     In the `crdt` and `single` modes, each entry in ``replicas`` is one server. In the `wait` and
     `raft` modes, several ``servers`` form one replica, which is named after the first host. If
@@ -54,25 +57,11 @@ class Config(msgspec.Struct, frozen=True):
     replicas: tuple[ReplicaAddress, ...]
     origins: tuple[str, ...]
     secrets: dict[str, Path]
-    lease_seconds: float
-    max_deliveries: int
-    write_quorum: int
-    shared_files: bool
-    adopt_after_seconds: float
-    compact_after_seconds: float
-    compact_bytes: int
-    # These fields have defaults because older versions did not write them.
-    repair_interval_seconds: float = 5.0
-    repair_bytes_per_second: int = 8 << 20
-    replication: str = "crdt"
     servers: tuple[ReplicaAddress, ...] = ()
     checkpoint_seconds: float = 0.0
     checkpoint_by_cost: bool = False
     data: Path | None = None
     sentinels: tuple[ReplicaAddress, ...] = ()
-    # The normal number of workers per host, and the maximum that a stream can scale up to.
-    workers_per_host: int = 2
-    workers_most: int = 2
     # A file of NAME=VALUE environment variables with credentials for remote storage.
     credentials: Path | None = None
     # The directory that records partitions on hosts without a firewall (wc/backends/redis/cuts.py).
@@ -94,10 +83,7 @@ class Config(msgspec.Struct, frozen=True):
 
 
 class _Version(msgspec.Struct, frozen=True):
-    """The format of a configuration file, and the version of faultline that wrote it.
-
-    Older files omit both fields.
-    """
+    """The format of a configuration file, and the version of faultline that wrote it."""
 
     format: int = 1
     version: str = "unknown"

@@ -13,6 +13,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from cgroups.common.file_locks import lock, try_lock
+
 #: Every crash point (wc/worker/crash_points.py) is also a hold point. These are the others.
 NAMES = (
     "after-commit",  # a worker has finished a batch and released its leases
@@ -49,9 +51,7 @@ def at(name: str) -> None:
     if not is_set(name):
         return
     with suppress(OSError), open(_prefix + name, "r+b", buffering=0) as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(file.fileno(), shared=True):
             fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
             file.write(b"%d\n" % os.getpid())
-            fcntl.flock(file, fcntl.LOCK_SH)
+            lock(file.fileno(), shared=True)

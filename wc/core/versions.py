@@ -8,8 +8,7 @@ from __future__ import annotations
 import os
 
 #: The format version of wc.json and of host commands and their responses. Increment it only if
-#: older code would misread the new format. For simple additions, use optional fields. The
-#: controller's copy is in provision/host/layout.py.
+#: older code would misread the new format. For simple additions, use optional fields.
 FORMAT = 1
 #: The environment variable that holds the controller's format. Older controllers do not set it.
 VARIABLE = "FAULTLINE_FORMAT"

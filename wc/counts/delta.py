@@ -105,8 +105,8 @@ def unpack_encoded(delta: bytes) -> tuple[list[bytes], list[int]]:
     head = verified(delta)
     lengths_start = HEADER_BYTES + head.words * head.count_width
     words_start = lengths_start + head.words * head.length_width
-    counts = _numbers(delta[HEADER_BYTES:lengths_start], head.count_width)
-    lengths = _numbers(delta[lengths_start:words_start], head.length_width)
+    counts = numbers(delta[HEADER_BYTES:lengths_start], head.count_width).tolist()
+    lengths = numbers(delta[lengths_start:words_start], head.length_width).tolist()
     _require_canonical(head, counts, lengths)
     ends = list(accumulate(lengths, initial=words_start))
     if ends[-1] != len(delta):
@@ -266,10 +266,6 @@ def numbers(column: bytes, width: int) -> "array[int]":
     if sys.byteorder == "big":
         result.byteswap()
     return result
-
-
-def _numbers(column: bytes, width: int) -> list[int]:
-    return numbers(column, width).tolist()
 
 
 def _require_canonical(head: Header, values: list[int], lengths: list[int]) -> None:

@@ -46,7 +46,7 @@ class DotSets:
 
 
 def encode(dots: Mapping[str, DotSets]) -> dict[str, str]:
-    """Encode a replica's splits for the controller (see JobFacts in wc/core/records.py)."""
+    """Encode a replica's splits for the controller (see JobFacts in wc/core/replies.py)."""
     bitmaps = {origin: bitmap.union([d.applied, d.retracted]) for origin, d in dots.items()}
     bitmaps |= {f"{origin}/retracted": d.retracted for origin, d in dots.items() if d.retracted}
     return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}

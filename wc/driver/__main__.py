@@ -7,17 +7,17 @@ import signal
 import sys
 
 from wc.core import config as configuration
-from wc.core import hold_points, host_program, logs
-from wc.driver import daemon
-from wc.driver.daemon import Driver
+from wc.core import hold_points, host_program
+from wc.driver import driver_daemon
+from wc.driver.driver_daemon import Driver
 
 log = logging.getLogger(__name__)
 
 
 def main(argv: list[str] | None = None) -> int:
-    parser = host_program.parser("wc.driver", daemon.__doc__, "0 clean shutdown")
+    parser = host_program.parser("wc.driver", driver_daemon.__doc__, "0 clean shutdown")
     options = parser.parse_args(argv)
-    logs.start()
+    host_program.start_logging()
     try:
         driver = Driver(configuration.load(options.config))
     except configuration.ConfigError as error:

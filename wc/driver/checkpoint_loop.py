@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.core.config import Config

@@ -1,9 +1,15 @@
 """The driver's reconciliation loop for a single job.
 
-The driver registers the job and enqueues its host's splits through an outbox. It then polls until
-no splits are outstanding, the replicas agree and the counts are published locally. Each iteration
-inspects the replicas and performs whichever steps remain. The same loop can therefore start a job,
-resume it after a driver crash and restore data that Redis has lost.
+The driver daemon (driver_daemon.py) calls ``JobRun.run``. Each iteration inspects the replicas and
+performs whichever of these steps remain:
+
+1. Register the job, and enqueue this host's splits (queueing/outbox.py) for the workers to count
+   (wc/worker/step.py).
+2. Wait until no splits are outstanding and the replicas agree (convergence.py).
+3. Publish the counts on the local replica (publisher.py), and write the job's outcome.
+
+The same loop can therefore start a job, resume it after a driver crash and restore data that Redis
+has lost.
 
 The driver also adopts the splits of unreachable hosts (queueing/adoption.py). The job can then
 finish without those hosts, and their replicas catch up later.
@@ -13,45 +19,40 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from cgroups.common.wording import plural
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import hold_points, repairs
+from wc.core import hold_points
 from wc.core.config import Config
 from wc.core.files import atomic_file
 from wc.core.flow import host_speed, pacing
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
-from wc.driver.loss_watch import LostSplitCounter
+from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
 from wc.driver.mid_job_compaction import MidJobCompaction
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
+from wc.driver.publisher import Publisher
 from wc.driver.queueing.adoption import Adoption
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.queueing.stream_outbox import StreamOutbox
 from wc.driver.replaced_files import ReplacedFiles
-from wc.driver.sum_leader import Sum, SumLeadership
-from wc.jobs import losses
-from wc.jobs.folder import JobFolder
+from wc.jobs import repair_logs
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.replication.bases.damaged_counts import remove_damaged
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.merged_view import View
-from wc.replication.read_repair import Repair, Report
+from wc.replication.damaged_counts import remove_damaged
+from wc.replication.delta_archive import Archive
 from wc.stream import left_out
 from wc.stream.windows import open_windows
 
 log = logging.getLogger(__name__)
 
-#: How long an incomplete replica can go without progress before it is repaired.
-STALE_SECONDS = 0.75
 #: The interval between rounds. A round is an iteration that checks all replicas unconditionally.
 ROUND_SECONDS = 0.5
 
@@ -69,31 +70,23 @@ class JobRun:
         self.own = replicas.by_name[config.host]
         self._store = self.own.job(spec.name)
         self._adoption = Adoption(
-            replicas,
-            self.own,
-            spec,
-            config.adopt_after_seconds,
-            self._outbox,
-            folder,
+            replicas, self.own, spec, config.adopt_after_seconds, self._outbox, folder
         )
         self._archive = Archive(folder.path)
         self._compaction = MidJobCompaction(
             replicas, self.own, spec, self._archive, config.compact_bytes
         )
-        self._leadership = SumLeadership(replicas, self.own, spec.name, spec.origins)
-        self.publishing = False
         self._started = time.time()
-        self._counted = self._started
-        self._view, self._recounted = View(spec.origins), 0
         self._informed: set[str] = set()  # replicas on which the job is registered
         self._interval = PollInterval(time.monotonic())
-        self._replica_stall, self._queue_stall, self._retract_stall = (
-            StallTimer(pacing.interval(STALE_SECONDS, len(replicas.all))) for _ in range(3)
-        )
+        stale = pacing.interval(STALE_SECONDS, len(replicas.all))
+        self._queue_stall, self._retract_stall = StallTimer(stale), StallTimer(stale)
         self._round_at = 0.0  # monotonic time of the next round
         self._agreed: object = None  # local status and unreachable hosts at the last convergence
-        self._work_seconds = 0.0  # time spent compacting and getting the sum in this iteration
+        self._work_seconds = 0.0  # time spent compacting and summing in this iteration
         self._report = ProgressReport(folder, replicas, self.own, spec.origins)
+        self._convergence = Convergence(replicas, self.host, spec, folder, self._interval)
+        self.publisher = Publisher(replicas, self.own, spec, self._interval, self._report)
         self.outbox: Outbox
         self._manifest_written = 0
         self._load_manifest()
@@ -110,7 +103,7 @@ class JobRun:
         finally:
             self._report.recorder.end()
             # Free the large sums now, because a reference cycle keeps this object alive.
-            self._view = View(self.spec.origins)
+            self.publisher.release()
             self._compaction.release()
             for outbox in (self.outbox, *self._adoption.outboxes.values()):
                 outbox.close()
@@ -118,7 +111,8 @@ class JobRun:
     def _run(self, stopping: Callable[[], bool]) -> None:
         while not stopping() and self.folder.path.exists():
             hold_points.at("before-turn")
-            begun, self._work_seconds = time.monotonic(), 0.0
+            begun = time.monotonic()
+            self._work_seconds = self.publisher.waited_seconds = 0.0
             try:
                 if self._turn():
                     return
@@ -132,9 +126,10 @@ class JobRun:
             except DeltaError:
                 if not remove_damaged(self._store, self.spec.name, self.spec.origins):
                     raise
-            polled = time.monotonic() - begun - self._work_seconds
+            worked = self._work_seconds + self.publisher.waited_seconds
+            polled = time.monotonic() - begun - worked
             # Time spent on summing or compacting already gave the other drivers a turn to poll.
-            pause = pacing.pause(polled, len(self.spec.origins)) - self._work_seconds
+            pause = pacing.pause(polled, len(self.spec.origins)) - worked
             time.sleep(max(host_speed.scaled(self._interval.seconds), pause))
 
     def _turn(self) -> bool:
@@ -151,18 +146,12 @@ class JobRun:
             )
         all_sent = self._send(self.outbox, status, is_round)
         if without_manifest := self._adoption.update(away):
-            self._repair(sorted(without_manifest))  # another replica may have the manifest
+            # Another replica may have the manifest.
+            self._convergence.repair(sorted(without_manifest))
         for outbox in self._adoption.outboxes.values():
             all_sent &= self._send(outbox, status, is_round)
         self._retract_for_others(status)
-        work_started = time.monotonic()
-        self._compaction.run_if_due(status, self._leadership.is_growing)
-        fold_started = time.monotonic()
-        if self._leadership.is_leader() and not self._compaction.has_bases_ahead:
-            self._fold()  # sum incrementally, so that little work is left at the end
-            self._compaction.note_vocabulary(status, len(self._view.tally))
-        fold_seconds = time.monotonic() - fold_started
-        self._work_seconds = time.monotonic() - work_started
+        fold_seconds = self._compact_and_sum(status)
         status = self._status()
         self._report.note(status, away)
         self._interval.update(status, fold_seconds, time.monotonic())
@@ -173,15 +162,16 @@ class JobRun:
         outboxes = (self.outbox, *self._adoption.outboxes.values())
         stalled = self._queue_stall.expired(status.digest, time.monotonic())
         settled = [self._settle(outbox, status, stalled) for outbox in outboxes]
-        if self._windows and self._leadership.is_leader() and not self._windows.close(status, away):
+        is_leader = self.publisher.leadership.is_leader
+        if self._windows and is_leader() and not self._windows.close(status, away):
             return False
         if is_ending or not all(settled) or self._recount_replaced():
             return False
         away &= self._adoption.away()  # hosts may have come back during a long iteration
         state = status.comparable, away
         if is_round or (status.settled and state != self._agreed):
-            self._agreed = state if self._converged(status, away) else None
-        if state != self._agreed or not self._publish(status):
+            self._agreed = state if self._convergence.check(status, away, self.outbox) else None
+        if state != self._agreed or not self.publisher.publish(status):
             return False
         hold_points.at("before-outcome")
         dead = self._store.dead()
@@ -204,12 +194,8 @@ class JobRun:
             atomic_file.sync_folder(self.folder.path)
             self.outbox = self._outbox(self.host, manifest)
             self._report.begin(self.outbox)
-            self._losses = LostSplitCounter(
-                self.replicas, self.folder, self.host, self.outbox.manifest
-            )
-            self._replaced = ReplacedFiles(
-                self.replicas, self.spec.name, self.host, self.outbox.manifest
-            )
+            self._losses = LostSplitCounter(self.replicas, self.folder, self.host, manifest)
+            self._replaced = ReplacedFiles(self.replicas, self.spec.name, self.host, manifest)
             self._manifest_written = written
             self._informed.clear()
 
@@ -221,9 +207,7 @@ class JobRun:
 
     def _status(self) -> JobStatus:
         status = self._store.status(self.spec.origins)
-        if (recounted := status.stats.get("recounted", 0)) != self._recounted:
-            # The view may contain counts of disputed dots, which were removed from the replica.
-            self._recounted, self._view = recounted, View(self.spec.origins)
+        self.publisher.note_recounts(status)
         return status
 
     def _register(self) -> None:
@@ -267,12 +251,12 @@ class JobRun:
         if not status.settled:
             if outbox.enqueue(status.high) and outbox.backlog() == 0:
                 # The queue is empty, yet some dots are not settled.
-                self._repair([outbox.origin])
+                self._convergence.repair([outbox.origin])
                 outbox.requeue()
             elif stalled:
                 # No worker is claiming the queued splits. Either the workers on other hosts
                 # consider the job finished, or the queue has lost its consumer group.
-                self._repair([outbox.origin])
+                self._convergence.repair([outbox.origin])
                 outbox.restore()
             return False
         return True
@@ -291,6 +275,17 @@ class JobRun:
             if (copy := self._store.manifest_copy(origin)) is not None:
                 with suppress(ManifestError):  # the copy is damaged; the origin has the original
                     self._outbox(origin, manifest_file.unpack(copy[1])).retract()
+
+    def _compact_and_sum(self, status: JobStatus) -> float:
+        """Process the splits counted so far. Return how many seconds the summing took."""
+        work_started = time.monotonic()
+        self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
+        fold_started = time.monotonic()
+        if self.publisher.leadership.is_leader() and not self._compaction.has_bases_ahead:
+            self.publisher.fold()  # sum incrementally, so that little work is left at the end
+            self._compaction.note_vocabulary(status, len(self.publisher.view.tally))
+        self._work_seconds = time.monotonic() - work_started
+        return time.monotonic() - fold_started
 
     # Finishing the job.
 
@@ -311,141 +306,11 @@ class JobRun:
             self.folder.replace_manifest(manifest)
         return manifest is None
 
-    def _converged(self, own: JobStatus, away: set[str]) -> bool:
-        """Return True if no splits are outstanding and the replicas agree.
-
-        Each replica is compared with ``own``, the local replica's status. The replicas in ``away``
-        do not have to respond or agree.
-
-        If the replicas differ, this method also repairs them. It repairs this host's splits on
-        every replica, and other hosts' splits if the local replica is out of date.
-        """
-        statuses = self.replicas.ask_all(
-            lambda replica: replica.job(self.spec.name).status(self.spec.origins)
-        )
-        behind = [name for name in away if statuses.pop(name, own).digest != own.digest]
-        if behind:  # these replicas respond, so find out whether they accept splits again
-            self._repair(self.spec.origins)
-        own_origin = [status.origins[self.host] for status in statuses.values()]
-        if any(o.copied_revision < self.outbox.manifest.revision for o in own_origin):
-            self.outbox.share()
-        if len({o.digest for o in own_origin}) > 1 or not all(o.settled for o in own_origin):
-            if disputed := self._repair([self.host]).disputed:
-                self._recount(disputed)
-            return False
-        if self._is_stale(own, statuses):
-            self._repair(self.spec.origins)
-            return False
-        digests = {status.digest for status in statuses.values()}
-        settled = all(self._is_settled(status) for status in statuses.values())
-        missing = self.replicas.by_name.keys() - statuses.keys()
-        # The local replica may have gained dots since ``own`` was read.
-        return settled and digests == {own.digest} and missing <= away
-
-    def _is_settled(self, status: JobStatus) -> bool:
-        revision = self.outbox.manifest.revision
-        return status.settled and all(o.revision >= revision for o in status.origins.values())
-
-    def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
-        """Return True if the local replica is out of sync and is not catching up.
-
-        Both splits and metadata are compared. Other drivers stop repairing this replica once they
-        finish the job, so this driver has to detect any remaining differences.
-        """
-        differs = any(status.comparable != own.comparable for status in statuses.values())
-        return self._replica_stall.expired((differs, own.digest), time.monotonic()) and differs
-
-    def _recount(self, disputed: list[str]) -> None:
-        """Remove splits with conflicting counts from all replicas, to force a recount."""
-        log.error(
-            "%s: recounting splits whose counts differ between replicas: %s",
-            self.spec.name, ", ".join(disputed),
-        )  # fmt: skip
-        seqs = [int(dot.rpartition("/")[2]) for dot in disputed]
-        self.replicas.ask_all(lambda replica: replica.job(self.spec.name).unapply(self.host, seqs))
-
     def _recount_replaced(self) -> bool:
         """Schedule a recount of files replaced during the job. Return True if there are any."""
         seqs = self._replaced.recount() if self.spec.has_deltas and not self.spec.tasks else []
         self._losses.forget(seqs)
         return bool(seqs)
-
-    def _repair(self, origins: Sequence[str]) -> Report:
-        job, copies = self.spec.name, not self.spec.manual_repair
-        report = Repair(self.replicas, job, origins, archive=self._archive, copies=copies).run()
-        if not copies:
-            self._interval.lengthen()  # the job may be waiting for a manual repair
-        if report.copied:
-            log.info("%s: copied %s between replicas", job, plural(report.copied, "split"))
-            losses.add(self.folder.path, "driver", copied=report.copied)
-            repairs.note_repair(self.folder.path, "driver", report.copies)
-        return report
-
-    def _publish(self, status: JobStatus) -> bool:
-        """Publish the counts. Return False if the totals are not available yet."""
-        if status.published == status.digest:
-            return True
-        if not self.spec.has_deltas:
-            self._counted = time.time()
-            self._store.note_published(status.digest)
-            return True
-        total = self._sum(status)
-        if total is None:
-            return False
-        self._report.write(phase="publishing")
-        hold_points.at("before-publish")
-        begun = time.monotonic()
-        self.publishing = True
-        try:
-            extent = self._store.publish(
-                self.host, total.tally, status.digest, self.spec.publish, total.distinct
-            )
-        finally:
-            self.publishing = False
-        self._leadership.withdraw()
-        seconds = time.monotonic() - begun
-        log.info(
-            "%s: published %s in %.1f s", self.spec.name, plural(extent.words, "word"), seconds
-        )
-        return True
-
-    def _sum(self, status: JobStatus) -> Sum | None:
-        """Return the job's total word counts. Words that will not be published may be omitted.
-
-        Returns None if another driver is still computing the totals, or if this replica has lost
-        some counts.
-        """
-        if self._leadership.is_follower():
-            begun = time.monotonic()
-            offered = self._leadership.wait_for_sum(status.digest)
-            self._work_seconds += time.monotonic() - begun
-            if offered is not None:
-                self._counted = time.time()
-                log.info("%s: using the totals computed by another driver", self.spec.name)
-                return offered
-            if not self._leadership.is_late(status.digest):
-                self._interval.shorten()
-                return None
-        if not self._fold():  # adds the dots applied after the last fold
-            return None
-        view = self._view
-        self._counted = time.time()
-        if self._status().digest == status.digest:  # the view matches ``status`` exactly
-            with self._leadership.summing():
-                return self._leadership.offer(status.digest, view.tally, self.spec.publish)
-        return Sum(view.tally, len(view.tally))
-
-    def _fold(self) -> bool:
-        """Add the counts of newly applied splits to the running sum.
-
-        Returns False if this replica has lost the counts for any splits. Those splits are marked as
-        missing so that repair restores them.
-        """
-        with self._leadership.summing():
-            self._view.refresh(self._store)
-        for origin in sorted(self._view.incomplete):
-            self._store.recheck(origin)
-        return not self._view.incomplete
 
     def _end(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> None:
         manifest = self.outbox.manifest
@@ -456,7 +321,7 @@ class JobRun:
         shed = self.outbox.figures()["shed"]
         latencies = sorted(self._store.latencies())
         extent = self._store.extent()
-        end = {"counted": self._counted, "ended": time.time(), "away": sorted(away)}
+        end = {"counted": self.publisher.counted_at, "ended": time.time(), "away": sorted(away)}
         if manifest.revision:
             end["began"] = self._manifest_written / 1e9  # otherwise, the creation time is used
         first = self.folder.first_end(manifest.revision)
@@ -472,8 +337,8 @@ class JobRun:
             "mixed": self._replaced.mixed,
             "files": manifest.files,
             "stats": status.stats,
-            "losses": losses.total(self.folder.path),
-            "repairs": repairs.totals(self.folder.path),
+            "losses": repair_logs.total_losses(self.folder.path),
+            "repairs": repair_logs.totals(self.folder.path),
             "state": status.digest,
             "published": extent._asdict() if extent else None,
             "seconds": time.time() - self._started,

@@ -13,15 +13,13 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from cgroups.common.wording import plural
-from wc.backends.api import Rejected
+from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.jobs.spec import JobSpec
-from wc.replication.bases.compaction import compact
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.bases.next_base import BaseChanged, BaseTooLarge
-from wc.replication.bases.shared_compaction import SharedCompaction
+from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
+from wc.replication.delta_archive import Archive
 
 log = logging.getLogger(__name__)
 
@@ -98,7 +96,8 @@ class MidJobCompaction:
         """
         if words >= MANY_WORDS and self._awaits_first_base(status) and not status.settled:
             with suppress(Rejected):  # Redis is probably full, so compaction should not wait
-                self._store.note_growing(WORD_BYTES * words > self._largest_backlog(status))
+                is_growing = WORD_BYTES * words > self._largest_backlog(status)
+                self._own.sum_offer(self._spec.name).note_growing(is_growing)
 
     def release(self) -> None:
         """Free the memory held by the compaction in progress."""

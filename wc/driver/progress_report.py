@@ -7,13 +7,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core.replies import HostProgress, Phase
 from wc.crdt.status import JobStatus
 from wc.driver.queueing.outbox import Outbox
-from wc.jobs.folder import JobFolder
-from wc.replication.progress import ProgressReader
+from wc.jobs.job_folder import JobFolder
+from wc.replication.progress_reader import ProgressReader
 from wc.stream.recorder import Recorder
 
 log = logging.getLogger(__name__)
@@ -45,7 +46,7 @@ class ProgressReport:
         return self._progress.applied
 
     @property
-    def size(self) -> dict[str, Any]:
+    def size(self) -> HostProgress:
         """The host's name and the size of its input in splits and bytes."""
         return self._progress.size
 
@@ -54,15 +55,16 @@ class ProgressReport:
         """The number of files and bytes counted as of the last report."""
         return {"files": self._progress.inputs, "bytes": self._progress.counted}
 
-    def write(self, **changes: str) -> None:
+    def write(self, phase: Phase | None = None) -> None:
         """Update the progress file. Raises Unavailable if the local replica does not respond."""
-        self._write(self._progress.read(self._store) | changes)
+        progress = self._progress.read(self._store)
+        self._write(progress | {"phase": phase or progress["phase"]})
 
     def write_failure(self, error: Unavailable) -> None:
         """Report that the local replica is not responding."""
         self._write(self.size | {"phase": "unreachable"}, error)
 
-    def _write(self, progress: dict[str, Any], failure: Unavailable | None = None) -> None:
+    def _write(self, progress: HostProgress, failure: Unavailable | None = None) -> None:
         """Write the progress file, including any reasons why the driver or workers are waiting."""
         replicas = self._replicas.failure_reasons()
         if failure is not None:
@@ -73,10 +75,9 @@ class ProgressReport:
         if reason := self._outbox.blocked_reason():
             troubles[f"{self._host}/driver"] = reason
         troubles |= self._unconfirmed
+        progress |= {"troubles": troubles, "sample": self.recorder.latest}
         try:
-            self._folder.write_progress(
-                progress | {"troubles": troubles, "sample": self.recorder.latest}
-            )
+            self._folder.write_progress(dict(progress))
         except OSError as error:  # a full disk must not stop the job
             log.warning("%s: %s", self._folder.name, error)
 

@@ -1,8 +1,8 @@
 """Detect and recount files that were replaced while they were being counted.
 
 Workers only detect changes in size or mtime, so this module also checks each file's ctime
-(wc/inputs/replaced.py). The ctime is compared with its value at the start of the job rather than
-with a clock, so clock skew does not matter.
+(wc/inputs/split_reader.py). The ctime is compared with its value at the start of the job rather
+than with a clock, so clock skew does not matter.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import logging
 from collections import Counter
 
 from wc.backends.replica_set import ReplicaSet
-from wc.core.files.printable import printable
-from wc.inputs.replaced import inode_changed_ns
+from wc.core.files.redaction import printable
+from wc.inputs.split_reader import inode_changed_ns
 from wc.jobs.manifests.manifest import InputFile, Manifest
 
 log = logging.getLogger(__name__)

@@ -10,13 +10,12 @@ import re
 import tarfile
 from contextlib import suppress
 
-from wc.inputs import encoding_check, storage
-from wc.inputs.csv import csv_check
+from wc.inputs import csv_check, encoding_check, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
 from wc.jobs.findings import Findings
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
-from wc.jobs.reading import Reading
 from wc.text import tokenizers
 from wc.text.charset import WIDE, extends_ascii
 

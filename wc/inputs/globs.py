@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from wc.core.files.links import is_link, without_secret
+from wc.core.files.redaction import is_link, without_secret
 from wc.core.files.user_paths import MAGIC, is_literal, unescape
 
 #: Matches any number of non-hidden directories.

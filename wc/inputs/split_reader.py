@@ -1,10 +1,14 @@
-"""Read a split from its file, checking that the file has not changed.
+"""Read a split from its files, checking that they have not changed.
 
-A split must always produce the same counts, so the file's size and mtime are compared with the
+A split must always produce the same counts, so each file's size and mtime are compared with the
 manifest before and after reading. A file forms a single split if it is compressed or if the
-tokenizer has to read it from the beginning. For parts of CSV files, see csv/record_reader.py.
+tokenizer has to read it from the beginning. For parts of CSV files, see csv_reader.py.
 """
 
+from __future__ import annotations
+
+import os
+from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -12,13 +16,13 @@ from io import BufferedReader
 from itertools import chain
 from typing import Any, BinaryIO, cast
 
-from wc.core.files.printable import printable
+from wc.core.files.redaction import printable
 from wc.inputs import encodings, storage, transcoding
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.window_guard import NotEnoughMemory
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
-from wc.jobs.manifests.splits import FileSplit, SharedFile
-from wc.jobs.reading import Reading
+from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit
 from wc.text.split_boundaries import ReadAt, find_boundary
 
 PIECE_BYTES = 256 * 1024
@@ -132,6 +136,72 @@ class SplitReader(Iterator[bytes]):
         return transcoding.to_utf8(self.path, counted(), codec, self._reading.errors, self.start)
 
 
+class SharedSplitReader(Iterator[bytes]):
+    """Reads a split made of several small files, in chunks of about 256 KiB.
+
+    Each chunk contains only whole files, converted to UTF-8. A newline is added after each file so
+    that words and characters never span files.
+
+    Iteration raises OSError if a file cannot be read, InputChanged if it has changed, or
+    WrongEncoding if it cannot be converted.
+    """
+
+    def __init__(self, split: SharedSplit, encoding: str = "", errors: str = "strict") -> None:
+        self.path = split.files[0].path
+        """The most recently read file."""
+        self._files = split.files
+        self._encoding, self._errors = encoding, errors
+        self._starts: list[int] = []  # the stream offset of each file read so far
+        self._pieces = self._read()
+
+    def __next__(self) -> bytes:
+        return next(self._pieces)
+
+    def close(self) -> None:
+        self._pieces.close()
+
+    def place(self, offset: int) -> tuple[str, int]:
+        """Convert an offset within the split to (file path, offset within that file)."""
+        index = bisect_right(self._starts, offset) - 1
+        return self._files[index].path, offset - self._starts[index]
+
+    def _read(self) -> Generator[bytes, None, None]:
+        contents: list[bytes] = []
+        yielded = read = 0  # offsets in the stream
+        for file in self._files:
+            self.path = file.path
+            self._starts.append(read)
+            content = _content(file)
+            if self._encoding:
+                converted = transcoding.to_utf8(file.path, [content], self._encoding, self._errors)
+                content = b"".join(converted)
+            contents += (content, b"\n")
+            read += len(content) + 1
+            if read - yielded >= PIECE_BYTES:
+                yield b"".join(contents)
+                contents.clear()
+                yielded = read
+        if contents:
+            yield b"".join(contents)
+
+
+def _content(file: SharedFile) -> bytes:
+    # Avoid open(), whose three extra system calls account for a third of the time on small files.
+    descriptor = os.open(file.path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        require_unchanged(file, descriptor)
+        data = b""
+        while len(data) < file.size:
+            piece = os.read(descriptor, file.size - len(data))
+            if not piece:
+                raise InputChanged(file.path, f"{file.size} bytes", f"only {len(data)}")
+            data += piece
+        require_unchanged(file, descriptor)
+        return data
+    finally:
+        os.close(descriptor)
+
+
 @contextmanager
 def reading_at(split: FileSplit, *, read_ahead: bool = True) -> Iterator[ReadAt]:
     """Open a split's file for random access. Raises OSError or InputChanged.
@@ -187,3 +257,27 @@ def require_unchanged(
             f"{planned.size} bytes ({version.format(planned.mtime_ns)})",
             f"{actual.size} bytes ({version.format(actual.version)})",
         )
+
+
+def inode_changed_ns(file: InputFile) -> int:
+    """Return a file's ctime in nanoseconds.
+
+    Returns 0 for URLs, missing files and files whose size or mtime has changed.
+    """
+    try:
+        status = None if storage.is_url(file.path) else os.stat(file.path)
+    except OSError:
+        return 0
+    same = status and (status.st_size, status.st_mtime_ns) == (file.size, file.mtime_ns)
+    return status.st_ctime_ns if status and same else 0
+
+
+def maybe_replaced(files: Iterable[InputFile], since_ns: int) -> list[str]:
+    """Return the paths of files whose inode changed after ``since_ns``.
+
+    This finds files that were replaced without a change in size or mtime, since `cp -p`, `mv` and
+    `rsync --times` preserve the mtime but update the ctime. Changing permissions or adding a hard
+    link also updates the ctime, but that only causes a harmless recount. Remote files have no
+    ctime, so they are compared by version instead (see ``storage.status``).
+    """
+    return [file.path for file in files if inode_changed_ns(file) > since_ns]

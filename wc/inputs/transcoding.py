@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Iterable, Iterator
 
-from wc.core.files.printable import printable
+from wc.core.files.redaction import printable
 from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, decompressed
 from wc.inputs.encodings import compression

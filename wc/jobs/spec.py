@@ -8,52 +8,52 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import MISSING, asdict, dataclass, fields
+from dataclasses import dataclass, field, fields
 from functools import lru_cache
+from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
-from wc.jobs.reading import Reading
-from wc.jobs.stream import Stream
+from wc.jobs import old_specs
+from wc.jobs.job_options import COMMITS, JOB_OPTIONS, Reading
+from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.tasks import Tasks
 from wc.text import tokenizers
 
 #: A job's name becomes part of Redis keys and file names.
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
-
-#: Ways to commit a split's counts (docs/labs.md). All but "delta" add them to the published
-#: sorted set directly.
-COMMITS = ("delta", "fcall", "pipeline", "per-word")
-
-#: Fields that older versions reject. They are omitted from the JSON if they have these defaults.
-NEWER_FIELDS = {
-    "encodings": (),
-    "workers": (),
-    "commit": COMMITS[0],
-    "stream": None,
-    "tasks": None,
-    "rules": 1,
-    "manual_repair": False,
-    "compressed": False,
-    "encoding": "",
-    "column": "text",
-    "utf16": False,
-}
-
-#: The JSON types accepted for each field annotation.
-_KINDS: dict[str, type | tuple[type, ...]] = {
-    "str": str,
-    "int": int,
-    "bool": bool,
-    "float": (int, float),
-    "tuple[str, ...]": (list, tuple),
-    "Stream | None": (dict, type(None)),
-    "Tasks | None": (dict, type(None)),
-}
+#: What to do with new input at the in-flight limit: wait, drop it, or wait and add workers.
+POLICIES = ("block", "shed", "scale")
 
 
 class SpecError(ValueError):
     """A job specification is invalid or conflicts with an existing job."""
+
+
+class Stream(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The options of a stream, which is a job whose inputs arrive over time.
+
+    - ``policy``: one of POLICIES.
+    - ``most_inputs``, ``most_bytes``: the in-flight limits across all origins.
+    - ``window``: the window length in seconds for tracking top words, or 0 to disable windows.
+    - ``watch``: a directory to watch for new files, instead of sending files on a schedule.
+    """
+
+    schedule: Schedule
+    policy: str = POLICIES[0]
+    most_inputs: int = 2000
+    most_bytes: int = 64 << 20
+    window: float = 0.0
+    watch: str = ""
+
+    def __post_init__(self) -> None:
+        if self.policy not in POLICIES:
+            raise ValueError(f"--policy must be one of {', '.join(POLICIES)}, got {self.policy!r}.")
+
+    def rescheduled(self, **changes: float) -> Stream:
+        """Return a copy with the given changes to its schedule."""
+        return replace(self, schedule=replace(self.schedule, **changes))
 
 
 @dataclass(frozen=True)
@@ -66,8 +66,7 @@ class JobSpec:
     - ``speculate``: whether idle workers run speculative copies of stragglers.
     - ``write_quorum``: how many replicas must acknowledge a commit, or 0 for the host's default.
     - ``publish``: how many of the most frequent words to publish, or 0 for all.
-    - ``encodings``: input formats that older versions cannot read. Listing them here makes those
-      versions reject the job.
+    - ``encodings``: the input's compression formats, other than gzip (wc/jobs/old_specs.py).
     - ``workers``: the workers allowed to run the job, such as h1/worker-0. Empty means all.
     - ``commit``: one of COMMITS.
     - ``stream``: the stream options, if the job is a stream.
@@ -75,9 +74,9 @@ class JobSpec:
     - ``rules``: the version of the tokenizer rules (wc/text/tokenizers.py).
     - ``manual_repair``: whether splits are copied or adopted only at the user's request.
     - ``compressed``: whether workers compress their deltas.
-    - ``encoding``, ``column``: see wc/jobs/reading.py.
-    - ``utf16``: whether the job started with UTF-16 or UTF-32 files. Its only purpose is to make
-      older versions, which would read them as UTF-8, reject the job.
+    - ``encoding``, ``column``: see `Reading`.
+    - ``utf16``: whether the job started with UTF-16 or UTF-32 files (wc/jobs/old_specs.py).
+    - ``extra_options``: the other options that the user changed. Read them with `options`.
     """
 
     name: str
@@ -88,7 +87,7 @@ class JobSpec:
     batch: int
     origins: tuple[str, ...]
     shared: bool
-    created: float
+    created: int | float
     speculate: bool = True
     write_quorum: int = 0
     publish: int = 0
@@ -103,6 +102,7 @@ class JobSpec:
     encoding: str = ""
     column: str = "text"
     utf16: bool = False
+    extra_options: dict[str, Any] = field(default_factory=dict, hash=False)
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):
@@ -135,14 +135,14 @@ class JobSpec:
     def reading(self) -> Reading:
         return Reading(self.rule, self.errors, self.encoding, self.column)
 
+    @property
+    def options(self) -> dict[str, Any]:
+        """The values of the options in wc/jobs/job_options.py that have no field of their own."""
+        return JOB_OPTIONS.extra | self.extra_options
+
     def to_json(self) -> str:
-        values = asdict(self)
-        values["stream"] = msgspec.to_builtins(self.stream)
-        values["tasks"] = self.tasks and self.tasks.to_builtins()
-        for name, default in NEWER_FIELDS.items():
-            if values[name] == default:
-                del values[name]
-        return json.dumps(values, sort_keys=True)
+        values = msgspec.to_builtins(self) | {"tasks": self.tasks and self.tasks.to_builtins()}
+        return json.dumps(old_specs.without_newer_fields(values, JobSpec), sort_keys=True)
 
     @classmethod
     @lru_cache(16384)  # drivers, workers and repair parse the same jobs repeatedly
@@ -152,38 +152,23 @@ class JobSpec:
         Raises SpecError if it is invalid or uses options from a newer version.
         """
         try:
-            raw = json.loads(text)
-            if unknown := sorted(raw.keys() - {field.name for field in fields(cls)}):
-                raise SpecError(
-                    f"job {raw.get('name')}: The job uses options from a newer version of "
-                    f"faultline ({', '.join(unknown)}). Run `fab provision` with that version."
-                )
-            for field in fields(cls):
-                value = raw.get(field.name, field.default)
-                if value is MISSING or not isinstance(value, _KINDS[str(field.type)]):
-                    raise SpecError(
-                        f"Invalid job specification: {field.name} must be of type {field.type}."
-                    )
-            if not all(isinstance(origin, str) for origin in raw["origins"]):
-                raise SpecError("Invalid job specification: 'origins' must be a list of hosts.")
-            sequences = {
-                "origins": tuple(raw["origins"]),
-                "encodings": tuple(raw.get("encodings", ())),
-                "workers": tuple(raw.get("workers", ())),
-            }
-            parts = {
-                "stream": msgspec.convert(raw.get("stream"), Stream | None),
-                "tasks": msgspec.convert(raw.get("tasks"), Tasks | None),
-            }
-            spec = cls(**{**raw, **sequences, **parts})
-            if spec.rule not in tokenizers.TOKENIZERS:
-                raise SpecError(
-                    f"job {spec.name}: Unknown tokenizer {spec.rule!r}. This version of faultline "
-                    f"supports {', '.join(tokenizers.TOKENIZERS)}. "
-                    "Run `fab provision` with the version that started the job."
-                )
-            return spec
-        except (ValueError, TypeError, KeyError, AttributeError) as error:
-            if isinstance(error, SpecError):
-                raise
+            raw = json.loads(text)  # msgspec's parser rejects the lone surrogates in file names
+            unknown = raw.keys() - {field.name for field in fields(cls)}
+            unknown |= raw.get("extra_options", {}).keys() - JOB_OPTIONS.extra.keys()
+            spec = None if unknown else msgspec.convert(raw, cls)
+        except (ValueError, AttributeError, msgspec.ValidationError) as error:
+            if isinstance(error.__cause__, SpecError):
+                raise error.__cause__ from None
             raise SpecError(f"Invalid job specification: {error}") from None
+        if spec is None:
+            raise SpecError(
+                f"job {raw.get('name')}: The job uses options from a newer version of "
+                f"faultline ({', '.join(sorted(unknown))}). Run `fab provision` with that version."
+            )
+        if spec.rule not in tokenizers.TOKENIZERS:
+            raise SpecError(
+                f"job {spec.name}: Unknown tokenizer {spec.rule!r}. This version of faultline "
+                f"supports {', '.join(tokenizers.TOKENIZERS)}. "
+                "Run `fab provision` with the version that started the job."
+            )
+        return spec

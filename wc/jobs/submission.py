@@ -1,39 +1,31 @@
-"""Encode and decode the request that the controller sends to prepare a job on a host.
+"""Read the request that prepares a job on a host, and build the host's manifest from it.
 
-The request is a JSON object with three parts, in this order: the host's file list
-(wc/jobs/planning.py), the job specification ("spec") and the other hosts' file lists ("peers"). A
-list of millions of files takes seconds to encode or parse, so the controller encodes each list only
-once and the host stores "peers" without parsing it.
+The request is a JSON object with three parts, in this order: the host's share of the files, the job
+specification ("spec") and the other hosts' shares ("peers"). A list of millions of files takes
+seconds to parse, so the host stores "peers" without parsing it. A share has these keys:
+
+- "files": a list of [path, size, mtime in ns, compression, whole].
+- "share": the maximum number of small files per split.
+- "shared_bytes": the maximum size of such a split (default: SHARED_BYTES).
+
+Every host builds the same manifest from a given share. The controller encodes the request in
+faultline/jobs/submit_job.py.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
 from typing import Any
 
+from wc.jobs.manifests.manifest import SHARED_BYTES, Entry, InputFile, Manifest, group_small_files
+from wc.jobs.manifests.splits import Compression, FileSplit
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 
+Share = dict[str, Any]
 #: Matches a JSON key and the punctuation around it.
 KEY = re.compile(r'\s*[{,]\s*"(\w+)"\s*:\s*')
-
-
-class Submission:
-    """A job specification and the files assigned to each host."""
-
-    def __init__(self, spec: JobSpec, shares: Mapping[str, Mapping[str, Any]]) -> None:
-        self.spec = spec
-        self._shares = {
-            origin: {key: json.dumps(value) for key, value in share.items()}
-            for origin, share in shares.items()
-        }
-
-    def request(self, origin: str) -> str:
-        # With shared files, a host may have to adopt splits from a host it has never reached.
-        others = [name for name in self._shares if name != origin and self.spec.shared]
-        peers = _object({name: _object(self._shares[name]) for name in others})
-        return _object({**self._shares[origin], "spec": self.spec.to_json(), "peers": peers})
 
 
 def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
@@ -54,6 +46,30 @@ def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
     return JobSpec.from_json(json.dumps(members.pop("spec"))), members, peers
 
 
-def _object(members: Mapping[str, str]) -> str:
-    """Build a JSON object from values that are already JSON-encoded."""
-    return "{" + ", ".join(f"{json.dumps(key)}: {text}" for key, text in members.items()) + "}"
+def entries_of(share: Share, split_bytes: int) -> list[Entry]:
+    """Convert the files assigned to a host into manifest entries."""
+    files = (InputFile(*row) for row in share["files"])
+    shared_bytes = int(share.get("shared_bytes", SHARED_BYTES))
+    return group_small_files(files, int(share.get("share", 1)), split_bytes, shared_bytes)
+
+
+def first_manifest(share: Share, spec: JobSpec, origin: str) -> Manifest:
+    """Build a host's initial manifest from the files assigned to it."""
+    if spec.stream is None:
+        return Manifest(spec.split_bytes, entries_of(share, spec.split_bytes))
+    inputs = [_input(*row) for row in share["files"]]
+    index = spec.origins.index(origin)
+    return StreamManifest(spec.stream.schedule, inputs, index, len(spec.origins))
+
+
+def _input(
+    path: str,
+    size: int,
+    mtime_ns: int,
+    compression: Compression,
+    _: bool,
+    offset: int = 0,
+    length: int | None = None,
+) -> FileSplit:
+    """Create a split for a whole file or for a batch of its records."""
+    return FileSplit(path, offset, size if length is None else length, size, mtime_ns, compression)

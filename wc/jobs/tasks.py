@@ -14,6 +14,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from wc.jobs import old_specs
+from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.jobs.workspace import Workspace
 
 #: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
@@ -37,6 +39,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``shipped``: a hash of the files and packages that the app declares, or "" if it has none.
     - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
     - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
+    - ``extra_options``: the other options that the user changed (wc/jobs/job_options.py).
     """
 
     kind: Literal["map", "reduce"]
@@ -55,25 +58,25 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     shipped: str = ""
     encoding: str = ""
     errors: str = "strict"
+    extra_options: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        if unknown := self.extra_options.keys() - MAP_REDUCE_OPTIONS.extra.keys():
+            raise ValueError(f"Unknown option {min(unknown)}. Run `fab provision` to upgrade.")
 
     @property
     def uploads(self) -> Path:
         """The directory with the app's files and packages (wc/jobs/shipment.py)."""
         return Path(self.folder, f"app-{self.shipped}")
 
-    def to_builtins(self) -> dict[str, Any]:
-        """Return the options as JSON data.
+    @property
+    def options(self) -> dict[str, Any]:
+        """The values of the options in wc/jobs/job_options.py that have no field of their own."""
+        return MAP_REDUCE_OPTIONS.extra | self.extra_options
 
-        Version 1 leaves out the newer fields, so older code accepts those jobs and rejects others.
-        """
-        values: dict[str, Any] = msgspec.to_builtins(self)
-        if self.version == 1:
-            del values["version"], values["workspace"], values["shipped"]
-        if not self.encoding:
-            del values["encoding"]
-        if self.errors == "strict":
-            del values["errors"]
-        return values
+    def to_builtins(self) -> dict[str, Any]:
+        """Return the options as JSON data."""
+        return old_specs.without_newer_task_fields(msgspec.to_builtins(self))
 
     def remove_files(self) -> None:
         """Remove the intermediate files, and prevent running tasks from creating more."""

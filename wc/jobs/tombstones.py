@@ -7,11 +7,11 @@ another's (docs/design.md). Replicas keep the same tombstones in `wc:deleted`.
 
 from __future__ import annotations
 
-import fcntl
 import json
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from cgroups.common.file_locks import locked
 from wc.core.files import atomic_file
 
 #: Maps each deleted job's name to its origins, which are needed to find its Redis keys.
@@ -31,8 +31,7 @@ def read(jobs: Path) -> dict[str, list[str]]:
 
 def add(jobs: Path, tombstones: Tombstones) -> None:
     """Durably add tombstones. It is safe to call this from several processes at once."""
-    with (jobs / f"{NAME}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with locked(jobs / f"{NAME}.lock"):
         stored = read(jobs)
         merged = {name: sorted(origins) for name, origins in tombstones.items()} | stored
         if merged != stored:

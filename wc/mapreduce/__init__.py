@@ -1,1 +1,6 @@
-"""Run user-defined map and reduce functions (see app.py) on the hosts or on another engine."""
+"""Run user-defined map and reduce functions on the hosts or on another engine.
+
+Start with job.py, which defines the tasks. A map task reads records (formats/), passes them to the
+app (apps/) and sorts the pairs (map_output.py). A reduce task merges them (sorted_runs.py) and
+writes rows. Tasks run on the hosts (on_cluster.py) or on an engine (standalone/ and engines/).
+"""

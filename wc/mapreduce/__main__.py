@@ -12,7 +12,7 @@ if __name__ == "__main__" and (os.environ.get("PYTHONHASHSEED") != "0" or not sy
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
     os.execv(sys.executable, [sys.executable, "-P", *sys.orig_argv[1:]])  # noqa: S606
 
-from wc.mapreduce.standalone.command import main
+from wc.mapreduce.standalone.standalone_command import main
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -33,19 +33,20 @@ from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.tasks import VERSION
 from wc.jobs.workspace import Workspace
-from wc.mapreduce import combiner_check, runs
-from wc.mapreduce.app import FAILURES, App
-from wc.mapreduce.app_output import discard_output
-from wc.mapreduce.encoding import decode, decode_cached, require_encodable
-from wc.mapreduce.errors import AppError
-from wc.mapreduce.loading.loader import load
-from wc.mapreduce.loading.source import AppSource
+from wc.mapreduce import sorted_runs
+from wc.mapreduce.apps import combiner_check
+from wc.mapreduce.apps.app_environment import discard_output
+from wc.mapreduce.apps.app_loader import load
+from wc.mapreduce.apps.app_source import AppSource
+from wc.mapreduce.apps.loaded_app import FAILURES, App
+from wc.mapreduce.apps.reduce_values import stored
+from wc.mapreduce.formats.output_directory import PART
+from wc.mapreduce.formats.readers import ReadOptions, records
+from wc.mapreduce.formats.rows import line, raw_line, repeats_key
+from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
-from wc.mapreduce.output import PART
-from wc.mapreduce.readers import ReadOptions, records
-from wc.mapreduce.rows import line, raw_line, repeats_key
-from wc.mapreduce.runs import DamagedRun
-from wc.mapreduce.values import stored
+from wc.mapreduce.ordered_encoding import decode, decode_cached, require_encodable
+from wc.mapreduce.sorted_runs import DamagedRun
 
 #: A task's named counters, such as "records". They are summed across tasks.
 Counters = Counter[str]
@@ -70,6 +71,7 @@ class MapReduceJob:
     - ``version``: the version of the rules that the tasks follow (wc/jobs/tasks.py).
     - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
     - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
+    - ``options``: the options in wc/jobs/job_options.py that have no field of their own.
     """
 
     app_path: str
@@ -84,6 +86,7 @@ class MapReduceJob:
     version: int = VERSION
     encoding: str = ""
     errors: str = "strict"
+    options: Mapping[str, Any] = field(default_factory=dict)
 
     @cached_property
     def app(self) -> App:
@@ -209,9 +212,9 @@ class MapReduceJob:
         format_line = line if self.app.escapes and self.version > 1 else unescaped
         repeats = self.version >= 3 and self.app.reduce_uses_key
         with self._task(name, self.output / name) as (file, scratch):
-            made = [runs.read(self.folder / task, number) for task in self.splits]
+            made = [sorted_runs.read(self.folder / task, number) for task in self.splits]
             kept_in = scratch if "reduce" in self.app.rereads else None
-            for key, values in groups(runs.merge(made, scratch), kept_in):
+            for key, values in groups(sorted_runs.merge(made, scratch), kept_in):
                 for value in self.app.reduce(key, values):
                     try:
                         file.write(format_line(key, value))
@@ -240,7 +243,7 @@ class MapReduceJob:
             same = True
             if path.exists() and not again:
                 same = filecmp.cmp(scratch / name, path, shallow=False)
-                again = not (same or is_output or runs.is_intact(path, self.reduces))
+                again = not (same or is_output or sorted_runs.is_intact(path, self.reduces))
             if again or not path.exists():
                 (scratch / name).rename(path)
             if is_output:
@@ -267,7 +270,7 @@ class MapReduceJob:
 
 
 def groups(
-    pairs: Iterable[runs.Pair], scratch: Path | None = None
+    pairs: Iterable[sorted_runs.Pair], scratch: Path | None = None
 ) -> Iterator[tuple[Any, Iterable[Any]]]:
     """Decode sorted pairs, and yield each key with its values.
 

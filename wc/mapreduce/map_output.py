@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, BinaryIO
 from zlib import crc32
 
-from wc.mapreduce import runs
-from wc.mapreduce.app import App
-from wc.mapreduce.encoding import (
+from wc.mapreduce import sorted_runs
+from wc.mapreduce.apps.loaded_app import App
+from wc.mapreduce.ordered_encoding import (
     FLOAT,
     NAMED,
     NotEncodable,
@@ -27,7 +27,7 @@ from wc.mapreduce.encoding import (
     is_named,
     plain,
 )
-from wc.mapreduce.runs import Blocks, Pair
+from wc.mapreduce.sorted_runs import Blocks, Pair
 
 #: The approximate memory limit for buffered pairs, in bytes. It is checked after each record.
 MAX_BYTES = 96 << 20
@@ -131,7 +131,7 @@ class MapOutput:
         if self.size > MAX_BYTES // 2:
             self._spilled.append(self._folder / f"spilled-{len(self._spilled)}")
             with self._spilled[-1].open("wb") as file:
-                runs.write(file, self._parts())
+                sorted_runs.write(file, self._parts())
             self._groups, self.size = {}, 0
             self._sums.clear()
             self._typed_keys.clear()
@@ -196,11 +196,11 @@ class MapOutput:
         parts = self._parts()
         if self._spilled:
             parts = (self._with_spilled(number, part) for number, part in enumerate(parts))
-        return runs.write(file, parts)
+        return sorted_runs.write(file, parts)
 
     def _with_spilled(self, number: int, part: Iterable[Pair]) -> Iterator[Pair]:
-        spilled = [runs.read(path, number) for path in self._spilled]
-        return runs.merge([*spilled, _blocks(iter(part))], self._folder)
+        spilled = [sorted_runs.read(path, number) for path in self._spilled]
+        return sorted_runs.merge([*spilled, _blocks(iter(part))], self._folder)
 
 
 def require_pair(pair: Any) -> Any:

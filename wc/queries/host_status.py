@@ -6,19 +6,18 @@ import time
 from typing import Any
 
 from wc.backends import error_counts
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
-from wc.core import repairs
 from wc.core.config import Config
 from wc.core.flow import pacing
-from wc.core.records import HostState, JobFacts, ListedJob
+from wc.core.replies import HostState, JobFacts, ListedJob, blank_state
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.status import JobStatus
-from wc.jobs import host_jobs, losses, plan_progress
-from wc.jobs.folder import JobFolder
+from wc.jobs import job_folder, plan_progress, repair_logs
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec
 from wc.queries.job_watch import FRESH_SECONDS
@@ -32,19 +31,13 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
 
     If ``word`` is given, the state includes its count in exactly the splits that it lists.
     """
-    answer: HostState = {
+    answer: HostState = blank_state() | {
         "host": config.host,
         "replica": replica.name,
         "kernel": kernel.KERNEL,
-        "reachable": False,
-        "refuses": "",
-        "redis": None,
         "servers": replica.servers(),
-        "repair": None,
-        "unreadable": {},
         "checkpoints": checkpoints.history(config.jobs),
         "errors": _errors(config),
-        "job": None,
         "planning": plan_progress.read(config.jobs),
     }
     try:
@@ -55,7 +48,7 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
         answer["unreadable"] = replica.registry.unreadable()
         jobs = replica.registry.jobs()
         if not job:  # a job requested by name is reported only if this replica has it
-            jobs = host_jobs.current(config.jobs, jobs)
+            jobs = job_folder.current_jobs(config.jobs, jobs)
         spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
         if spec is not None:
             store = replica.job(spec.name)
@@ -63,9 +56,9 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
             # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones.
             reading = None if "maxmemory" in answer["refuses"] else store.read(spec.origins, words)
             job_status = reading.status if reading else store.status(spec.origins)
-            facts = answer["job"] = job_facts(store, spec, config, job_status)
-            facts["repairs"] = repairs.totals(config.jobs / spec.name)
-            facts["copies"] = repairs.latest_copies(config.jobs / spec.name)
+            facts = answer["job"] = _job_facts(store, spec, config, job_status)
+            facts["repairs"] = repair_logs.totals(config.jobs / spec.name)
+            facts["copies"] = repair_logs.latest_copies(config.jobs / spec.name)
             if reading:
                 facts["dots"] = dot_sets.encode(reading.dots)
                 if word and not spec.tasks:
@@ -106,7 +99,7 @@ def _server(info: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStatus) -> JobFacts:
+def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStatus) -> JobFacts:
     dead = store.dead() if any(origin.dead for origin in status.origins.values()) else {}
     folder = JobFolder(config.jobs / spec.name)
     progress, written = folder.read_progress()
@@ -147,7 +140,7 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
             for name, o in status.origins.items()
         },
         "stats": status.stats,
-        "losses": losses.total(folder.path),
+        "losses": repair_logs.total_losses(folder.path),
         "digest": status.digest,
         "published": bool(status.published) and status.published == status.digest,
         "extent": extent,
@@ -163,11 +156,11 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
 def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
     """Return this host's jobs, oldest first."""
     jobs: list[ListedJob] = []
-    for specs in batches(host_jobs.current(config.jobs, replica.registry.jobs()), BATCH_JOBS):
+    for specs in batches(job_folder.current_jobs(config.jobs, replica.registry.jobs()), BATCH_JOBS):
         statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
         for spec, memory in zip(specs, sizes, strict=True):
-            facts = job_facts(replica.job(spec.name), spec, config, statuses[spec.name])
-            files, size = _input(JobFolder(config.jobs / spec.name), facts.get("outcome"))
+            facts = _job_facts(replica.job(spec.name), spec, config, statuses[spec.name])
+            files, size = _input(JobFolder(config.jobs / spec.name), facts["outcome"])
             jobs.append({**facts, "memory": memory, "files": files, "bytes": size})
     return jobs
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import cast
 
 from wc.core.config import Config
 from wc.core.flow import host_speed, pacing
+from wc.core.replies import HostProgress
 from wc.jobs import tombstones
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 
 #: How often to read the progress and to check whether the job has finished, in seconds.
 POLL_SECONDS, END_SECONDS = 0.2, 0.02
@@ -22,19 +23,14 @@ POLL_SECONDS, END_SECONDS = 0.2, 0.02
 FRESH_SECONDS = 1.5
 
 
-def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
-    """Yield progress records until the job finishes on this host.
-
-    Each record has a phase (see wc/replication/progress.py). The phase is "waiting" until there is
-    progress to report. While Redis is not responding, the phase is "unreachable" and the record
-    includes the error. The final phase is "done" or "deleted", and a "done" record includes the
-    job's outcome.
+def watch(config: Config, job: str) -> Iterator[HostProgress]:
+    """Yield this host's progress on a job, until the phase is "done" or "deleted".
 
     Raises FileNotFoundError if the job was not submitted to this host.
     """
     folder = JobFolder(config.jobs / job)
     started, fresh = time.time(), pacing.interval(FRESH_SECONDS, len(config.replicas))
-    poll: Callable[[], dict[str, Any]] | None = None
+    poll: Callable[[], HostProgress] | None = None
     while True:
         if not folder.path.exists() or folder.spec() is None:
             # A deleted job has a tombstone. Otherwise, the host's directory or disk has gone away.
@@ -44,7 +40,7 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
             return
         # Read the outcome first, so that the progress is at least as recent.
         outcome = folder.outcome()
-        progress, written = folder.read_progress()
+        progress, written = cast(tuple[HostProgress, float], folder.read_progress())
         if not progress or (not outcome and time.time() - written >= fresh):
             if outcome or time.time() - max(written, started) >= fresh:
                 poll = poll or _replica_poller(config, folder)
@@ -63,19 +59,19 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
                 break
 
 
-def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], dict[str, Any]]:
-    """Return a function that reads the job's progress (wc/replication/progress.py).
+def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], HostProgress]:
+    """Return a function that reads the job's progress from the local replica.
 
     If the replica does not respond, the function reports the error and the phase "unreachable".
     """
-    from wc.backends.api import Unavailable
+    from wc.backends.backend_types import Unavailable
     from wc.backends.modes import own_replica
-    from wc.replication.progress import ProgressReader
+    from wc.replication.progress_reader import ProgressReader
 
     store = own_replica(config).job(folder.name)
     progress = ProgressReader(config.host, folder.manifest())
 
-    def poll() -> dict[str, Any]:
+    def poll() -> HostProgress:
         try:
             return progress.read(store)
         except Unavailable as error:

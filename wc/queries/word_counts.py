@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from wc.backends.redis.reading import Reading
-from wc.backends.redis.result_store import ResultStore
-from wc.core.records import TopWords, Words
+from wc.backends.redis.result_store import Reading, ResultStore
+from wc.core.replies import TopWords, Words
 from wc.core.word_groups import Group, grouped
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
@@ -85,8 +84,7 @@ def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
     status = reading.status
     is_published = status.published == status.digest or not spec.has_deltas
     counts = reading.published if is_published else {}
-    # Older versions do not store an extent.
-    has_all = not spec.publish if reading.extent is None else reading.extent.complete
+    has_all = reading.lists_top(0, spec.publish)
     rest = [word for word in counted_as.values() if word not in counts]
     if rest and not (is_published and has_all):
         view = View(spec.origins) if len(rest) > SEARCHED_WORDS else WordsView(spec.origins, rest)
@@ -114,9 +112,5 @@ def _has_top(reading: Reading, spec: JobSpec, limit: int) -> bool:
 
     A limit of 0 means all words.
     """
-    extent = reading.extent
-    if reading.status.published != reading.status.digest:
-        return False
-    if extent is None:  # published by an older version
-        return not spec.publish or 0 < limit <= spec.publish
-    return extent.complete or 0 < limit <= extent.words
+    status = reading.status
+    return status.published == status.digest and reading.lists_top(limit, spec.publish)

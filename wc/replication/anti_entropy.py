@@ -14,6 +14,7 @@ be killed at any time.
 
 from __future__ import annotations
 
+import json
 import logging
 import signal
 import sys
@@ -24,19 +25,18 @@ from contextlib import contextmanager
 from typing import Any
 
 from cgroups.common.wording import plural
-from wc.backends.redis.job_registry import BATCH_JOBS, batches
+from wc.backends.redis.job_registry import BATCH_JOBS, JobRegistry, batches
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config as configuration
-from wc.core import hold_points, host_program, logs, repairs
+from wc.core import hold_points, host_program
 from wc.core.config import Config, ConfigError
 from wc.core.flow.token_bucket import TokenBucket
-from wc.jobs import losses
-from wc.jobs.folder import JobFolder
+from wc.jobs import repair_logs
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.job_deletion import known_jobs
+from wc.replication.delta_archive import Archive
+from wc.replication.job_deletion import distinct_jobs, known_jobs
 from wc.replication.read_repair import Repair, Report
-from wc.replication.repair_stats import RepairStats
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +46,8 @@ BURST_SECONDS = 1.0
 #: The maximum fraction of CPU time to spend on rounds that find no differences. These rounds get
 #: slower as the number of jobs grows.
 SHARE = 0.02
+#: The Report fields that the statistics accumulate.
+COUNTS = ("compared", "missing", "copied", "dropped", "bytes")
 
 
 class AntiEntropy:
@@ -65,7 +67,7 @@ class AntiEntropy:
         self.bucket = TokenBucket(rate, max(1.0, rate * BURST_SECONDS), time.monotonic)
         self._own = self.replicas.by_name[config.host]
         self._peers = [name for name in self.replicas.by_name if name != config.host]
-        self._stats = RepairStats(config.host)
+        self._stats = _RepairStats(config.host)
         self._stop = threading.Event()
         self._failing: set[str] = set()
         self._copied: dict[str, int] = {}  # dots copied so far for each job that is catching up
@@ -130,12 +132,11 @@ class AntiEntropy:
                 self._failed(f"replica {name}", reason)
         if self._own.name not in answers:
             return []
-        jobs = {spec.name: spec for specs in answers.values() for spec in specs}
+        jobs = distinct_jobs(answers)
         registered = {spec.name for spec in answers[self._own.name]}
-        new = [spec for name, spec in jobs.items() if name not in registered]
-        if new:
+        if new := [spec for spec in jobs if spec.name not in registered]:
             self._own.registry.register(new)
-        return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
+        return jobs
 
     def _different(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
         """Compare the reachable replicas to find out which parts of each job need repair.
@@ -172,8 +173,8 @@ class AntiEntropy:
             copies=not spec.manual_repair,
         )
         report = repair.run()
-        losses.add(self.config.jobs / spec.name, "repair", copied=report.copied)
-        repairs.note_repair(self.config.jobs / spec.name, "repair", report.copies)
+        repair_logs.note_losses(self.config.jobs / spec.name, "repair", copied=report.copied)
+        repair_logs.note_repair(self.config.jobs / spec.name, "repair", report.copies)
         if report.reached.intersection(self._peers):
             self._log(spec.name, report)
             self._settle_disputes(spec.name, report)
@@ -231,10 +232,53 @@ class AntiEntropy:
             log.info("%s: recovered", task)
 
 
+class _RepairStats:
+    """Running totals for a host's background repair rounds, which `fab status` shows.
+
+    They are saved on the host's replica as a JSON object. The keys "rounds", "compared", "missing",
+    "copied", "dropped", "bytes" and "seconds" hold totals since the daemon started. "at" is the
+    Unix timestamp of the last saved round, and "last" holds the figures for that round.
+
+    Any write causes Redis to save its entire dataset at the next checkpoint. A round that finds
+    nothing missing therefore does not trigger a write. Its figures are included the next time the
+    statistics are saved.
+    """
+
+    def __init__(self, host: str) -> None:
+        self._host = host
+        self._rounds = 0
+        self._seconds = 0.0
+        self._totals = dict.fromkeys(COUNTS, 0)
+        self._text = ""
+
+    def add(self, reports: list[Report], seconds: float) -> dict[str, Any]:
+        """Add a repair round to the running totals, and return the statistics for that round."""
+        counts = {name: sum(getattr(report, name) for report in reports) for name in COUNTS}
+        self._rounds += 1
+        self._seconds += seconds
+        for name, count in counts.items():
+            self._totals[name] += count
+        if counts["missing"] or not self._text:
+            self._text = json.dumps(
+                {
+                    "at": round(time.time(), 3),
+                    "rounds": self._rounds,
+                    **self._totals,
+                    "seconds": round(self._seconds, 3),
+                    "last": counts | {"seconds": round(seconds, 3)},
+                }
+            )
+        return counts
+
+    def write(self, registry: JobRegistry) -> None:
+        """Save the totals if the stored copy is out of date, for example after a rollback."""
+        registry.store_repair_stats(self._host, self._text)
+
+
 def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser("wc.replication.anti_entropy", __doc__, "0 clean shutdown")
     options = parser.parse_args(argv)
-    logs.start()
+    host_program.start_logging()
     try:
         loop = AntiEntropy(configuration.load(options.config))
     except ConfigError as error:

@@ -6,18 +6,16 @@ would otherwise trigger another checkpoint, and rolling back would erase the new
 
 from __future__ import annotations
 
-import fcntl
-import os
 import re
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from wc.backends.api import Unavailable
+from cgroups.common.file_locks import locked
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
 from wc.core.config import Config
@@ -68,7 +66,8 @@ def take(server: Replica, config: Config) -> Checkpoint:
         else:
             reason = _warning(log, log_size) or "See the Redis log for details."
             checkpoint = Checkpoint(saved.at, _milliseconds(saved.seconds), fork, 0, reason)
-    with suppress(OSError), _locked(config.jobs):  # a full disk only costs us the log entry
+    # A full disk only costs us the log entry. The slash stops `locked` from creating a file.
+    with suppress(OSError), locked(f"{config.jobs}/"):
         record = _latest([*_read(config.jobs), checkpoint], KEPT)
         atomic_file.write(config.jobs / NAME, msgspec.json.encode(record), durable=False)
     return checkpoint
@@ -97,17 +96,6 @@ def _latest(checkpoints: list[Checkpoint], limit: int) -> list[Checkpoint]:
     successful = [checkpoint for checkpoint in checkpoints if not checkpoint.error][-1:]
     latest = checkpoints[-limit:]
     return latest if not successful or successful[0] in latest else [*successful, *latest[1:]]
-
-
-@contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    """Lock the directory so that only one process at a time updates the checkpoint log."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def _file(config: Config, saved: background_save.BackgroundSave) -> tuple[float, int]:

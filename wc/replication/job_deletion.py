@@ -12,11 +12,10 @@ import logging
 import os
 import shutil
 import time
-from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core.files import atomic_file
@@ -65,6 +64,12 @@ def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
     }
 
 
+def distinct_jobs(known: dict[str, list[JobSpec]]) -> list[JobSpec]:
+    """Combine the lists from ``known_jobs`` into one, oldest first."""
+    jobs = {spec.name: spec for specs in known.values() for spec in specs}
+    return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
+
+
 class JobDeletion:
     """A driver task that deletes jobs locally after they are deleted on other hosts."""
 
@@ -74,14 +79,14 @@ class JobDeletion:
         self._jobs = jobs
         self._purge_at = 0.0
 
-    def run(self) -> list[str]:
-        """Delete the local copies of jobs that were deleted elsewhere, and return their names.
+    def run(self) -> None:
+        """Delete the local copies of jobs that were deleted elsewhere.
 
         Unreachable replicas are skipped.
         """
         answers = self._replicas.ask_all(lambda replica: replica.registry.deleted())
         disk = on_disk.read(self._jobs)
-        tombstones = _union([disk, *answers.values()])
+        tombstones = {n: o for part in (disk, *answers.values()) for n, o in part.items()}
         own = answers.get(self._own.name)
         new = {
             n: o
@@ -95,11 +100,6 @@ class JobDeletion:
             if own is not None and time.monotonic() >= self._purge_at:
                 self._own.registry.purge(tombstones)
                 self._purge_at = time.monotonic() + PURGE_SECONDS
-        return sorted(new)
-
-
-def _union(tombstones: Iterable[Tombstones]) -> Tombstones:
-    return {name: origins for part in tombstones for name, origins in part.items()}
 
 
 def _remove(jobs: Path, name: str) -> None:

@@ -14,12 +14,13 @@ from typing import Generic, Protocol, TypeVar
 
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
+from wc.core.errors import WordCountError
 from wc.core.flow.background_call import BackgroundCall
 from wc.core.flow.delta_batches import batches
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.counts.kernel import Tally
-from wc.counts.lookup import Lookup
+from wc.counts.word_lookup import Lookup
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
 
@@ -30,12 +31,12 @@ TRIES = 10
 BATCH_BYTES, BATCH_DOTS = 32 << 20, 256
 
 
-class UnreadableCounts(Exception):
+class UnreadableCounts(WordCountError):
     """The replica cannot provide counts that match its list of splits."""
 
 
 class Sum(Protocol):
-    """An object that accumulates deltas, such as a Tally or a Lookup (wc/counts/lookup.py)."""
+    """An object that accumulates deltas, such as a Tally or a Lookup (wc/counts/word_lookup.py)."""
 
     def add(self, *packed: bytes) -> None: ...
 

@@ -8,6 +8,10 @@ split is first marked as missing.
 
 Repair uses the same idempotent merges as commits, so it is safe to interrupt it or to run it
 concurrently with workers or another repair.
+
+``Repair.run`` is called for `fab read-repair` (repair_jobs.py), by the background daemon
+(anti_entropy.py) and by drivers (wc/driver/convergence.py). It writes each missing split with
+``ResultStore.apply`` (wc/backends/redis/result_store.py), which calls wc/backends/lua/merge.lua.
 """
 
 from __future__ import annotations
@@ -17,21 +21,20 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Any
 
 from cgroups.common.wording import plural
-from wc.backends.api import Rejected, Unavailable
-from wc.backends.redis.reading import Reading
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
+from wc.backends.redis.result_store import Reading
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, hold_points
 from wc.core.flow.delta_batches import BATCH_BYTES, batches
 from wc.core.flow.token_bucket import TokenBucket
 from wc.crdt.dot_sets import DotSets
-from wc.replication.bases.damaged_counts import verified_base, verified_deltas
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.bases.delta_search import search_deltas
-from wc.replication.disputes import find_dispute
-from wc.replication.metadata_sync import sync_metadata
+from wc.crdt.status import OriginStatus
+from wc.replication.damaged_counts import verified_base, verified_deltas
+from wc.replication.delta_archive import Archive, search_deltas
 
 log = logging.getLogger(__name__)
 
@@ -47,10 +50,9 @@ class Report:
     - ``dropped``: the number of missing splits postponed because of the rate limit.
     - ``bytes``: the number of bytes fetched.
     - ``lost``: the number of splits that a replica listed even though their counts were gone.
-    - ``disputed``: the splits with conflicting counts, as ORIGIN/seq (see disputes.py).
+    - ``disputed``: the splits with conflicting counts, as ORIGIN/seq.
     - ``disputed_bases``: the hosts whose compacted counts differ between replicas.
-    - ``received``: the number of splits copied to each replica.
-    - ``copies``: the same splits by (source, replica). The source "" is this host's archive.
+    - ``copies``: the copied splits by (source, replica). The source "" is this host's archive.
     """
 
     reached: set[str] = field(default_factory=set)
@@ -62,12 +64,10 @@ class Report:
     lost: int = 0
     disputed: list[str] = field(default_factory=list)
     disputed_bases: list[str] = field(default_factory=list)
-    received: Counter[str] = field(default_factory=Counter)
     copies: Counter[tuple[str, str]] = field(default_factory=Counter)
 
     def add_copied(self, by_replica: dict[str, int], source: str = "") -> None:
         self.copies.update({(source, name): n for name, n in by_replica.items() if n})
-        self.received.update(by_replica)
         self.copied += sum(by_replica.values())
 
 
@@ -96,9 +96,11 @@ class Repair:
         self._origins = origins
         self._sources = set(replicas.by_name if sources is None else sources)
         self._targets = set(replicas.by_name if targets is None else targets)
+        self._everyone = self._sources | self._targets
         self._archive = archive
         self._bucket = bucket
         self._copies = copies
+        self._report = Report()  # of the current run
 
     def run(self, *, check: bool = False, readings: Mapping[str, Reading] | None = None) -> Report:
         """Compare the reachable replicas and copy the missing splits.
@@ -106,26 +108,20 @@ class Repair:
         If ``check`` is true, nothing is copied. If the caller has already read the replicas, it can
         pass those ``readings`` to be compared.
         """
-        report = Report()
-        self._find_lost(report, check)
+        self._report = Report()
+        self._find_lost(check)
         for origin in self._origins:
             if readings is None:
                 have = self._dot_sets(origin)
             else:
-                names = readings.keys() & (self._sources | self._targets)
+                names = readings.keys() & self._everyone
                 have = {name: readings[name].dots[origin] for name in names}
-            self._repair_origin(origin, have, report, check)
+            self._repair_origin(origin, have, check)
         if not check:
-            sync_metadata(
-                self._replicas,
-                self._job,
-                self._origins,
-                self._involved(self._sources | self._targets),
-                self._involved(self._targets),
-            )
-        return report
+            self._copy_metadata()
+        return self._report
 
-    def _find_lost(self, report: Report, check: bool) -> None:
+    def _find_lost(self, check: bool) -> None:
         """Find splits whose counts have disappeared from a target replica.
 
         These splits are added to the report. Unless ``check`` is true, they are also marked as
@@ -136,8 +132,8 @@ class Repair:
         for name, status in statuses.items():
             for origin in self._origins:
                 if lost := status.origins[origin].lost:
-                    report.lost += lost if check else self._recheck(origin, [name])
-        report.missing += report.lost if check else 0
+                    self._report.lost += lost if check else self._recheck(origin, [name])
+        self._report.missing += self._report.lost if check else 0
 
     def _recheck(self, origin: str, names: Iterable[str]) -> int:
         """Rebuild the split bitmap and digest on each named replica to match its stored counts.
@@ -154,39 +150,29 @@ class Repair:
                 )
         return sum(lost.values())
 
-    def _repair_origin(
-        self, origin: str, have: dict[str, DotSets], report: Report, check: bool
-    ) -> None:
-        report.reached.update(have)
+    def _repair_origin(self, origin: str, have: dict[str, DotSets], check: bool) -> None:
+        self._report.reached.update(have)
         applied = bitmap.union([h.applied for h in have.values()])
-        report.compared += bitmap.count(applied)
+        self._report.compared += bitmap.count(applied)
         missing = [*self._lacks(have, "applied").values(), *self._lacks(have, "retracted").values()]
         if any(missing) and not self._copies:
             return
-        report.missing += sum(map(len, missing))
+        self._report.missing += sum(map(len, missing))
         if not any(missing):
-            dispute = find_dispute(self._replicas, self._job, origin, have)
-            if dispute.unexplained and not check:
-                report.lost += self._recheck(origin, have)
-                dispute = find_dispute(self._replicas, self._job, origin, have)
-            report.disputed += (f"{origin}/{seq}" for seq in dispute.dots)
-            if dispute.unexplained and any(dots.through for dots in have.values()):
-                report.disputed_bases.append(origin)
+            self._report_disputes(origin, have, check)
             return
         if check:
             return
         hold_points.at("before-copy")
-        if self._take_bases(origin, have, report):
+        if self._take_bases(origin, have):
             have = self._dot_sets(origin)
-        self._copy_deltas(origin, have, report)
+        self._copy_deltas(origin, have)
         if any(self._lacks(have, "retracted").values()):
-            self._copy_marks(origin, have, report)
+            self._copy_marks(origin, have)
 
     def _dot_sets(self, origin: str) -> dict[str, DotSets]:
-        involved = self._involved(self._sources | self._targets)
-        return self._replicas.ask_all(
-            lambda replica: replica.job(self._job).dot_sets(origin), involved
-        )
+        involved = self._involved(self._everyone)
+        return self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(origin), involved)
 
     def _lacks(self, have: dict[str, DotSets], side: str) -> dict[str, set[int]]:
         """Return the splits that need to be copied from the source replicas to each target.
@@ -202,7 +188,7 @@ class Repair:
 
     # Dots that every source has compacted, which require copying the whole base.
 
-    def _take_bases(self, origin: str, have: dict[str, DotSets], report: Report) -> bool:
+    def _take_bases(self, origin: str, have: dict[str, DotSets]) -> bool:
         changed = False
         sources = [name for name in sorted(have) if name in self._sources]
         for name, lacks in self._lacks(have, "applied").items():
@@ -210,20 +196,18 @@ class Repair:
             if not lacks - separate:
                 continue
             if not self._allowed():
-                report.dropped += len(lacks - separate)
+                self._report.dropped += len(lacks - separate)
                 continue
             source = max(sources, key=lambda s: have[s].through)
             try:
-                gained = self._take_base(origin, name, source, have, report)
-            except (Unavailable, Rejected):
+                gained = self._take_base(origin, name, source, have)
+            except Unavailable:
                 continue  # a replica rolled back or has a newer base, so retry next time
-            report.add_copied({name: sum(seq <= gained for seq in lacks)}, source)
+            self._report.add_copied({name: sum(seq <= gained for seq in lacks)}, source)
             changed = changed or gained > 0
         return changed
 
-    def _take_base(
-        self, origin: str, name: str, source: str, have: dict[str, DotSets], report: Report
-    ) -> int:
+    def _take_base(self, origin: str, name: str, source: str, have: dict[str, DotSets]) -> int:
         """Copy a host's compacted counts from replica ``source`` to replica ``name``.
 
         Returns the highest split number included in those counts, or 0 if nothing was copied.
@@ -237,31 +221,24 @@ class Repair:
             bitmap.truncated(have[name].retracted, dots.through), dots.excluded
         )
         deltas = self._contents(origin, list(bitmap.members(marks)))
-        self._moved(len(base) + sum(map(len, deltas.values())), report)
-        done = taker.job(self._job).rebase(
-            origin, base, dots.through, dots.excluded, dots.base_digest, deltas.items()
-        )
+        self._moved(len(base) + sum(map(len, deltas.values())))
+        done = taker.job(self._job).rebase(origin, base, *dots.base, deltas.items())
         return dots.through if done else 0
 
     # Dots whose deltas are still available on a source.
 
-    def _copy_deltas(self, origin: str, have: dict[str, DotSets], report: Report) -> None:
+    def _copy_deltas(self, origin: str, have: dict[str, DotSets]) -> None:
         lacks = self._lacks(have, "applied")
         missing: set[int] = set().union(*lacks.values())
         for name in sorted(have.keys() & self._sources):
             seqs = sorted(have[name].available_deltas(missing))
             missing.difference_update(seqs)
-            self._copy(origin, self._replicas.by_name[name], seqs, lacks, report)
+            self._copy(origin, self._replicas.by_name[name], seqs, lacks)
         if missing and self._archive is not None and self._allowed():
-            self._apply(origin, "", self._archive.get(origin, sorted(missing)), lacks, report)
+            self._apply(origin, "", self._archive.get(origin, sorted(missing)), lacks)
 
     def _copy(
-        self,
-        origin: str,
-        source: Replica,
-        seqs: list[int],
-        lacks: dict[str, set[int]],
-        report: Report,
+        self, origin: str, source: Replica, seqs: list[int], lacks: dict[str, set[int]]
     ) -> None:
         done = 0
 
@@ -272,39 +249,36 @@ class Repair:
 
         try:
             for deltas in batches(seqs, fetch, self._allowed):
-                self._apply(origin, source.name, dict(deltas), lacks, report)
+                self._apply(origin, source.name, dict(deltas), lacks)
         except Unavailable:
             return  # the next repair copies the rest
-        report.dropped += sum(len(lacked.intersection(seqs[done:])) for lacked in lacks.values())
+        self._report.dropped += sum(
+            len(lacked.intersection(seqs[done:])) for lacked in lacks.values()
+        )
 
     def _apply(
-        self,
-        origin: str,
-        source: str,
-        deltas: dict[int, bytes],
-        lacks: dict[str, set[int]],
-        report: Report,
+        self, origin: str, source: str, deltas: dict[int, bytes], lacks: dict[str, set[int]]
     ) -> None:
         def write(replica: Replica) -> int:
             missing = [(seq, delta) for seq, delta in deltas.items() if seq in lacks[replica.name]]
             return sum(replica.job(self._job).apply(origin, missing)) if missing else 0
 
         targets = [self._replicas.by_name[name] for name in lacks]
-        self._moved(sum(map(len, deltas.values())), report)
+        self._moved(sum(map(len, deltas.values())))
         hold_points.at("before-apply")
-        report.add_copied(self._replicas.ask_all(write, targets), source)
+        self._report.add_copied(self._replicas.ask_all(write, targets), source)
 
     # Retracted dots.
 
-    def _copy_marks(self, origin: str, have: dict[str, DotSets], report: Report) -> None:
+    def _copy_marks(self, origin: str, have: dict[str, DotSets]) -> None:
         lacks = self._lacks(have, "retracted")
         if not self._allowed():
-            report.dropped += sum(map(len, lacks.values()))
+            self._report.dropped += sum(map(len, lacks.values()))
             return
         # If a target's base contains the dot, the retraction needs the dot's delta.
         inside = {s for n, seqs in lacks.items() for s in seqs if s <= have[n].through}
         deltas = self._contents(origin, sorted(inside))
-        self._moved(sum(map(len, deltas.values())), report)
+        self._moved(sum(map(len, deltas.values())))
 
         def write(replica: Replica) -> list[int]:
             marks = [(seq, deltas.get(seq, b"")) for seq in sorted(lacks[replica.name])]
@@ -316,35 +290,145 @@ class Repair:
         for name, written in self._replicas.ask_all(write, targets).items():
             for seq in written:
                 source = next(s for s in sources if bitmap.contains(have[s].retracted, seq))
-                report.add_copied({name: 1}, source)
+                self._report.add_copied({name: 1}, source)
         # Each delta is only archived on two hosts. If we cannot find it, copy a base that already
         # excludes the dot.
         for name, seqs in lacks.items():
             if needed := {s for s in seqs if s <= have[name].through and s not in deltas}:
-                self._take_base_without(needed, origin, name, have, report)
+                self._take_base_without(needed, origin, name, have)
 
     def _take_base_without(
-        self, seqs: set[int], origin: str, name: str, have: dict[str, DotSets], report: Report
+        self, seqs: set[int], origin: str, name: str, have: dict[str, DotSets]
     ) -> None:
         for source in sorted(have.keys() & self._sources):
             dots = have[source]
             excluded = seqs.intersection(bitmap.members(dots.excluded))
             if excluded and dots.through >= have[name].through:
                 with suppress(Unavailable):
-                    if self._take_base(origin, name, source, have, report):
-                        report.add_copied({name: len(excluded)}, source)
+                    if self._take_base(origin, name, source, have):
+                        self._report.add_copied({name: len(excluded)}, source)
                         return
 
+    # Disputed dots, whose counts differ between replicas.
+
+    def _report_disputes(self, origin: str, have: dict[str, DotSets], check: bool) -> None:
+        """Report the splits whose counts differ between replicas that hold the same splits.
+
+        A split should always produce the same counts, so a dispute means that workers disagree or
+        that the counts were corrupted in transit. There is no way to tell which counts are right,
+        so the driver that owns the splits has them recounted (wc/driver/convergence.py). Compacted
+        splits cannot be removed individually, so if one is disputed, the whole job must be rerun.
+        """
+        seqs, is_unexplained = self._find_disputed(origin, have)
+        if is_unexplained and not check:  # a replica may just have lost the key with its digest
+            self._report.lost += self._recheck(origin, have)
+            seqs, is_unexplained = self._find_disputed(origin, have)
+        self._report.disputed += (f"{origin}/{seq}" for seq in seqs)
+        if is_unexplained and any(dots.through for dots in have.values()):
+            self._report.disputed_bases.append(origin)
+
+    def _find_disputed(self, origin: str, have: dict[str, DotSets]) -> tuple[list[int], bool]:
+        """Return the disputed splits that are not compacted, and whether a dispute is unexplained.
+
+        Mismatched digests reveal a dispute, and per-split checksums identify the splits involved.
+        If they identify none, either a digest is wrong or the split has already been compacted.
+        """
+        replicas, job = self._replicas, self._job
+        among = [replicas.by_name[name] for name in have]
+        statuses = replicas.ask_all(lambda r: r.job(job).status([origin]), among).values()
+        if len({s.digest for s in statuses}) < 2 or any(s.lost for s in statuses):
+            return [], False
+        folded = max(sets.through for sets in have.values())
+        common = bitmap.intersection([sets.applied for sets in have.values()])
+        seqs = [seq for seq in bitmap.members(common) if seq > folded]
+        answers = replicas.ask_all(lambda r: r.job(job).checksums(origin, seqs), among).values()
+        disputed = [
+            seq
+            for seq, *sums in zip(seqs, *answers, strict=True)
+            if len({checksum for checksum in sums if checksum}) > 1
+        ]
+        if disputed:
+            return disputed, False
+        # The digests could also differ because of a concurrent commit or retraction.
+        now = replicas.ask_all(lambda r: r.job(job).dot_sets(origin), among)
+        held = {
+            (dots.applied.rstrip(b"\0"), dots.retracted.rstrip(b"\0"))
+            for dots in (*have.values(), *now.values())
+        }
+        return [], len(held) == 1
+
+    # Metadata: split totals, manifests and failed splits.
+
+    def _copy_metadata(self) -> None:
+        """Copy the newest metadata from any of the replicas to the targets."""
+        sources, targets = self._involved(self._everyone), self._involved(self._targets)
+        statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins), sources)
+        for origin in self._origins:
+            by_source = {name: status.origins[origin] for name, status in statuses.items()}
+            self._copy_seal(origin, by_source, targets)
+            self._copy_manifest(origin, by_source, targets)
+            if attempt := max((s.attempts.get(origin, 0) for s in statuses.values()), default=0):
+                self._copy_attempt(origin, attempt, targets)
+        self._copy_dead(sources, targets)
+
+    def _copy_seal(
+        self, origin: str, statuses: dict[str, OriginStatus], targets: list[Replica]
+    ) -> None:
+        """Copy a host's total split count to any replica where it is missing or out of date."""
+        sealed = {name: -1 if o.total is None else o.revision for name, o in statuses.items()}
+        latest = max(sealed, key=lambda name: sealed[name], default=None)
+        if latest is not None and (total := statuses[latest].total) is not None:
+            revision, retracted = statuses[latest].revision, statuses[latest].retracted_total
+            stale = [r for r in targets if sealed.get(r.name, revision) < revision]
+            self._replicas.ask_all(
+                lambda r: r.job(self._job).seal(origin, revision, total, retracted), stale
+            )
+
+    def _copy_manifest(
+        self, origin: str, statuses: dict[str, OriginStatus], targets: list[Replica]
+    ) -> None:
+        """Copy the latest revision of a host's manifest to outdated replicas."""
+        copied = {name: o.copied_revision for name, o in statuses.items()}
+        latest = max(copied, key=lambda name: copied[name], default="")
+        if stale := [r for r in targets if r.name in copied and copied[r.name] < copied[latest]]:
+            replicas, job = self._replicas, self._job
+            with suppress(Unavailable):
+                if (copy := replicas.by_name[latest].job(job).manifest_copy(origin)) is not None:
+                    replicas.ask_all(lambda r: r.job(job).keep_manifest(origin, *copy), stale)
+
+    def _copy_attempt(self, origin: str, attempt: int, targets: list[Replica]) -> None:
+        """Make the targets clear the failures from before the latest retry of a host's splits."""
+        # Update every target, because a failure does not always say which attempt it belongs to.
+        self._replicas.ask_all(lambda r: r.job(self._job).retry_dead(origin, attempt), targets)
+
+    def _copy_dead(self, sources: list[Replica], targets: list[Replica]) -> None:
+        dead: dict[str, dict[int, Any]] = {origin: {} for origin in self._origins}
+        for answer in self._replicas.ask_all(lambda r: r.job(self._job).dead(), sources).values():
+            for dot, error in answer.items():
+                origin, _, seq = dot.rpartition("/")
+                latest = dead.get(origin, {}).get(int(seq), {})
+                if origin in dead and error.get("attempt", 0) >= latest.get("attempt", 0):
+                    dead[origin][int(seq)] = error
+
+        def mark(replica: Replica) -> None:
+            for origin, errors in dead.items():
+                if errors:
+                    replica.job(self._job).mark_dead(origin, errors)
+
+        self._replicas.ask_all(mark, targets)
+
+    # Helpers.
+
     def _contents(self, origin: str, seqs: list[int]) -> dict[int, bytes]:
-        sources = self._involved(self._sources | self._targets)
+        sources = self._involved(self._everyone)
         return search_deltas(sources, self._job, origin, seqs, self._archive)
 
     def _allowed(self) -> int:
         """Return how many bytes can be copied now, or 0 if the rate limit has been reached."""
         return BATCH_BYTES if self._bucket is None else self._bucket.left()
 
-    def _moved(self, count: int, report: Report) -> None:
-        report.bytes += count
+    def _moved(self, count: int) -> None:
+        self._report.bytes += count
         if self._bucket is not None:
             self._bucket.take(count)
 

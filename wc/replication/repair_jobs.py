@@ -1,22 +1,27 @@
-"""Run read repair on demand for one job or all jobs, until there is nothing left to copy."""
+"""The host's side of `fab read-repair`: repair one job or all jobs, and report what happened.
+
+The controller asks one host to run ``repair_jobs``. For each job, it runs ``Repair.run``
+(read_repair.py) until there is nothing left to copy, and compares the replicas before and after
+(side_by_side.py).
+"""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
-from wc.core import repairs
-from wc.core.files.links import without_secrets
-from wc.core.records import RepairResult, Side
+from wc.core.files.redaction import without_secrets
+from wc.core.replies import RepairResult, Side
 from wc.crdt import dot_sets
+from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.job_deletion import known_jobs
+from wc.replication.delta_archive import Archive
+from wc.replication.job_deletion import distinct_jobs, known_jobs
 from wc.replication.read_repair import Repair, Report
 from wc.replication.side_by_side import Comparison, Readings, SideBySide
 
@@ -27,7 +32,7 @@ SHOWN_JOBS = 3
 
 
 @dataclass(frozen=True)
-class Repaired:
+class _Repaired:
     """The outcome for one job.
 
     The verdict and the rows in ``after`` both come from ``comparison``, so they cannot contradict
@@ -76,7 +81,9 @@ def repair_jobs(
     directory, which is searched for archived counts that are no longer on any replica.
     """
     known = known_jobs(replicas)
-    specs = _specs(replicas, known, job, register=not check)
+    specs = [spec for spec in distinct_jobs(known) if job in ("", spec.name)]
+    if not check:
+        replicas.ask_all(lambda replica: replica.registry.register(specs))
     shown = _shown(replicas, specs)
     all_names = list(replicas.by_name)
     involved = {
@@ -131,11 +138,7 @@ def repair_jobs(
     }
 
 
-def _dots(readings: Readings) -> dict[str, dict[str, str]]:
-    return {name: dot_sets.encode(reading.dots) for name, reading in readings.items()}
-
-
-def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> Repaired:
+def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> _Repaired:
     """Repair one job until a round copies nothing. ``folder`` is its directory on this host."""
     earlier = sides.read()
     before = sides.rows(earlier)
@@ -143,37 +146,29 @@ def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> Repaired:
     for _ in range(ROUNDS):
         rounds.append(report := repair.run())
         if folder is not None:
-            repairs.note_repair(folder, "read-repair", report.copies)
+            repair_logs.note_repair(folder, "read-repair", report.copies)
         if not report.copied:
             break
     seconds = time.monotonic() - started
     comparison = sides.compare(earlier)
-    return Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings), earlier)
+    return _Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings), earlier)
 
 
-def _check(repair: Repair, sides: SideBySide) -> Repaired:
+def _check(repair: Repair, sides: SideBySide) -> _Repaired:
     """Find out what one job's replicas are missing, without changing them."""
     comparison = sides.compare(sides.read())
     rows, started = sides.rows(comparison.readings), time.monotonic()
     report = repair.run(check=True, readings=comparison.readings)
-    return Repaired(
+    return _Repaired(
         [report], time.monotonic() - started, comparison, rows, rows, comparison.readings
     )
-
-
-def _specs(
-    replicas: ReplicaSet, known: Mapping[str, list[JobSpec]], job: str, *, register: bool
-) -> list[JobSpec]:
-    """Return the specs that match ``job``, optionally registering them on every replica."""
-    jobs: dict[str, JobSpec] = {}
-    for specs in known.values():
-        jobs |= {spec.name: spec for spec in specs if job in ("", spec.name)}
-    if register:
-        replicas.ask_all(lambda replica: replica.registry.register(jobs.values()))
-    return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
 
 def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
     found = replicas.ask_all(lambda replica: replica.statuses(specs[-BATCH_JOBS:])).values()
     differing = [s for s in specs[-BATCH_JOBS:] if len({f[s.name].digest for f in found}) > 1]
     return differing[-SHOWN_JOBS:] or specs[-1:]
+
+
+def _dots(readings: Readings) -> dict[str, dict[str, str]]:
+    return {name: dot_sets.encode(reading.dots) for name, reading in readings.items()}

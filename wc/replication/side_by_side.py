@@ -7,21 +7,20 @@ read once, and the word is then counted in exactly the splits that this reading 
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
-from wc.backends.api import Unavailable
-from wc.backends.redis.reading import Reading
+from cgroups.common.waiting import attempts
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.result_store import Reading, ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.flow import host_speed
-from wc.core.records import Side
+from wc.core.replies import Side
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.crdt.dot_sets import checksum_digest, xor
@@ -74,14 +73,11 @@ class SideBySide:
         agree. A busy job may never leave such a gap. In that case, the splits that were counted
         after ``earlier`` and have not reached every replica yet are left out of the comparison.
         """
-        deadline = time.monotonic() + host_speed.timeout(QUIET_SECONDS)
-        while True:
+        for _ in attempts(host_speed.timeout(QUIET_SECONDS), POLL_SECONDS):
             found = self.read()
             if _are_equal(found) or any(reading.status.settled for reading in found.values()):
                 return Comparison(found)
-            if time.monotonic() > deadline:
-                return self._without_newer(found, earlier) or Comparison(found)
-            time.sleep(POLL_SECONDS)
+        return self._without_newer(found, earlier) or Comparison(found)
 
     def rows(self, readings: Readings) -> dict[str, Side]:
         """Summarize each reading. The count is None if it is too costly or too late to find."""

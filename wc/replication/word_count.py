@@ -6,9 +6,8 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 
-from wc.backends.api import Unavailable
-from wc.backends.redis.reading import Reading
-from wc.backends.redis.result_store import ResultStore
+from wc.backends.backend_types import Unavailable
+from wc.backends.redis.result_store import Reading, ResultStore
 from wc.core import bitmap
 from wc.counts.delta import DeltaError
 from wc.crdt.dot_sets import DotSets

@@ -5,8 +5,8 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
 
-from wc.core.files.links import without_secrets
-from wc.requests.base import Job, WordCountRequest, fits_argument
+from wc.core.files.redaction import without_secrets
+from wc.requests.word_count_request import Job, WordCountRequest, fits_argument
 
 if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
@@ -51,13 +51,13 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
     def run(self, host: "LocalHost") -> PlanReply:
         import msgspec
 
-        from wc.core.files.printable import printable
+        from wc.core.files.redaction import printable
         from wc.inputs import expand
-        from wc.inputs.csv.record_batches import record_batches
+        from wc.inputs.csv_boundaries import record_batches
         from wc.inputs.decompress import DECOMPRESSORS
         from wc.jobs import plan_progress
         from wc.jobs.findings import Findings
-        from wc.jobs.reading import Reading
+        from wc.jobs.job_options import Reading
         from wc.text.charset import codec_name
 
         globs = (json.load(sys.stdin) if self.input == "-" else self.input).split("\n")
@@ -111,7 +111,7 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
         import msgspec
 
         from wc.inputs import expand
-        from wc.inputs.csv.csv_check import SEARCHED_FILES
+        from wc.inputs.csv_check import SEARCHED_FILES
         from wc.jobs.findings import Findings
         from wc.stream import ended
 
@@ -154,7 +154,7 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
 
     def run(self, host: "LocalHost") -> FilesReply:
         from wc.inputs import globs
-        from wc.inputs.replaced import maybe_replaced
+        from wc.inputs.split_reader import maybe_replaced
         from wc.stream import ended
 
         folder = host.folder(self.job)

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from wc.core.records import HostState, ListedJob
-from wc.requests.base import Job, JobOrLatest, Stdin, WordCountRequest
+from wc.core.replies import HostProgress, HostState, ListedJob
+from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
     from wc.jobs.manifests.manifest import InputFile
@@ -32,7 +32,7 @@ class PrepareJob(WordCountRequest[PrepareReply], command="prepare", many_files=T
 
     def run(self, host: "LocalHost") -> PrepareReply:
         from wc.jobs import submission
-        from wc.jobs.planning import first_manifest
+        from wc.jobs.submission import first_manifest
 
         spec, share, peers = submission.read(self.submission)
         files = first_manifest(share, spec, host.name)
@@ -55,26 +55,26 @@ class ActivateJob(WordCountRequest[JobReply], command="activate"):
         return {"job": self.job}
 
 
-class WatchJob(WordCountRequest[Iterator[dict[str, Any]]], command="watch"):
+class WatchJob(WordCountRequest[Iterator[HostProgress]], command="watch"):
     """Report a job's progress, one line at a time, until it finishes on this host."""
 
     job: Job
 
-    def run(self, host: "LocalHost") -> Iterator[dict[str, Any]]:
+    def run(self, host: "LocalHost") -> Iterator[HostProgress]:
         from wc.queries.job_watch import watch
 
         return watch(host.config, self.job)
 
 
-class ReadProgress(WordCountRequest[dict[str, Any]], command="progress", timeout=10):
+class ReadProgress(WordCountRequest[HostProgress], command="progress", timeout=10):
     """Report how many of another host's splits have been counted."""
 
     job: Job
     origin: Annotated[str, "The host that queues the splits."]
 
-    def run(self, host: "LocalHost") -> dict[str, Any]:
+    def run(self, host: "LocalHost") -> HostProgress:
         from wc.jobs.manifests import manifest_file
-        from wc.replication.progress import ProgressReader
+        from wc.replication.progress_reader import ProgressReader
 
         store = host.replica.job(self.job)
         if not (copy := store.manifest_copy(self.origin)):
@@ -139,9 +139,9 @@ class ListJobNames(WordCountRequest[NamesReply], command="names"):
     """List the names of all jobs, including deleted jobs."""
 
     def run(self, host: "LocalHost") -> NamesReply:
-        from wc.jobs import host_jobs
+        from wc.jobs import job_folder
 
-        jobs = host_jobs.current(host.config.jobs, host.ready_replica.registry.jobs())
+        jobs = job_folder.current_jobs(host.config.jobs, host.ready_replica.registry.jobs())
         return {"jobs": [spec.name for spec in jobs], "deleted": host.deleted_jobs()}
 
 
@@ -174,7 +174,7 @@ class DeleteJobs(WordCountRequest[DeleteReply], command="delete"):
     origins: Annotated[dict[str, list[str]], Stdin.JSON]
 
     def run(self, host: "LocalHost") -> DeleteReply:
-        from wc.backends.api import Unavailable
+        from wc.backends.backend_types import Unavailable
         from wc.jobs.spec import SpecError
         from wc.replication.job_deletion import delete
 
@@ -199,7 +199,7 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
     job: JobOrLatest = ""
 
     def run(self, host: "LocalHost") -> RetryReply:
-        from wc.backends.api import Unavailable
+        from wc.backends.backend_types import Unavailable
 
         job = host.job(self.job)[1].name
         statuses = host.replicas.ask_all(lambda replica: replica.job(job).status([host.name]))
@@ -227,7 +227,7 @@ class ReviseReply(JobReply):
 class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_files=True):
     """Prepare a revision of this host's files. Reads {revision, retracted, files} from stdin.
 
-    ``retracted`` lists paths. ``files`` and ``share`` are described in wc/jobs/planning.py.
+    ``retracted`` lists paths. ``files`` and ``share`` are described in wc/jobs/submission.py.
     """
 
     job: Job
@@ -237,7 +237,7 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
     share: Annotated[int, Stdin.KEY] = 1
 
     def run(self, host: "LocalHost") -> ReviseReply:
-        from wc.jobs.planning import entries_of
+        from wc.jobs.submission import entries_of
         from wc.stream import ended
         from wc.stream.left_out import LeftOut
 
@@ -256,7 +256,7 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
 
     def _require_unchanged(self, file: "InputFile") -> None:
         """Raise InputError if a file that must be recounted has been changed or deleted."""
-        from wc.core.files.printable import printable
+        from wc.core.files.redaction import printable
         from wc.inputs import split_reader
         from wc.inputs.expand import InputError
 
@@ -279,8 +279,7 @@ class FindUnretractable(WordCountRequest[dict[str, list[int]]], command="lacking
     splits: Annotated[dict[str, list[int]], Stdin.JSON]
 
     def run(self, host: "LocalHost") -> dict[str, list[int]]:
-        from wc.replication.bases.delta_archive import Archive
-        from wc.replication.bases.delta_search import unretractable_splits
+        from wc.replication.delta_archive import Archive, unretractable_splits
 
         archive = Archive(host.folder(self.job).path)
         return {

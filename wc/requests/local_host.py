@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from cgroups.common.waiting import attempts
 from wc.core.config import Config
-from wc.jobs import host_jobs, tombstones
-from wc.jobs.folder import JobFolder
+from wc.jobs import job_folder, tombstones
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec, SpecError
 
 if TYPE_CHECKING:
@@ -65,7 +65,9 @@ class LocalHost:
         replica = self.ready_replica if wait else self.replica
         for _ in attempts(RESTORE_SECONDS, POLL_SECONDS):
             jobs = replica.registry.jobs()
-            if not any(name in ("", spec.name) for spec in host_jobs.lost(self.config.jobs, jobs)):
+            if not any(
+                name in ("", spec.name) for spec in job_folder.lost_jobs(self.config.jobs, jobs)
+            ):
                 break
         deleted = tombstones.read(
             self.config.jobs

@@ -13,9 +13,9 @@ import msgspec
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.shipment import Shipment
 from wc.jobs.tasks import VERSION, Tasks
-from wc.mapreduce.errors import AppError
-from wc.requests.base import Job, R, Stdin, WordCountRequest
+from wc.mapreduce.job_errors import AppError
 from wc.requests.local_host import LocalHost
+from wc.requests.word_count_request import Job, R, Stdin, WordCountRequest
 
 
 class PlatformReply(TypedDict):
@@ -62,12 +62,12 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
     inputs: Annotated[list[str], Stdin.KEY] = []
 
     def run(self, host: LocalHost) -> OpenReply:
-        from wc.mapreduce import chaining, output
+        from wc.mapreduce.formats import chaining, output_directory
         from wc.mapreduce.on_cluster import job_of
 
         inputs, job = chaining.resolve(self.inputs), job_of(self.tasks, {})
         if self.publishes:
-            output.require_available(self.tasks.output)
+            output_directory.require_available(self.tasks.output)
         existed = job.folder.exists()
         if not existed:
             job.make_folder()
@@ -104,9 +104,9 @@ class CheckApp(TaskRequest[AppReply], command="check-app", timeout=None):
     """Load an app and report its settings, or fail if it cannot run on this host."""
 
     def run(self, host: LocalHost) -> AppReply:
-        from wc.mapreduce.app_output import discard_output
+        from wc.mapreduce.apps.app_environment import discard_output
+        from wc.mapreduce.formats.readers import SPLITTABLE
         from wc.mapreduce.on_cluster import job_of
-        from wc.mapreduce.readers import SPLITTABLE
 
         if self.tasks.shipped and not self.tasks.uploads.is_dir():
             raise AppError(
@@ -136,7 +136,7 @@ class CheckCombiner(TaskRequest[CombinerReply], command="check-app", timeout=300
     files: Annotated[list[InputFile], Stdin.KEY]
 
     def run(self, host: LocalHost) -> CombinerReply:
-        from wc.mapreduce import combiner_check
+        from wc.mapreduce.apps import combiner_check
         from wc.mapreduce.on_cluster import job_of
 
         job = job_of(self.tasks, combiner_check.sample(self.files, self.tasks.reader))
@@ -165,7 +165,7 @@ class SaveApp(TaskRequest[dict[str, Any]], command="save-app", timeout=None):
 
 
 class EndTasks(TaskRequest[dict[str, Any]], command="end-tasks", timeout=None):
-    """Publish the output if requested, and report task statistics (wc/mapreduce/summary.py).
+    """Publish the output if requested, and report task statistics (wc/mapreduce/job_summary.py).
 
     ``job`` is the job that ran the reduce tasks, and ``escapes`` is the app's `escape` setting.
     """
@@ -174,7 +174,8 @@ class EndTasks(TaskRequest[dict[str, Any]], command="end-tasks", timeout=None):
     escapes: Annotated[bool, Stdin.KEY] = True
 
     def run(self, host: LocalHost) -> dict[str, Any]:
-        from wc.mapreduce import contents, output, summary
+        from wc.mapreduce import job_summary
+        from wc.mapreduce.formats import contents, output_directory
         from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
         from wc.queries.word_counts import top
 
@@ -182,11 +183,11 @@ class EndTasks(TaskRequest[dict[str, Any]], command="end-tasks", timeout=None):
         for name in (self.tasks.maps, self.job):
             replica, spec = find_spec(name, host.replicas)
             counters.update(dict(top(host.replicas.by_name[replica].job(name), spec, 0)["words"]))
-        figures = summary.figures(counters, job.notes())
+        figures = job_summary.figures(counters, job.notes())
         if self.publishes:
             if self.tasks.version >= 3:
                 contents.record(job.output, escapes=self.escapes)
-            output.publish(job.output, self.tasks.output)
+            output_directory.publish(job.output, self.tasks.output)
         return {**figures, "maps": len(splits_of(self.tasks.maps, host.replicas))}
 
 
@@ -202,9 +203,9 @@ class DigestOutput(TaskRequest[dict[str, str]], command="digests", timeout=None)
     """Report the SHA-256 of each output part."""
 
     def run(self, host: LocalHost) -> dict[str, str]:
-        from wc.mapreduce import output
+        from wc.mapreduce.formats import output_directory
 
-        return output.digests(self.tasks.output)
+        return output_directory.digests(self.tasks.output)
 
 
 class RerunReply(TypedDict):
@@ -217,8 +218,8 @@ class RerunTasks(WordCountRequest[RerunReply], command="expect-output", timeout=
     job: Job
 
     def run(self, host: LocalHost) -> RerunReply:
-        from wc.mapreduce import output
-        from wc.mapreduce.app_output import discard_output
+        from wc.mapreduce.apps.app_environment import discard_output
+        from wc.mapreduce.formats import output_directory
         from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
 
         tasks = find_spec(self.job, host.replicas)[1].tasks
@@ -240,7 +241,7 @@ class RerunTasks(WordCountRequest[RerunReply], command="expect-output", timeout=
                 host.report(done, len(work))
                 with discard_output():
                     run(task)
-            return {"digests": output.digests(str(job.output))}
+            return {"digests": output_directory.digests(str(job.output))}
         finally:
             shutil.rmtree(tasks.folder, ignore_errors=True)
 

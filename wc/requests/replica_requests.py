@@ -3,8 +3,8 @@
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, TypedDict, cast
 
-from wc.core.records import ExportReply, ImportReply, RepairResult
-from wc.requests.base import JobOrAll, Stdin, WordCountRequest
+from wc.core.replies import ExportReply, ImportReply, RepairResult
+from wc.requests.word_count_request import JobOrAll, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
@@ -61,9 +61,9 @@ class ExportState(WordCountRequest[ExportReply], command="export", timeout=None)
     job: JobOrAll = ""
 
     def run(self, host: "LocalHost") -> ExportReply:
-        from wc.transfer.export import export
+        from wc.transfer.state_export import export
 
-        return cast(ExportReply, export(host.ready_replica, self.job, Path(self.out)))
+        return export(host.ready_replica, self.job, Path(self.out))
 
 
 class ImportState(WordCountRequest[ImportReply], command="import", timeout=None):
@@ -74,13 +74,10 @@ class ImportState(WordCountRequest[ImportReply], command="import", timeout=None)
     job: JobOrAll = ""
 
     def run(self, host: "LocalHost") -> ImportReply:
-        from wc.transfer.merge import merge_file
+        from wc.transfer.state_merge import merge_file
 
         targets = self.target or [host.ready_replica.name]
-        return cast(
-            ImportReply,
-            merge_file(host.replicas, targets, Path(self.file), self.job, host.config.jobs),
-        )
+        return merge_file(host.replicas, targets, Path(self.file), self.job, host.config.jobs)
 
 
 class CheckpointReply(TypedDict):

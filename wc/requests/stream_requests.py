@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from wc.core.files.links import without_secret
-from wc.requests.base import Job, JobOrLatest, WordCountRequest
+from wc.core.files.redaction import without_secret
+from wc.requests.word_count_request import Job, JobOrLatest, WordCountRequest
 
 if TYPE_CHECKING:
     from wc.requests.local_host import LocalHost
@@ -35,9 +35,9 @@ class WriteSample(WordCountRequest[SampleReply], command="sample"):
     files: Annotated[int, "Number of files to write."] = 1
 
     def run(self, host: "LocalHost") -> SampleReply:
-        from wc.inputs import sample
+        from wc.inputs import sample_text
 
-        sample.write(host.config.jobs / ".sample", self.files)
+        sample_text.write(host.config.jobs / ".sample", self.files)
         return {"input": f"{host.config.jobs}/.sample/*.txt"}
 
 

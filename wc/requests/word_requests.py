@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, TypedDict, cast
+from typing import TYPE_CHECKING, Annotated, Literal, TypedDict
 
-from wc.core.records import ComparisonReply, RecountReply, TopWords, Words
-from wc.requests.base import JobOrLatest, R, Stdin, WordCountRequest
+from wc.core.replies import ComparisonReply, RecountReply, TopWords, Words
 from wc.requests.replica_requests import ReadRepair
+from wc.requests.word_count_request import JobOrLatest, R, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
     from wc.jobs.manifests.manifest import Manifest
@@ -129,14 +129,9 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
             return manifest, store.dot_sets(origin).retracted
 
         if self.sum:
-            return cast(
-                RecountReply,
-                compare.recount_table(map(inputs, self.sum), spec, Path(self.out), host.report),
-            )
+            return compare.recount_table(map(inputs, self.sum), spec, Path(self.out), host.report)
         manifest, dropped = inputs(self.origin or host.name)
-        return cast(
-            RecountReply, compare.recount(manifest, spec, Path(self.out), host.report, dropped)
-        )
+        return compare.recount(manifest, spec, Path(self.out), host.report, dropped)
 
 
 class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeout=None):
@@ -155,4 +150,4 @@ class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeou
             reply = compare.compare_table(store, spec, path, self.limit)
         else:
             reply = compare.compare(store, spec, compare.read_expected(path), self.limit)
-        return cast(ComparisonReply, reply | {"host": host.name})
+        return reply | {"host": host.name}

@@ -1,6 +1,6 @@
 """Add each new file in a watched directory to a stream as soon as the file is complete.
 
-wc/stream/pending_files.py decides when a file is complete. Hidden files, temporary files and files
+wc/stream/watched_folder.py decides when a file is complete. Hidden files, temporary files and files
 older than the stream are ignored. A file that is rewritten, renamed or compressed (as in log
 rotation) replaces its previous version.
 
@@ -19,16 +19,16 @@ from pathlib import Path
 
 from watchdog.observers.inotify import InotifyObserver
 
+from cgroups.common.waiting import attempts
 from wc.core.files import json_lines
-from wc.core.files.printable import printable
+from wc.core.files.redaction import printable
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError, failure_reason, inspect
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.reading import Reading
 from wc.stream.left_out import LeftOut
-from wc.stream.pending_files import LINK_SECONDS, QUIET_SECONDS, PendingFiles
-from wc.stream.watched_folder import cannot_watch, watch
+from wc.stream.watched_folder import LINK_SECONDS, QUIET_SECONDS, PendingFiles, cannot_watch, watch
 
 #: Files in the job directory that log arrivals and the splits of renamed files.
 NAME, RENAMED = "arrivals.jsonl", "renamed.jsonl"
@@ -183,10 +183,10 @@ class Arrivals:
         self.end()
         if self._has_record:
             self._add_changed(manifest)
-        deadline = time.monotonic() + QUIET_SECONDS + LINK_SECONDS
-        while self.pending.ready and time.monotonic() < deadline:
+        for _ in attempts(QUIET_SECONDS + LINK_SECONDS, POLL_SECONDS):
+            if not self.pending.ready:
+                break
             self._take(manifest)
-            time.sleep(POLL_SECONDS)
         remaining = self.pending.unfinished | self.pending.ready.keys()
         for path in filter(os.path.exists, sorted(remaining)):
             self._left_out.note(

@@ -6,14 +6,15 @@ the sequence numbers.
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, entry_of
 from wc.jobs.manifests.splits import FileSplit, Split
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.stream import left_out
+from wc.stream.left_out import is_temporary
 
 
 def fixed_reason(spec: JobSpec) -> str:
@@ -66,12 +67,17 @@ def counted_from_ns(folder: JobFolder) -> int:
 
 
 def ignored(folder: JobFolder) -> list[str]:
-    """Return the files that a stream deliberately skipped in its watched directory."""
+    """Return the files in a watched directory that are temporary or older than the stream."""
     spec = folder.spec()
     if not (spec and spec.stream and spec.stream.watch):
         return []
-    with suppress(OSError):
-        return left_out.ignored(spec.stream.watch, spec.created)
+    with suppress(OSError), os.scandir(spec.stream.watch) as entries:
+        return [
+            entry.path
+            for entry in entries
+            if is_temporary(entry.name)
+            or entry.stat(follow_symlinks=False).st_ctime <= spec.created
+        ]
     return []
 
 

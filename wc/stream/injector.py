@@ -19,13 +19,13 @@ from math import inf
 from typing import Any
 
 from cgroups.common.wording import plural
-from wc.backends.api import DueSplit, Unavailable
+from wc.backends.backend_types import DueSplit, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.flow import host_speed
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.stream import Stream
+from wc.jobs.spec import Stream
 from wc.stream.arrivals import POLL_SECONDS, Arrivals
 
 log = logging.getLogger(__name__)

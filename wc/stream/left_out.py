@@ -7,13 +7,12 @@ list if it is counted later.
 from __future__ import annotations
 
 import logging
-import os
 import re
 from pathlib import Path
 from typing import Any
 
 from wc.core.files import json_lines
-from wc.core.files.printable import printable
+from wc.core.files.redaction import printable
 
 log = logging.getLogger(__name__)
 
@@ -34,16 +33,6 @@ SCRATCH = re.compile(r"4913|#.*#|~\$.*|#\d+")
 def is_temporary(name: str) -> bool:
     """Return True for the names of hidden and temporary files, which streams ignore."""
     return name.startswith(".") or name.lower().endswith(TEMPORARY) or bool(SCRATCH.fullmatch(name))
-
-
-def ignored(folder: str, since: float) -> list[str]:
-    """Return the files in ``folder`` that are temporary or older than the Unix time ``since``."""
-    with os.scandir(folder) as entries:
-        return [
-            entry.path
-            for entry in entries
-            if is_temporary(entry.name) or entry.stat(follow_symlinks=False).st_ctime <= since
-        ]
 
 
 def read(job: Path) -> dict[str, str]:

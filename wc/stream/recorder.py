@@ -17,11 +17,11 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.core import work_log, worker_files
 from wc.core.files import atomic_file, json_lines
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class Recorder(threading.Thread):
     - memory: {driver, workers}, in bytes.
     - redis: {id, memory}, or null if Redis is unreachable.
     - stats: see STATS.
-    - latency: stream latencies since the previous sample (wc.backends.api.Latencies).
+    - latency: stream latencies since the previous sample (wc.backends.backend_types.Latencies).
     - replica: the last known {digest, applied: {origin: count}} for the local replica.
     """
 

@@ -1,6 +1,8 @@
-"""Watch a directory with inotify, and check in advance that it can be watched.
+"""Watch a directory with inotify, and work out from the events when its files are complete.
 
-The check runs as the worker user on the host that will watch the directory.
+A file is complete when it is closed or renamed into place. A file that is linked into place is
+never closed, and its link count says nothing once its original name has been removed. We therefore
+treat every new name as a link until an event shows that the file is being written.
 """
 
 from __future__ import annotations
@@ -9,38 +11,42 @@ import errno
 import os
 import pwd
 import shlex
+import threading
+import time
+from collections.abc import Container
+from contextlib import suppress
 from pathlib import Path
 
-from watchdog.events import (
-    EventsLostEvent,
-    FileAttribEvent,
-    FileClosedEvent,
-    FileCreatedEvent,
-    FileDeletedEvent,
-    FileModifiedEvent,
-    FileMovedEvent,
-    FileOpenedEvent,
-    FileSystemEvent,
-    FileSystemEventHandler,
-)
+from watchdog import events
 from watchdog.observers.inotify import InotifyObserver
 
-from wc.core.files.printable import printable
+from wc.core.files.redaction import printable
 from wc.inputs.expand import InputError
+from wc.stream.left_out import is_temporary
 
 #: watchdog subscribes to attribute changes when FileModifiedEvent is in the list.
-EVENTS: list[type[FileSystemEvent]] = [
-    *(FileClosedEvent, FileCreatedEvent, FileDeletedEvent, FileMovedEvent, FileOpenedEvent),
-    *(FileAttribEvent, FileModifiedEvent, EventsLostEvent),
+EVENTS: list[type[events.FileSystemEvent]] = [
+    events.FileClosedEvent,
+    events.FileCreatedEvent,
+    events.FileDeletedEvent,
+    events.FileMovedEvent,
+    events.FileOpenedEvent,
+    events.FileAttribEvent,
+    events.FileModifiedEvent,
+    events.EventsLostEvent,
 ]
 #: The kernel limit behind each inotify error.
 LIMITS = {
     errno.ENOSPC: "fs.inotify.max_user_watches",
     errno.EMFILE: "fs.inotify.max_user_instances",
 }
+#: How long to wait for a rename after a file is closed.
+RENAME_SECONDS = 0.05
+#: How long a file must stay unchanged if it was linked into place, or if it arrived unobserved.
+LINK_SECONDS, QUIET_SECONDS = 0.5, 5.0
 
 
-def watch(folder: str, handler: FileSystemEventHandler) -> InotifyObserver:
+def watch(folder: str, handler: events.FileSystemEventHandler) -> InotifyObserver:
     """Start an observer that sends events from ``folder`` to ``handler``.
 
     Raises InputError if the directory cannot be watched.
@@ -63,7 +69,10 @@ def cannot_watch(folder: str, error: OSError) -> str:
 
 
 def require_watchable(folder: str) -> None:
-    """Raise InputError unless this process can access and watch ``folder``."""
+    """Raise InputError unless this process can access and watch ``folder``.
+
+    This check runs in advance, as the worker user on the host that will watch the directory.
+    """
     user = pwd.getpwuid(os.getuid()).pw_name
     # Check from the top down, because an inaccessible parent hides everything below it.
     for path in [*reversed(Path(folder).parents), Path(folder)]:
@@ -79,6 +88,131 @@ def require_watchable(folder: str) -> None:
                 f"The worker user ({user}) cannot access {name}. Watch a different directory, or "
                 f"grant access with `setfacl -m u:{user}:rx {shlex.quote(name)}`."
             )
-    observer = watch(folder, FileSystemEventHandler())
+    observer = watch(folder, events.FileSystemEventHandler())
     observer.stop()
     observer.join()
+
+
+class PendingFiles(events.FileSystemEventHandler):
+    """The files in ``folder`` that have arrived but have not been added to the stream.
+
+    A file in ``left_out`` gets another chance when its permissions change.
+    """
+
+    def __init__(self, folder: str, left_out: Container[str]) -> None:
+        self._folder, self._left_out = folder, left_out
+        #: The monotonic time at which each complete file can be picked up.
+        self.ready: dict[str, float] = {}
+        #: The files that are still open for writing.
+        self.unfinished: set[str] = set()
+        self.has_lost_events = False
+        self._renamed: dict[str, str] = {}  # the previous path of each renamed file
+        self._unobserved: set[str] = set()  # ready files that were found by scanning
+        self._links: set[str] = set()  # ready files that appear to be links
+        self._inodes: dict[str, int] = {}  # for recognizing a file's other names once it is gone
+        self._lock = threading.RLock()
+
+    def on_any_event(self, event: events.FileSystemEvent) -> None:
+        path = os.fsdecode(event.src_path)
+        with self._lock:
+            match event:
+                case events.EventsLostEvent():
+                    self.has_lost_events = True
+                case events.FileMovedEvent():
+                    self._move(path, os.fsdecode(event.dest_path))
+                case _ if not self._is_input(path):
+                    pass
+                case events.FileClosedEvent():
+                    self._add(path, RENAME_SECONDS)
+                case events.FileAttribEvent() if path in self._left_out:
+                    self._add(path, RENAME_SECONDS)
+                case events.FileCreatedEvent():
+                    self._add(path, LINK_SECONDS)
+                    self._links.add(path)
+                case events.FileModifiedEvent():
+                    self._await_close(path)
+                # A writer has yet to produce output. If there is content, this may be a reader.
+                case events.FileOpenedEvent() if path in self._links and _is_empty(path):
+                    self._await_close(path)
+                case events.FileDeletedEvent():
+                    self._delete(path)
+
+    def add_unobserved(self, path: str) -> None:
+        """Add a file that changed without an event, and so may still be open for writing."""
+        if self._is_input(path):
+            with self._lock:
+                self._add(path, 0.0)
+                self._unobserved.add(path)
+
+    def remember(self, path: str) -> None:
+        """Record a file's identity, in case it is later renamed by linking and unlinking."""
+        with suppress(OSError):
+            self._inodes[path] = os.lstat(path).st_ino
+
+    def pop_complete(self) -> dict[str, str]:
+        """Remove the complete files, and return each path with its previous path or ""."""
+        now = time.monotonic()
+        with self._lock:
+            paths = sorted(path for path, ready_at in self.ready.items() if ready_at <= now)
+            paths = [path for path in paths if not self._may_grow(path)]
+            for path in paths:
+                self._discard(path)
+            return {path: self._renamed.pop(path, "") for path in paths}
+
+    def put_back(self, files: dict[str, str]) -> None:
+        """Undo `pop_complete`."""
+        with self._lock:
+            self.ready = dict.fromkeys(files, 0.0) | self.ready
+            self._renamed = {new: old for new, old in files.items() if old} | self._renamed
+
+    def _is_input(self, path: str) -> bool:
+        folder, name = os.path.split(path)
+        return folder == self._folder and not is_temporary(name)
+
+    def _add(self, path: str, delay: float) -> None:
+        self._discard(path)
+        self.unfinished.discard(path)
+        self.ready[path] = time.monotonic() + delay
+        self.remember(path)
+
+    def _discard(self, path: str) -> None:
+        self.ready.pop(path, None)
+        self._unobserved.discard(path)
+        self._links.discard(path)
+
+    def _await_close(self, path: str) -> None:
+        if path in self._links:
+            self._discard(path)
+        self.unfinished.add(path)
+
+    def _move(self, path: str, target: str) -> None:
+        self._inodes.pop(path, None)
+        if not target:  # The file has left the directory.
+            return
+        self._discard(path)
+        self.unfinished.discard(path)
+        if self._is_input(path):
+            self._renamed[target] = self._renamed.pop(path, path)
+        if self._is_input(target):
+            self._add(target, 0.0)
+
+    def _delete(self, path: str) -> None:
+        """Treat a new link followed by the removal of the old name as a rename, as SFTP does it."""
+        if inode := self._inodes.pop(path, None):
+            names = (link for link in self._links if self._inodes.get(link) == inode)
+            self._move(path, next(names, ""))
+
+    def _may_grow(self, path: str) -> bool:
+        """Return True if a writer that we cannot observe has changed the file recently."""
+        with suppress(OSError):
+            if path in self._unobserved:
+                return time.time() - os.stat(path).st_ctime < QUIET_SECONDS
+            if path in self._links:
+                return abs(time.time() - os.stat(path).st_mtime) < LINK_SECONDS
+        return False
+
+
+def _is_empty(path: str) -> bool:
+    with suppress(OSError):
+        return os.path.getsize(path) == 0
+    return False

@@ -3,7 +3,7 @@
 A split belongs to the window in which it was due, no matter when it is counted. Once all of a
 window's splits are finished, their counts are added up and the window is closed. An input that is
 still unfinished LATE_SECONDS after the window ends is reported as late, but still counts toward
-that window. One driver, the sum leader (wc/driver/sum_leader.py), closes the windows. It stores
+that window. One driver, the sum leader (wc/driver/publisher.py), closes the windows. It stores
 them on every replica so that another driver can take over.
 
 When a stream watches a directory, only the watching driver knows which files have arrived. That
@@ -23,14 +23,12 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.schedule import TICK
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import JobSpec
-from wc.jobs.stream import Stream
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.bases.delta_search import search_deltas
+from wc.jobs.spec import JobSpec, Stream
+from wc.replication.delta_archive import Archive, search_deltas
 
 #: How many top words to keep per window.
 WORDS = 20

@@ -6,7 +6,7 @@ There is no need to track quotes. If a file ends inside a quoted field, it is in
 import zlib
 from collections.abc import Iterator
 
-from wc.text.csv_layout import Layout
+from wc.text.csv_header import Layout
 
 
 class EmptyRows:

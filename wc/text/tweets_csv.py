@@ -26,10 +26,9 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from wc.text import csv_header, csv_titles
-from wc.text.csv_buffer import Buffer
 from wc.text.csv_empty_rows import EmptyRows
 from wc.text.csv_header import COLUMN, BadRecord, Header
-from wc.text.csv_records import FastPath, Records, bad_record
+from wc.text.csv_records import Buffer, FastPath, Records, bad_record
 from wc.text.utf8_stream import BadEncoding
 
 _UNCLOSED = "is missing a closing quote."

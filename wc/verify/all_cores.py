@@ -27,9 +27,9 @@ from threading import Lock
 from typing import IO
 
 from cgroups.common.wording import sentence
-from wc.core.files.links import without_secret
+from wc.core.files.redaction import without_secret
 from wc.inputs import storage
-from wc.verify import serial_count, word_table
+from wc.verify import count_table, serial_count
 from wc.verify.file_text import Part
 from wc.verify.serial_count import Progress
 
@@ -63,7 +63,7 @@ def count(
         for ended, table in helpers:
             ended.result()
             table.seek(0)
-            word_table.add(counts, table)
+            count_table.add(counts, table)
     return counts
 
 
@@ -156,7 +156,7 @@ def _helper_main() -> None:
         counts = _count([Part(*row) for row in rows], tokenizer, errors, folder, progress)
     except (OSError, ValueError) as error:
         sys.exit(reason(error))
-    sys.stdout.buffer.writelines(word_table.lines(counts))
+    sys.stdout.buffer.writelines(count_table.lines(counts))
     sys.stdout.flush()
     os._exit(0)  # freeing millions of words would take half a second
 

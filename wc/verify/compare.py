@@ -19,9 +19,11 @@ from typing import Any
 import msgspec
 
 from cgroups.common.wording import sentence
-from wc.backends.api import Extent
+from wc.backends.backend_types import Extent
 from wc.backends.redis.result_store import ResultStore
-from wc.core.files.printable import printable
+from wc.core.errors import WordCountError
+from wc.core.files.redaction import printable
+from wc.core.replies import ComparisonReply, RecountReply
 from wc.counts.kernel import Tally
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest
@@ -29,12 +31,12 @@ from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import View
 from wc.stream.ended import fixed_reason
-from wc.verify import all_cores, serial_count, tweets, word_table
+from wc.verify import all_cores, count_table, serial_count, serial_csv
 from wc.verify.file_text import Part, codec_of
 from wc.verify.serial_count import Progress
 
 
-class NotVerifiable(Exception):
+class NotVerifiable(WordCountError):
     """The job cannot be verified because its input has changed or cannot be read."""
 
 
@@ -44,7 +46,7 @@ def recount(
     out: Path,
     progress: Callable[[int], None] | None = None,
     dropped: bytes = b"",
-) -> dict[str, Any]:
+) -> RecountReply:
     """Recount one host's input and write {word: count} to ``out`` as JSON.
 
     ``dropped`` is a bitmap of the splits that a stream dropped. Raises NotVerifiable if an input
@@ -57,21 +59,21 @@ def recount(
 
 def recount_table(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, out: Path, progress: Progress
-) -> dict[str, Any]:
+) -> RecountReply:
     """Recount the input of several hosts and write the totals to ``out``.
 
     Each item in ``origins`` holds a host's manifest and a bitmap of its dropped splits. See
-    wc/verify/word_table.py for the output format.
+    wc/verify/count_table.py for the output format.
     """
     counts, answer = _recount(origins, spec, out.parent, progress)
     with out.open("wb") as table:
-        table.writelines(word_table.lines(counts))
+        table.writelines(count_table.lines(counts))
     return answer | {"tokens": counts.total()}
 
 
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
-) -> tuple[Counter[str], dict[str, Any]]:
+) -> tuple[Counter[str], RecountReply]:
     # Count each file once, then multiply by the number of times it was sent.
     inputs: Counter[Any] = Counter()
     files: list[Any] = []
@@ -112,7 +114,7 @@ def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec
     data = Path(path).read_bytes()
     decoder = codecs.getincrementaldecoder(codec_of(data, spec.encoding))(spec.errors)
     try:
-        words = tweets.count_records(data, batches, decoder, spec.rules, spec.column)
+        words = serial_csv.count_records(data, batches, decoder, spec.rules, spec.column)
     except ValueError as error:
         error.add_note(f"The error occurred while counting {path!r}.")
         raise
@@ -140,19 +142,13 @@ def _update_hint(spec: JobSpec) -> str:
 
 def compare(
     store: ResultStore, spec: JobSpec, expected: Mapping[str, int], limit: int
-) -> dict[str, Any]:
+) -> ComparisonReply:
     """Compare a replica's counts with the expected counts.
 
     This checks three sources: the sum of the per-split counts ("merged"), the sorted set of totals
     ("published") and the record of how many words that set contains ("extent"). If the job
-    publishes only its top words, the set must contain exactly those words. The result has these
-    keys:
-
-    - "merged": the number of words in the sum, or None if the job stores no per-split counts.
-    - "published": the number of published words.
-    - "different": the number of differences.
-    - "differences": the first ``limit`` differences, as [source, word, expected, found]. If the
-      source is "extent", a field name takes the place of the word.
+    publishes only its top words, the set must contain exactly those words. At most ``limit``
+    differences are listed.
     """
     merged = dict(_merged(store, spec).items()) if spec.has_deltas else None
     published = dict(store.published())
@@ -177,21 +173,21 @@ def compare(
     }
 
 
-def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> dict[str, Any]:
-    """Like `compare`, but stream the expected counts from a table (wc/verify/word_table.py).
+def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> ComparisonReply:
+    """Like `compare`, but stream the expected counts from a table (wc/verify/count_table.py).
 
     The whole table is loaded into memory only if there are differences.
     """
     with path.open("rb") as table:
-        if answer := _without_differences(store, spec, word_table.columns(table)):
+        if answer := _without_differences(store, spec, count_table.columns(table)):
             return answer
         table.seek(0)
-        return compare(store, spec, word_table.add(Counter(), table), limit)
+        return compare(store, spec, count_table.add(Counter(), table), limit)
 
 
 def _without_differences(
-    store: ResultStore, spec: JobSpec, table: Iterable[word_table.Columns]
-) -> dict[str, Any] | None:
+    store: ResultStore, spec: JobSpec, table: Iterable[count_table.Columns]
+) -> ComparisonReply | None:
     """Check quickly for the common case in which all counts match.
 
     Returns a result in the same format as `compare`, or None if a full comparison is needed.

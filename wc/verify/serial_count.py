@@ -8,7 +8,7 @@ each distinct word.
 
 import re
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
 from io import BufferedReader, TextIOWrapper
@@ -16,44 +16,13 @@ from itertools import filterfalse, groupby
 from unicodedata import category, is_normalized, normalize
 
 from wc.text.unicode_14 import later_character
-from wc.verify import tweets
+from wc.verify import serial_csv
 from wc.verify.file_text import CHUNK, Part, codec_of, compression, text_of
 
 Progress = Callable[[int], None]
 """Called periodically with the total number of bytes read from disk so far."""
 
 REPORT_CHARACTERS = 1_000_000  # approximate interval between progress reports
-
-
-def count_files(
-    paths: Iterable[str],
-    tokenizer: str = "whitespace",
-    errors: str = "strict",
-    progress: Progress | None = None,
-    marked: Container[str] = (),
-) -> Counter[str]:
-    """Return the combined word counts for several files. Raises the same errors as `count_file`.
-
-    `marked` lists the files that start with a byte order mark, which is skipped.
-    """
-    parts = (Part(path, path in marked) for path in paths)
-    return count_parts(parts, tokenizer, errors, progress)
-
-
-def count_file(
-    path: str,
-    tokenizer: str = "whitespace",
-    errors: str = "strict",
-    progress: Progress | None = None,
-    *,
-    marked: bool = False,
-) -> Counter[str]:
-    """Count the words in one file. Compression is detected automatically.
-
-    `errors` is "strict" or "replace". Raises OSError if the file cannot be read, or ValueError
-    (including UnicodeDecodeError) for invalid content or an unknown tokenizer.
-    """
-    return count_parts([Part(path, marked)], tokenizer, errors, progress)
 
 
 def count_parts(
@@ -65,7 +34,9 @@ def count_parts(
 ) -> Counter[str]:
     """Return the combined word counts for several files or parts of files.
 
-    Raises the same errors as `count_file`.
+    Compression is detected automatically. `errors` is "strict" or "replace". Raises OSError if a
+    file cannot be read, or ValueError (including UnicodeDecodeError) for invalid content or an
+    unknown tokenizer.
     """
     if tokenizer not in _COUNTERS:
         raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_COUNTERS)}.")
@@ -142,7 +113,7 @@ def _add_tweets(
             yield block
             read(len(block))
 
-    counts.update(tweets.count(blocks(), rules, part.column))
+    counts.update(serial_csv.count(blocks(), rules, part.column))
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:

@@ -7,10 +7,10 @@ import signal
 import sys
 
 from wc.core import config as configuration
-from wc.core import hold_points, host_program, logs, worker_files
+from wc.core import hold_points, host_program, worker_files
 from wc.counts import kernel
-from wc.worker import daemon
-from wc.worker.daemon import Worker
+from wc.worker import worker_daemon
+from wc.worker.worker_daemon import Worker
 
 log = logging.getLogger(__name__)
 
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
         "wc.worker",
-        daemon.__doc__,
+        worker_daemon.__doc__,
         "0 clean shutdown or job finished",
         "--config etc/wc.json --index 0",
     )
@@ -30,7 +30,7 @@ def main(argv: list[str] | None = None) -> int:
     )
     parser.add_argument("--job", help="Work on this job only, and exit when it is finished.")
     options = parser.parse_args(argv)
-    logs.start()
+    host_program.start_logging()
     try:
         config = configuration.load(options.config)
         hold_points.enable(config.jobs)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from wc.backends.api import Commit, Unavailable
+from wc.backends.backend_types import Commit, Unavailable
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
 from wc.jobs.spec import JobSpec

@@ -3,6 +3,9 @@
 A commit succeeds once ``write_quorum`` replicas have acknowledged it. The other replicas are
 repaired later. If a worker cannot reach a quorum, it logs the reason and notifies the driver
 through a file in the job directory.
+
+By default, each write is ``ResultStore.commit`` (wc/backends/redis/result_store.py), which calls
+wc/backends/lua/commit.lua. The labs use other variants (commit_variants.py).
 """
 
 from __future__ import annotations
@@ -10,20 +13,23 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from cgroups.common.wording import plural
-from wc.backends.api import Claim, Commit
+from wc.backends.backend_types import Claim, Commit
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.jobs.job_folder import JobFolder
 from wc.worker.commit_variants import Deltas
 from wc.worker.crash_points import CrashPoints
-from wc.worker.wait_note import WaitNote
 
 log = logging.getLogger(__name__)
 
 #: The retry interval, and how long to wait for a quorum before logging a warning.
 RETRY_SECONDS, WRITE_TIMEOUT = 0.1, 5.0
+#: How often to rewrite an unchanged reason for waiting, so that it does not expire.
+REPEAT_SECONDS = 5.0
 
 
 class ShutdownRequested(Exception):
@@ -113,3 +119,23 @@ class Committer:
                 self._note.write(job, reason)
                 warn_at = time.monotonic() + WRITE_TIMEOUT
             time.sleep(RETRY_SECONDS)
+
+
+class WaitNote:
+    """Tells the driver why a worker is waiting. ``jobs`` is the host's jobs directory."""
+
+    def __init__(self, jobs: Path, worker: str) -> None:
+        self._jobs, self._worker = jobs, worker
+        self._written: dict[str, tuple[str, float]] = {}  # job -> reason, monotonic seconds
+
+    def write(self, job: str, reason: str) -> None:
+        """Record why the worker is waiting. Pass an empty ``reason`` when the wait is over."""
+        known, at = self._written.get(job, ("", 0.0))
+        if reason == known and (not reason or time.monotonic() - at < REPEAT_SECONDS):
+            return
+        if reason:
+            self._written[job] = reason, time.monotonic()
+        else:
+            del self._written[job]
+        with suppress(OSError):  # a full disk must not stop the worker
+            JobFolder(self._jobs / job).write_wait(self._worker, reason)

@@ -14,16 +14,14 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from cgroups.common.wording import plural, sentence
-from wc.backends.api import Claim
-from wc.core.files.links import without_secret
-from wc.core.files.printable import printable
+from wc.backends.backend_types import Claim
+from wc.core.files.redaction import printable, without_secret
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader
-from wc.inputs.csv.record_reader import RecordReader
-from wc.inputs.not_utf8 import explain
-from wc.inputs.shared_split_reader import SharedSplitReader
-from wc.inputs.split_reader import SplitReader
+from wc.inputs.csv_reader import RecordReader
+from wc.inputs.encoding_check import explain_invalid_utf8
+from wc.inputs.split_reader import SharedSplitReader, SplitReader
 from wc.inputs.transcoding import WrongEncoding
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.spec import JobSpec
@@ -150,7 +148,7 @@ def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
     """Return the path of the file that caused an error, and a message for the user."""
     if isinstance(error, kernel.BadEncoding):
         path, offset = pieces.place(error.offset)
-        return path, f"{printable(path)} {explain(path, offset)}"
+        return path, f"{printable(path)} {explain_invalid_utf8(path, offset)}"
     if isinstance(error, kernel.WordTooLong) and isinstance(pieces, SplitReader):
         # Find an offset inside the word that was just read. Replacing invalid bytes can triple a
         # word's length, so it takes up at least LONGEST_WORD / 4 bytes in the file.

@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from cgroups.common.wording import plural
-from wc.backends.api import Claim, Unavailable
+from wc.backends.backend_types import Claim, Unavailable
 from wc.backends.replica_set import ReplicaSet
 
 log = logging.getLogger(__name__)

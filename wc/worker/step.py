@@ -1,9 +1,13 @@
 """Process one batch of splits, from claim to commit.
 
+The worker's loop (worker_daemon.py) calls ``Stepper.step`` for each open job.
+
 1. Claim: lease available or expired splits, or start a speculative copy of a straggler.
 2. Look up: copy deltas that a replica already has, and drop splits that do not need counting.
-3. Count: count the remaining splits while renewing their leases, and record any failures.
-4. Commit: send the deltas to all replicas in the background while counting the next batch.
+3. Count: count the remaining splits while renewing their leases, and record any failures
+   (count_split.py).
+4. Commit: send the deltas to all replicas in the background while counting the next batch
+   (committer.py).
 5. Release: stop renewing the leases.
 
 If the worker dies at any point, its leases expire and another worker starts those splits over. A
@@ -21,25 +25,23 @@ from importlib import import_module
 from operator import methodcaller
 from typing import NamedTuple
 
-from wc.backends.api import Claim, Rejected, Unavailable
+from wc.backends.backend_types import Claim, Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
-from wc.core import hold_points, repairs
+from wc.core import hold_points
 from wc.core.config import Config
 from wc.core.flow import host_speed
 from wc.core.flow.background_call import BackgroundCall
 from wc.core.work_log import Work, WorkLog
 from wc.counts.compressed import compress
-from wc.jobs import losses
+from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.worker.commit_variants import variants
-from wc.worker.committer import Committer, ShutdownRequested
+from wc.worker.committer import Committer, ShutdownRequested, WaitNote
 from wc.worker.count_split import Failure, SplitAbandoned, count_split, csv_part, reader
 from wc.worker.crash_points import CrashPoints
-from wc.worker.known_deltas import known_deltas
 from wc.worker.lease_keeper import LeaseKeeper
-from wc.worker.wait_note import WaitNote
 
 log = logging.getLogger(__name__)
 
@@ -105,7 +107,7 @@ class Stepper:
         self._crash.at("after-claim")
         leased = [claim for claim in claims if claim.deliveries]
         self._leases.hold(spec.name, leased)
-        copies, done = known_deltas(self._replicas, spec.name, claims, fetch=not spec.manual_repair)
+        copies, done = self._look_up(spec, claims)
         self._drop(spec, [claim for claim in claims if claim.seq in done])
         batch = self._count(spec, [c for c in claims if c.seq not in done], copies)
         self._background.run(partial(self._commit, spec, batch, leased))
@@ -193,6 +195,34 @@ class Stepper:
 
     # Look up.
 
+    def _look_up(self, spec: JobSpec, claims: list[Claim]) -> tuple[dict[int, bytes], set[int]]:
+        """Find out which of the claimed splits do not have to be counted.
+
+        When Redis loses recent writes, its queue hands out splits that were already counted, and
+        that another replica may still have.
+
+        Returns the counts that were copied from replicas, and the splits to skip, both by sequence
+        number. Retracted and compacted splits are always skipped. If the job is repaired manually,
+        splits found on a replica are skipped instead of copied.
+        """
+        origin, seqs = claims[0].origin, [claim.seq for claim in claims]
+        copies: dict[int, bytes] = {}
+        applied: set[int] = set()
+        retracted: set[int] = set()
+        answers = self._replicas.ask_all(
+            lambda replica: replica.job(spec.name).settled(origin, seqs)
+        )
+        for name, answer in answers.items():
+            dots = list(zip(seqs, answer, strict=True))
+            retracted.update(seq for seq, (_, is_retracted) in dots if is_retracted)
+            new_seqs = [seq for seq, (is_applied, _) in dots if is_applied and seq not in copies]
+            applied.update(new_seqs)
+            if new_seqs and not spec.manual_repair:
+                with suppress(Unavailable):
+                    deltas = self._replicas.by_name[name].job(spec.name).deltas(origin, new_seqs)
+                    copies |= {s: d for s, d in zip(new_seqs, deltas, strict=True) if d is not None}
+        return copies, retracted | (applied - copies.keys())
+
     def _drop(self, spec: JobSpec, claims: list[Claim]) -> None:
         if claims:
             try:
@@ -232,7 +262,7 @@ class Stepper:
 
     def _count_one(self, spec: JobSpec, claim: Claim) -> bytes | Failure:
         if spec.tasks:
-            tasks = import_module("wc.worker.task")  # only map and reduce tasks need it
+            tasks = import_module("wc.worker.map_reduce_task")  # only map and reduce tasks need it
             task = tasks.Task(spec, claim, self._replicas, self._config)
             leased = self._under_lease(spec.name, claim, task)
             return count_split(spec, claim, self._name, task, lambda: task.counters(leased))
@@ -285,9 +315,9 @@ class Stepper:
                 if wasted := sum(s for s, was_new in seconds if not was_new):
                     self._note_waste(spec, batch.claims[0], wasted)
                 copied = sum(c and was_new for c, was_new in zip(batch.copied, new, strict=True))
-                losses.add(self._config.jobs / spec.name, self._worker, copied=copied)
+                repair_logs.note_losses(self._config.jobs / spec.name, self._worker, copied=copied)
                 home = batch.claims[0].home
-                repairs.note_copied(self._config.jobs / spec.name, self._worker, {home: copied})
+                repair_logs.note_copied(self._config.jobs / spec.name, self._worker, {home: copied})
         except ShutdownRequested:
             pass
         finally:

@@ -6,30 +6,37 @@ import argparse
 import random
 import secrets
 import sys
+import time
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
-from faultline.chaos.cuts import report
-from faultline.chaos.cuts.report import EXACT, Coverage
-from faultline.chaos.cuts.trial import tried
-from faultline.chaos.trials import trials
+from faultline.chaos.cuts import cut_report
+from faultline.chaos.cuts.cut_report import EXACT, INEXACT, UNKNOWN, Coverage, Trial, words
+from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.scenario_runner import SCENARIO, Runner, trials
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.faults.network import topology
-from faultline.faults.network.topology import Cuts
+from faultline.faults.network.topology import Cuts, representative
+from faultline.history.verdict import INVALID, VALID
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
-from provision.reporting.exit_codes import UsageError
+from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.output import exit_on_broken_pipe
 from provision.reporting.printer import AnyResult, Printer
 from provision.reporting.result import Listener
 
 #: Short lease and adoption timeouts let a partition outlast both within a few seconds.
 TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after": 2}}
+TRIES = 3
+#: How long a short partition lasts, and how long a long one continues after the lease and adoption
+#: timeouts, in seconds.
+SHORT, BEYOND = 1.0, 4.0
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog=report.COMMAND,
+        prog=cut_report.COMMAND,
         description="Test every combination of blocked links between workers and Redis servers. "
         "Each trial blocks one set of links in the middle of a job, then heals the network, "
         "repairs the replicas and verifies every count. With three hosts there are 511 sets, and "
@@ -70,16 +77,16 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
         inventory = open_inventory(str(own.inventory) if own else options.inventory)
         runner = stack.enter_context(trials(inventory, listener))
         listener.say(f"testing {chosen}, shuffled with --seed {options.seed}")
-        stack.callback(lambda: listener.say("\n".join(report.summary(coverage))))
+        stack.callback(lambda: listener.say("\n".join(cut_report.summary(coverage))))
         for links in sets:
-            coverage.trials.append(trial := tried(runner, links))
-            listener.say(report.progress(coverage))
+            coverage.trials.append(trial := _tried(runner, links))
+            listener.say(cut_report.progress(coverage))
             if own and trial.problem:
                 own.keeps_files = True
             if trial.verdict != EXACT and not options.keep_going:
                 break
     if options.report:
-        options.report.write_text(report.page(coverage))
+        options.report.write_text(cut_report.page(coverage))
     return coverage.result()
 
 
@@ -118,6 +125,41 @@ def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, li
     if options.only is not None and options.only < len(sets):
         return f"{options.only} of {len(sets)} ({choice})", sets[: options.only]
     return choice, sets
+
+
+def _tried(runner: Runner, links: Cuts) -> Trial:
+    """Block a set of links during a job, retrying if the partition did not start mid-job.
+
+    To save time, most partitions are brief. Sets that differ only in their host names are
+    equivalent, so only one set from each such group stays blocked until the leases expire.
+    """
+    inventory, began = runner.inventory, time.monotonic()
+    is_long = links == representative(links, [host.name for host in inventory.hosts])
+    seconds, steps = SHORT, [Step(0.0, f"partition --links {words(links)} --for 10m")]
+    if is_long:
+        expired = max(inventory.workers.lease_seconds, inventory.job.adopt_after) + 1.0
+        # Workers only take over splits once the queue is empty, so restore their full speed.
+        seconds, steps = expired + BEYOND, [*steps, Step(expired, "restore-worker")]
+    for tries in range(1, TRIES + 1):
+        trial = Trial(tuple(sorted(links)), tries=tries, is_long=is_long)
+        try:
+            trial = _played(runner, Scenario("slow-job", seconds, tuple(steps)), trial)
+        except CommandError as error:
+            trial.reason = str(error)
+        if trial.in_the_middle or trial.verdict != EXACT:
+            break
+    return replace(trial, seconds=time.monotonic() - began)
+
+
+def _played(runner: Runner, plan: Scenario, trial: Trial) -> Trial:
+    found = runner.play(plan, lambda _: None)
+    vars(trial).update(found["figures"], job=found["jobs"][0])
+    trial.verdict = {VALID: EXACT, INVALID: INEXACT}.get(found["verdict"], UNKNOWN)
+    reasons = [*found["findings"].values(), found["failed"], *found["unseen"].values()]
+    trial.reason = "; ".join(texts[0] for texts in reasons if texts)
+    file = runner.runs.path / found["run"] / SCENARIO
+    trial.replay = f"fab chaos --inventory {runner.inventory.path} --schedule {file}"
+    return trial
 
 
 if __name__ == "__main__":

@@ -106,7 +106,7 @@ function showHelp(status) {
   help.replaceChildren(...reasons.flatMap(([name, host]) => [`${name}: ${host.error}`, make("br")]));
 }
 
-// Keep this in sync with format_wait() in faultline/jobs/state/job_state.py.
+// Keep this in sync with format_wait() in faultline/jobs/progress/job_state.py.
 function formatWait(step) {
   if (step === "the end of the stream (now: fab end-stream)") {
     return `waiting for the stream to end (run \`${program} end-stream\` to end it now)`;

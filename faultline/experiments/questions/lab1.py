@@ -6,11 +6,10 @@ import os
 from functools import partial
 from math import ceil
 
-from faultline.experiments.bed import WORKERS
-from faultline.experiments.lab import LabCluster
+from faultline.experiments.lab import WORKERS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, about, ratio
-from faultline.jobs.planning.specifying import SPLITS_PER_WORKER
+from faultline.jobs.submit_job import SPLITS_PER_WORKER
 
 
 @experiment("Lab 1", yes="lower")

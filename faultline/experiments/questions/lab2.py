@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from functools import partial
 
-from faultline.experiments.bed import WORKERS
-from faultline.experiments.figures import Expected
-from faultline.experiments.lab import LabCluster
+from cgroups.common.waiting import wait_until
+from faultline.experiments.experiment_result import Expected
+from faultline.experiments.lab import WORKERS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import about, figure
 from faultline.faults.kinds.crash import REACHED
@@ -52,7 +51,7 @@ def leases(lab: LabCluster) -> Arms:
         # With speculation, the dead workers' splits would be counted before their leases expire.
         return float(lab.job(text, "--no-speculation", faults=faults, under_way=True)["seconds"])
 
-    seconds = lab.choose((1, 10), (1, 3, 10, 60))
+    seconds = lab.pick((1, 10), (1, 3, 10, 60))
     kill = "kill-worker --host h1 --all"
     killed = {f"{lease:g} s, two killed": lease for lease in seconds}
     unharmed = {} if lab.quick else {f"{lease:g} s": lease for lease in seconds}
@@ -120,17 +119,17 @@ def duplicate_commits(lab: LabCluster) -> Arms:
         "commit has no effect."
     )
 
+    def ignored(name: str) -> float:
+        return float(lab.fab("status", "--job", name)["job"]["stats"]["duplicates"])
+
     def count(*faults: str) -> float:
         lab.cluster(slow=True)
-        name = lab.new_name()
-        lab.fab("start-job", "--input", text, "--name", name, "--no-wait")
+        name = lab.start(text)
         for fault in faults:
             lab.inject(fault)
-        lab.fab("start-job", "--name", name, "--top", "0")
+        lab.follow(name)
         lab.fab("resume-worker")
-        until, duplicates = time.monotonic() + LATE_SECONDS, 0
-        while faults and not duplicates and time.monotonic() < until:
-            duplicates = lab.fab("status", "--job", name)["job"]["stats"]["duplicates"]
+        duplicates = wait_until(partial(ignored, name), LATE_SECONDS, every=0) if faults else 0
         lab.end(name)
         if faults and not duplicates:
             lab.missed(faults[0])

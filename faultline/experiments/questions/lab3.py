@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from faultline.experiments.bed import LEASE_SECONDS
-from faultline.experiments.lab import LabCluster
+from faultline.experiments.lab import LEASE_SECONDS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, LOWER, about, figure
 from wc.backends.redis.work_queue import STRAGGLER_SECONDS
@@ -29,7 +28,7 @@ def rates(lab: LabCluster) -> Arms:
         lab.cluster(slow=True)
         return latency(lab, rate)
 
-    files_per_second = lab.choose((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
+    files_per_second = lab.pick((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
     lab.explain(
         "Each file has to wait for a free worker, and the wait gets longer as the arrival rate "
         "approaches the workers' capacity. Above that rate, the backlog keeps growing for as "
@@ -102,7 +101,7 @@ def backpressure(lab: LabCluster) -> Arms:
         lab.cluster(slow=True, workers={"max_per_host": 4})
         return latency(lab, rate, "--policy", policy, "--in-flight", "200")
 
-    flood = lab.pick(4000, 4000)
+    flood = 4000
     lab.explain(
         "When files arrive faster than the workers can count them, latency keeps rising unless "
         "some files are dropped to keep the queue short. Scaling adds a worker only after a host "

@@ -35,7 +35,7 @@ def majority() -> dict[str, Any]:
 def redis_crash(lab: LabCluster) -> Arms:
     """Does a job finish if its only Redis server crashes, even while files are being queued?"""
     text = lab.long_text()
-    many = lab.text(lab.pick(20, 40), (1,) * int(lab.pick(20_000, 40_000)))
+    many = lab.text(lab.pick(20, 40), (1,) * lab.pick(20_000, 40_000))
     lab.explain(
         "Redis restarts from its last checkpoint, which is a consistent snapshot of the queue "
         "and the counts. The driver keeps the list of files on disk and requeues every split "
@@ -93,9 +93,9 @@ def checkpoints(lab: LabCluster) -> Arms:
         return lab.seconds(text)
 
     arms = {"none": partial(count, durability="none")}
-    for seconds in lab.choose((1,), (60, 10, 5, 1)):
+    for seconds in lab.pick((1,), (60, 10, 5, 1)):
         arms[f"every {seconds:g} s"] = partial(
-            count, durability="checkpoint", checkpoint_seconds=int(seconds)
+            count, durability="checkpoint", checkpoint_seconds=seconds
         )
     arms["a log of each write"] = partial(count, durability="aof")
     lab.explain(
@@ -125,7 +125,7 @@ def kills(lab: LabCluster) -> Arms:
 
     every = {
         f", every {seconds:g} s": f"{KILL} --every {seconds:g} --for 10m"
-        for seconds in lab.choose((2,), (8, 4))
+        for seconds in lab.pick((2,), (8, 4))
     }
     return [
         {name: partial(count, text)}

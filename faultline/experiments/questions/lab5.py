@@ -10,16 +10,15 @@ from itertools import count as numbers
 from typing import Any
 
 from cgroups.common.wording import plural
-from faultline.experiments.bed import HOSTS
-from faultline.experiments.figures import UNKNOWN, WORDS_COUNTED
-from faultline.experiments.lab import LabCluster
+from faultline.experiments.conclusions import UNKNOWN, WORDS_COUNTED
+from faultline.experiments.lab import HOSTS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
-from faultline.wc_client.hosts import Answer
+from faultline.wc_client.job_hosts import Answer
 from provision.reporting.formats import format_size
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
-from wc.transfer.records import Dots, read
+from wc.transfer.state_records import Dots, read
 
 #: Disable background repair, so that only `fab read-repair` repairs the replicas.
 MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}
@@ -67,8 +66,7 @@ def partitioned_job(lab: LabCluster, text: str, hosts: Sequence[str], duration: 
 
     Raises FaultMissed if the experiment should be repeated with more input.
     """
-    name, unaffected = lab.new_name(), []
-    lab.fab("start-job", "--input", text, "--name", name, "--no-wait")
+    name, unaffected = lab.start(text), []
     lab.await_counts(name)
     for number, host in enumerate(hosts):
         if number:
@@ -77,7 +75,7 @@ def partitioned_job(lab: LabCluster, text: str, hosts: Sequence[str], duration: 
         lab.inject(f"partition --isolate {host} --for {duration}")
         if not _falls_behind(lab, name, host):
             unaffected.append(host)
-    answer = lab.fab("start-job", "--name", name, "--top", "0")
+    answer = lab.follow(name)
     if hosts:
         lab.fab("heal")
         time.sleep(SETTLE_SECONDS)
@@ -135,7 +133,7 @@ def delays(lab: LabCluster) -> Arms:
         "wait, on the primary's host": ("wait", True, 1),
         "wait, on another host": ("wait", False, 2),
     }
-    one_way = lab.choose((50,), (1, 10, 50))
+    one_way = lab.pick((50,), (1, 10, 50))
 
     def commit(mode: str, on_primary: bool, ms: float) -> float:
         lab.cluster(redis={"replication": mode})
@@ -189,11 +187,11 @@ def rollback(lab: LabCluster) -> Arms:
 @experiment("Lab 5", "seconds of the repair")
 def repair(lab: LabCluster) -> Arms:
     """Does read repair take longer if more data is missing?"""
-    sizes = lab.choose((5, 50), (5, 50, 500))
-    texts = {size: lab.text(size, (1,) * int(size * 4)) for size in sizes}
+    sizes = lab.pick((5, 50), (5, 50, 500))
+    texts = {size: lab.text(size, (1,) * (size * 4)) for size in sizes}
 
     @cache
-    def jobs() -> dict[float, str]:
+    def jobs() -> dict[int, str]:
         """Run the jobs before h3 joins, so that h3 can only get their counts from read repair."""
         lab.reset()
         lab.cluster(hosts=2, redis=IN_MEMORY, repair=MANUAL_REPAIR)
@@ -203,7 +201,7 @@ def repair(lab: LabCluster) -> Arms:
         lab.cluster(redis=IN_MEMORY, repair=MANUAL_REPAIR)
         return names
 
-    def copy(size: float) -> float:
+    def copy(size: int) -> float:
         name = jobs()[size]
         lab.fab("wipe-redis", "--host", "h3", "--yes")
         answer = lab.fab("read-repair", "--job", name)
@@ -227,21 +225,21 @@ def repair(lab: LabCluster) -> Arms:
 @experiment("Lab 5", yes="right")
 def partitions(lab: LabCluster) -> Arms:
     """Are the counts correct if the network is repeatedly partitioned and healed?"""
-    text = lab.text(lab.pick(180, 360), (1,) * int(lab.pick(1200, 2400)))
+    text = lab.text(lab.pick(180, 360), (1,) * lab.pick(1200, 2400))
     lab.explain(
         "During a partition, workers commit to the replicas they can reach, and repair copies "
         "the missing splits afterwards. A replica applies each split only once, even if both "
         "sides counted it."
     )
 
-    def count(times: float) -> float:
+    def count(times: int) -> float:
         # Use few workers and frequent repairs, so that the job outlasts three partitions.
         lab.cluster(slow=True, workers={"per_host": 1}, repair={"interval_seconds": 2})
-        hosts = [f"h{1 + number % 3}" for number in range(int(times))]
+        hosts = [f"h{1 + number % 3}" for number in range(times)]
         return partitioned_job(lab, text, hosts, "3s")
 
-    cuts = lab.choose((0, 2), (0, 1, 3))
-    return {plural(int(number), "cut"): partial(count, number) for number in cuts}
+    cuts = lab.pick((0, 2), (0, 1, 3))
+    return {plural(number, "cut"): partial(count, number) for number in cuts}
 
 
 @experiment("Lab 5", WORDS_COUNTED, yes="right")
@@ -258,13 +256,12 @@ def merges(lab: LabCluster) -> Arms:
     def diverged_states(_: int) -> list[PNCounter]:
         """Run a job with h3 isolated, and return each replica's state during the partition."""
         lab.cluster(slow=True, redis={"compact_after": 86400})
-        name = lab.new_name()
-        lab.fab("start-job", "--input", text, "--name", name, "--no-wait")
+        name = lab.start(text)
         lab.inject("partition --isolate h3 --for 10m")
         lab.await_counts(name)
         h1, h2, h3 = (state(lab, host, name) for host in ("h1", "h2", "h3"))
         lab.fab("heal")
-        lab.fab("start-job", "--name", name, "--top", "0")
+        lab.follow(name)
         merged = [merge(h1, h2, h3) for merge in MERGES.values()][2:]
         if any(state != merged[0] for state in merged):
             lab.wrong.append("The result depends on the order of the merges.")

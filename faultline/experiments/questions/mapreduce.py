@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from faultline.experiments.lab import LabCluster
@@ -19,14 +18,11 @@ def words(lab: LabCluster, text: str, *options: str, faults: tuple[str, ...] = (
     name, output = lab.new_name(), lab.folder / "output"
     command = ["map-reduce", "--engine", "cluster", "--app", str(APP), "--input", text]
     command += ["--output", str(output), "--reduces", "3", "--name", name, *options]
-    with ThreadPoolExecutor(1) as background:
-        running = background.submit(lab.fab, *command)
-        lab.inject_during(f"{name}-map", faults)
-        seconds = float(running.result()["seconds"])
+    answer = lab.fab_with_faults(command, f"{name}-map", faults)
     lab.verify(name)
     shutil.rmtree(output)
     lab.check_faults(f"{name}-map")
-    return seconds
+    return float(answer["seconds"])
 
 
 @experiment("MapReduce")

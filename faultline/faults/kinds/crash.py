@@ -5,13 +5,13 @@ from __future__ import annotations
 from random import Random
 
 from faultline.faults.answers import Begun, Ended
+from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import begin, end
 from faultline.faults.kind import FaultPlan, Firing, Kind, fork_rng
-from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
-from provision.agent.faults.word_count import ArmCrashPoint
+from provision.agent.faults.word_count_faults import ArmCrashPoint
 from provision.connect.contract import Connector
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, one_of, share
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result

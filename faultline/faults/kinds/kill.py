@@ -10,15 +10,15 @@ from dataclasses import replace
 from typing import cast
 
 from faultline.faults.answers import Begun, Ended, Hit, KeptDown, Killed
+from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.kind import FaultPlan, Kind
-from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
-from provision.agent.faults.clients import KillClient
-from provision.agent.faults.process import Kill, Stop
+from provision.agent.faults.client_signals import KillClient
+from provision.agent.faults.program_faults import Kill, Stop
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
-from provision.inventory.model import Inventory
+from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, duration
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result

@@ -12,22 +12,29 @@ from itertools import product
 from random import Random
 
 from faultline.faults.answers import Partitioned
-from faultline.faults.injection import end_faults, entry, heal_hint, job_may_be_running
+from faultline.faults.fault_call import FaultCall
+from faultline.faults.injection import (
+    FaultReport,
+    NoEffectError,
+    end_faults,
+    entry,
+    heal_hint,
+    interrupted,
+    job_may_be_running,
+)
 from faultline.faults.kind import LINKS, FaultPlan, Kind, fork_rng
 from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.addresses import Coverage
 from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
-from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
+from faultline.faults.network.partition_options import PartitionOptions, parse_partition, refusal
 from faultline.faults.network.topology import connected, pairs
-from faultline.faults.options import FaultCall
-from faultline.faults.report import FaultReport, NoEffectError, interrupted
 from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.interfaces import ListInterfaces
-from provision.agent.faults.partition import Partition
+from provision.agent.faults.partition_faults import Partition
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.result import Result
 
 #: A link counts as down if a connection takes longer than this many seconds.

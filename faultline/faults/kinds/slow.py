@@ -9,10 +9,9 @@ import time
 from functools import partial
 
 from faultline.faults.answers import Begun, Measured
-from faultline.faults.injection import LastingInjection
+from faultline.faults.fault_call import FaultCall
+from faultline.faults.injection import LastingInjection, NoEffectError
 from faultline.faults.kind import FaultPlan, Kind
-from faultline.faults.options import FaultCall
-from faultline.faults.report import NoEffectError
 from faultline.faults.targets import Target
 from provision.agent.faults.cpu import CpuShare, LimitCpu, MeasureCpu
 from provision.connect.hosts import Hosts, results_or_raise

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 
 from faultline.faults.answers import Begun
+from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection
 from faultline.faults.kind import FaultPlan, Kind
-from faultline.faults.options import FaultCall
-from provision.agent.faults.process import Stop
+from provision.agent.faults.program_faults import Stop
 from provision.agent.programs.process_tree import STOP_SECONDS
 from provision.reporting.result import Result
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from faultline.faults.answers import Hit, Wiped
+from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import Injection
 from faultline.faults.kind import FaultPlan, Kind
-from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.agent.faults.engine import EndFaults
-from provision.agent.faults.word_count import WipeRedis
+from provision.agent.faults.word_count_faults import WipeRedis
 from provision.host import server_commands
 from provision.reporting.formats import format_list
 from provision.reporting.result import Result

@@ -13,7 +13,7 @@ from cgroups.common.wording import sentence
 from faultline.faults.answers import LeftOpen
 from provision.agent.faults.interfaces import Device, Interfaces
 from provision.connect.ssh_config import target
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.reporting.formats import format_list
 
 

@@ -7,13 +7,13 @@ from dataclasses import replace
 from itertools import product
 
 from faultline.faults.answers import Partitioned
+from faultline.faults.injection import FaultReport, NoEffectError
 from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
-from faultline.faults.report import FaultReport, NoEffectError
 from provision.agent.probe import MeasureRoundTrips
 from provision.connect.hosts import Hosts, split_results
-from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
-from provision.inventory.model import Host
+from provision.host.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
+from provision.inventory.schema import Host
 from provision.reporting.formats import format_list
 
 #: The measurement times out after the expected delay plus SPARE_SECONDS, capped at LONGEST_SECONDS.

@@ -22,10 +22,10 @@ from faultline.faults.network import stalls
 from faultline.faults.network.addresses import Coverage
 from faultline.faults.network.topology import Cuts
 from provision.agent.faults.iptables import Rule
-from provision.agent.faults.partition import Hold, Partition
+from provision.agent.faults.partition_faults import Hold, Partition
 from provision.agent.faults.tc import Queue
 from provision.connect.factory import capabilities
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import describe_duration
 
 #: The base for tc queue handles, to which 12 bits of the fault's tag are added. The kernel uses 0

@@ -15,7 +15,7 @@ from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import cuts_folder
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 
 #: Long enough for the kernel to retransmit a lost SYN, which it does after 1 s.
 ANSWER_SECONDS = 1.5

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from faultline.faults.kind import FaultPlan
 from faultline.faults.network.topology import Cuts
-from provision.agent.faults.partition import StallClients
+from provision.agent.faults.partition_faults import StallClients
 from provision.connect.factory import capabilities
 from provision.connect.placement import REMEDY
 from provision.host.layout import cuts_folder
-from provision.inventory.model import Host, Inventory
+from provision.inventory.schema import Host, Inventory
 
 NOTE = "These hosts have no firewall, so only faultline's own Redis clients are cut off."
 

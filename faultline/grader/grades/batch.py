@@ -14,12 +14,12 @@ import psutil
 
 from cgroups.common.wording import plural
 from faultline.grader.baseline import BaselineChecker
-from faultline.grader.environment import Environment
-from faultline.grader.grades.records import GradeRecord, Store
+from faultline.grader.course_environment import Environment
+from faultline.grader.grades.grade_store import GradeRecord, Store
 from faultline.grader.grading import Data, GradedRun, grade
-from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.task import TIMED, Outcome
+from faultline.grader.sandbox.sandbox_messages import TIMED, Outcome
+from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration
 

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from statistics import median
 from textwrap import fill, indent
 
 from cgroups.common.wording import plural, sentence
-from faultline.grader.cells import plain
-from faultline.grader.grades.measurements import describe
+from faultline.grader.escaping import plain
+from faultline.grader.grades.grade_store import GradeRecord, Result, Settings
 from faultline.grader.grades.points import earned, total
-from faultline.grader.grades.records import GradeRecord, Result
-from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.task import FAULTS, WORDS, WORDS_QUESTION
-from provision.reporting.formats import format_list
+from faultline.grader.sandbox.sandbox_messages import FAULTS, WORDS, WORDS_QUESTION
+from provision.reporting.formats import format_list, format_size
 from provision.reporting.output import with_program_name
 
 WIDTH = 100
@@ -82,7 +81,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
 
 def _measurements(record: GradeRecord) -> Iterator[str]:
     faults = record.settings.faults
-    if texts := [text for fault in faults for text in describe(record.under(fault))]:
+    if texts := [text for fault in faults for text in describe_measurements(record.under(fault))]:
         yield "\n## Measurements\n"
         yield from (f"{_wrap(text)}\n" for text in texts)
         yield _wrap(
@@ -138,3 +137,44 @@ def _wrap(text: str) -> str:
 def _code(text: str) -> str:
     """Format text as an indented code block, so that it is not interpreted as Markdown."""
     return indent("\n".join(map(plain, text.expandtabs().splitlines())), "    ")
+
+
+def describe_measurements(runs: Sequence[GradedRun]) -> Iterator[str]:
+    """Yield sentences with the median timings and traffic of one test's correct runs.
+
+    They help students answer the questions of lab 5.
+    """
+    found = [run.outcome.measurements for run in runs if run.verdict.correct]
+
+    def middle(name: str) -> float:
+        return median(one[name] for one in found if name in one)
+
+    def cost(name: str) -> str:
+        extra = format_size(max(0, middle(f"{name}_bytes") - middle("read_bytes")))
+        return f"{1000 * middle(f'{name}_seconds'):,.0f} ms and {extra} of extra traffic"
+
+    if ratios := [
+        one["three_servers_seconds"] / one["one_server_seconds"]
+        for one in found
+        if "one_server_seconds" in one
+    ]:
+        spread = f" (between {min(ratios):.2f} and {max(ratios):.2f})" if len(ratios) > 1 else ""
+        yield (
+            f"Counting took {middle('three_servers_seconds'):.2f} s with three servers and "
+            f"{middle('one_server_seconds'):.2f} s with one. The ratio was "
+            f"{median(ratios):.2f}{spread}."
+        )
+    elif any("three_servers_seconds" in one for one in found):
+        yield (
+            "The slowdown could not be measured, because the submission did not finish when "
+            "AvailableRedis was given a single address."
+        )
+    if any("repair_seconds" in one for one in found):
+        yield (
+            f"Without repair, get_top_words() took {1000 * middle('read_seconds'):,.0f} ms and "
+            f"transferred {format_size(middle('read_bytes'))} for {middle('files'):.0f} files."
+        )
+        yield (
+            f"With read repair, it took {cost('repair')} to restore {middle('missing_copies'):.0f} "
+            f"missing copies of files, or {cost('idle_repair')} if nothing was missing."
+        )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from faultline.grader.sandbox.task import FAULTS, WORDS
+from faultline.grader.sandbox.sandbox_messages import FAULTS, WORDS
 from provision.reporting.exit_codes import UsageError
-from provision.user_files.text_file import parse_toml, read_text
+from provision.text_files import parse_toml, read_text
 
 #: Shown in place of points that cannot be determined yet.
 UNKNOWN = "?"

@@ -1,9 +1,9 @@
-"""The sandbox's entry point, which reads a `Task` and prints an `Outcome` (see task.py).
+"""The sandbox's entry point, which reads a `Task` and prints an `Outcome`.
 
     python -m faultline.grader.sandbox PYTHON SERVER < task.json
 
 It runs as root, but is confined to the sandbox. Redis and the submission run as two separate users
-(see users.py).
+(see user_processes.py).
 """
 
 from __future__ import annotations
@@ -25,20 +25,19 @@ from typing import Any
 import psutil
 from redis.exceptions import RedisError
 
-from faultline.grader.sandbox import library, submission, users
-from faultline.grader.sandbox.activity import Activity, kill_all, processes, workers
-from faultline.grader.sandbox.counts import TooLarge, read_counts
+from faultline.grader.sandbox import installation
+from faultline.grader.sandbox.activity import Activity
+from faultline.grader.sandbox.captured_output import Output, explain_missing, read_as
 from faultline.grader.sandbox.limits import Limits
-from faultline.grader.sandbox.nemesis import Nemesis
-from faultline.grader.sandbox.output import Output, explain_missing, read_as
-from faultline.grader.sandbox.redis_service import Entries, RedisService
+from faultline.grader.sandbox.paused_writes import Writes
+from faultline.grader.sandbox.redis_service import Entries, RedisService, TooLarge
 from faultline.grader.sandbox.replicated import scenarios
-from faultline.grader.sandbox.task import LABS, MISSED, TIMED_OUT, Outcome, Task
-from faultline.grader.sandbox.writes import Writes
+from faultline.grader.sandbox.sandbox_messages import LABS, MISSED, TIMED_OUT, Outcome, Task
+from faultline.grader.sandbox.sandbox_nemesis import Nemesis
+from faultline.grader.sandbox.user_processes import as_user, kill_all, processes, workers
 from provision.own_namespaces import is_only_user
 
 POLL_SECONDS = 0.2
-LOG_SECONDS = 5.0
 REPORT_LENGTH = 400
 #: In the older layout, the client has to kill the workers. We do so after this many idle seconds.
 IDLE_SECONDS = 5.0
@@ -50,24 +49,24 @@ class Sandbox:
     def __init__(self, task: Task, python: str, server: str) -> None:
         self._task = task
         self._python = python
-        self._count = submission.install(task)
-        self._client_duties = submission.client_duties(task)
+        self._count = installation.install(task)
+        self._client_duties = installation.client_duties(task)
         self._redis = RedisService(server, task.user + 1)
         self._writes = Writes(self._redis)
         self._nemesis = Nemesis(task.fault, self._redis, self._writes, task.seed)
         self._limits = Limits(task)
-        self._entries, self._changes, self._deliveries = Entries(0, 0, False, 0), 0, 0
+        self._entries, self._changes, self._deliveries = Entries(), 0, 0
         self._readers = 0
         self._over = threading.Event()
 
     def run(self) -> Outcome:
         self._redis.start()
         self._redis.serve()
-        may_stall = self._redis.stalls_pipelines() and submission.uses_pipelines()
-        library_error = library.load(self._redis.client, submission.HOME)
+        may_stall = self._redis.stalls_pipelines() and installation.uses_pipelines()
+        library_error = installation.load_library(self._redis.client)
         self._redis.client.config_resetstat()  # from here on, any errors come from the submission
         began = time.monotonic()
-        words = (self._python, "-u", *submission.client(self._task))
+        words = (self._python, "-u", *installation.client_arguments(self._task))
         client = self._limits.start(*words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         output = Output(client)
         activity = Activity(client.pid, self._task.seconds, only_waits=not self._task.keep_client)
@@ -83,9 +82,9 @@ class Sandbox:
             unmet = self._nemesis.unmet  # read this now, since killing the workers could add to it
             kill_all(self._task.user)
             faults.result()
-        output.wait(LOG_SECONDS)
-        log = read_as(self._task.user, submission.LOG, LOG_SECONDS)
-        report = self._report(submission.REPORT)
+        output.wait()
+        log = read_as(self._task.user, installation.LOG)
+        report = self._report(installation.REPORT)
         traceback = output.traceback or log.traceback
         found = self._found()
         redis_error = found.pop("ended")
@@ -94,11 +93,11 @@ class Sandbox:
         is_unfinished = found.get("unread") or not found.get("group", True)
         if is_unfinished and not left and self._was_hit_by_restart(traceback):
             unmet = [*unmet, "No worker survived the Redis restart."]
+        if redis_error:
+            ended = f"{redis_error.rstrip('.')}. {ended}" if ended else redis_error
         errors = self._redis.errors
         return Outcome(
-            ended=f"{redis_error.rstrip('.')}. {ended}"
-            if redis_error and ended
-            else redis_error or ended,
+            ended=ended,
             seconds=round(seconds, 1),
             memory=self._limits.memory,
             **{"counts": _printed(output.text), **found},
@@ -117,13 +116,13 @@ class Sandbox:
             client_failed=bool(report),
             readers=self._readers if left else 0,
             abandoned=self._nemesis.abandoned,
-            top_error=self._report(submission.TOP_REPORT),
+            top_error=self._report(installation.TOP_REPORT),
             client_duties=self._client_duties,
             may_stall=may_stall,
         )
 
     def _report(self, path: str) -> str:
-        return read_as(self._task.user, path, LOG_SECONDS).text[:REPORT_LENGTH]
+        return read_as(self._task.user, path).text[:REPORT_LENGTH]
 
     def _was_hit_by_restart(self, traceback: str) -> bool:
         if self._task.fault != "redis":
@@ -148,7 +147,8 @@ class Sandbox:
     def _inject_faults(self, client: int, activity: Activity) -> None:
         """Inject faults until the run is over. Runs in its own thread, because Redis may hang."""
         redis, task = self._redis, self._task
-        ends_workers = submission.is_older() and not task.keep_client and task.fault != "stream"
+        is_older = installation.has_older_layout()
+        ends_workers = is_older and not task.keep_client and task.fault != "stream"
         # Poll faster until the first fault, because the job finishes quickly on many cores.
         while not self._over.wait(POLL_SECONDS / (4 if MISSED in self._nemesis.done else 1)):
             redis.restart_if_dead()
@@ -172,7 +172,7 @@ class Sandbox:
             return {"ended": reason}
         try:
             entries = vars(self._redis.entries()) | {"deliveries": self._redis.deliveries()}
-            counts, mistake = read_counts(self._redis.client, self._count, self._task.memory // 2)
+            counts, mistake = self._redis.counts(self._count, self._task.memory // 2)
         except (RedisError, TooLarge) as error:
             return {"ended": f"Cannot read the counts: {error}", "grader_failed": True}
         return {
@@ -186,8 +186,8 @@ def _check(task: Task, python: str, server: str) -> None:
     """Exit with an error if the submission's user cannot run Python or Redis."""
     for command in ([python, "-c", "import redis"], [server, "--version"]):
         done = subprocess.run(
-            users.command(task.user, *command),
-            env=submission.variables(),
+            as_user(task.user, *command),
+            env=installation.variables(),
             capture_output=True,
             text=True,
             check=False,
@@ -206,7 +206,7 @@ def main() -> None:
     task = Task(**json.load(sys.stdin))
     Path("/etc/hosts").write_text("127.0.0.1 localhost\n::1 localhost\n")
     Path("/etc/passwd").write_text(
-        f"student:x:{task.user}:{task.user}::{submission.HOME}:/bin/sh\n"
+        f"student:x:{task.user}:{task.user}::{installation.HOME}:/bin/sh\n"
     )
     if valkey := shutil.which("valkey-cli"):
         Path("/run/redis-cli").symlink_to(valkey)  # /run is the last directory on PATH
@@ -218,7 +218,7 @@ def main() -> None:
             outcome = scenarios.run(task, python, server)
         else:
             outcome = Sandbox(task, python, server).run()
-    except submission.CannotInstall as error:
+    except installation.CannotInstall as error:
         outcome = Outcome(str(error), 0.0)
     except Exception as error:
         reason = f"The grader failed: {error!r}"

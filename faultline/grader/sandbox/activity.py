@@ -1,22 +1,16 @@
-"""Monitor the memory usage and progress of a submission's processes."""
+"""Detect whether a submission is making progress or is stuck."""
 
 from __future__ import annotations
 
-import re
-import subprocess
 import time
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
 
-from faultline.grader.sandbox import users
 from faultline.grader.sandbox.redis_service import Entries
-from faultline.grader.sandbox.task import TIMED_OUT
-from provision.own_namespaces import is_only_user
+from faultline.grader.sandbox.sandbox_messages import TIMED_OUT
+from faultline.grader.sandbox.user_processes import select, survey, workers
 
-#: The directory of stand-in programs. Processes that run them are not counted as workers.
-PROGRAMS = str(Path(__file__).with_name("bin"))
 #: A run is aborted after GONE_SECONDS of inactivity if no workers are left, or after QUIET_SECONDS
 #: if they are all waiting. QUIET_SECONDS must be longer than the workers' leases.
 GONE_SECONDS, QUIET_SECONDS = 10.0, 90.0
@@ -33,57 +27,8 @@ RECENT, RECENT_SECONDS = 0.25, 2.0
 COUNTING_SECONDS, COUNTING_WAITS = 0.2, 200
 
 
-def processes(user: int) -> list[psutil.Process]:
-    """Return a user's processes, excluding zombies."""
-    found = []
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            if users.owner(process) == user and process.status() != psutil.STATUS_ZOMBIE:
-                found.append(process)
-    return found
-
-
-def kill_all(user: int) -> None:
-    """Kill all of a user's processes."""
-    if not is_only_user():  # a single signal also catches processes that are forking
-        subprocess.run(users.command(user, "kill", "-9", "-1"), check=False)
-    while is_only_user() and (left := processes(user)):
-        for process in left:
-            with suppress(psutil.NoSuchProcess):
-                process.kill()
-
-
-def memory(of: list[psutil.Process]) -> int:
-    """Return the total memory usage of the processes in bytes, counting shared pages only once."""
-    total = 0
-    for process in of:
-        with suppress(psutil.Error):
-            total += process.memory_full_info().pss
-    return total
-
-
-def workers(of: list[psutil.Process], client: int) -> list[psutil.Process]:
-    """Return the worker processes, excluding the client and stand-ins such as `docker`."""
-    found = []
-    for process in of:
-        with suppress(psutil.Error):
-            if process.pid != client and PROGRAMS not in " ".join(process.cmdline()):
-                found.append(process)
-    return found
-
-
-def cpu_limiters() -> dict[psutil.Process, int]:
-    """Return the running `cpulimit` stand-ins, each with the PID that it slows down."""
-    found = {}
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            if target := re.search(r"/cpulimit .*-p(?:id)?[ =]?(\d+)", " ".join(process.cmdline())):
-                found[process] = int(target[1])
-    return found
-
-
 class Activity:
-    """Detects whether a submission is making progress or is stuck.
+    """Follows the stream and the workers' CPU usage from one poll to the next.
 
     Set ``only_waits`` if the client process does no counting itself.
     """
@@ -93,9 +38,9 @@ class Activity:
         self._only_waits = only_waits
         self._recent = max(RECENT * seconds, RECENT_SECONDS)
         self._had_workers = False
-        self._entries, self._changes = Entries(0, 0, False, 0), 0
+        self._entries, self._changes = Entries(), 0
         #: Each process's CPU seconds and voluntary context switches when progress was last seen.
-        self._used: dict[int, tuple[float, int]] = {}
+        self._used: dict[psutil.Process, tuple[float, int]] = {}
         self._progress = self._sign = self._moved = time.monotonic()
         self._deliveries = 0
 
@@ -119,13 +64,13 @@ class Activity:
         alive = [process for process in at_work if process.pid != self._client]
         with suppress(psutil.Error):  # children() also lists workers that are now zombies
             self._had_workers |= bool(alive or psutil.Process(self._client).children())
-        used = _used(at_work)
+        used = survey(at_work, _usage)
         # A checkpoint between two polls resets the change counter, so check the entries too.
         has_fewer = entries.group and entries.left < self._entries.left
         if has_fewer or changes not in (0, self._changes) or self._has_counted(used):
             self._progress = self._sign = now
             self._used = used
-        elif entries != self._entries or _is_stopped(at_work):
+        elif entries != self._entries or select(at_work, _is_suspended):
             self._sign = now
         if (entries.pending, entries.unread) != (self._entries.pending, self._entries.unread):
             self._moved, self._deliveries = now, deliveries
@@ -149,9 +94,9 @@ class Activity:
             return f"No file was read, counted or claimed for {QUIET_SECONDS:g} s."
         return ""
 
-    def _has_counted(self, used: dict[int, tuple[float, int]]) -> bool:
-        for pid, (cpu, waits) in used.items():
-            cpu_before, waits_before = self._used.get(pid, (0.0, 0))
+    def _has_counted(self, used: dict[psutil.Process, tuple[float, int]]) -> bool:
+        for process, (cpu, waits) in used.items():
+            cpu_before, waits_before = self._used.get(process, (0.0, 0))
             seconds = cpu - cpu_before
             if seconds > COUNTING_SECONDS and waits - waits_before < COUNTING_WAITS * seconds:
                 return True
@@ -170,19 +115,10 @@ class Activity:
         return time.monotonic() < self._progress + self._recent
 
 
-def _used(of: list[psutil.Process]) -> dict[int, tuple[float, int]]:
-    used = {}
-    for process in of:
-        with suppress(psutil.Error):
-            cpu, waits = process.cpu_times(), process.num_ctx_switches().voluntary
-            used[process.pid] = (cpu.user + cpu.system, waits)
-    return used
+def _usage(process: psutil.Process) -> tuple[float, int]:
+    cpu = process.cpu_times()
+    return cpu.user + cpu.system, process.num_ctx_switches().voluntary
 
 
-def _is_stopped(of: list[psutil.Process]) -> bool:
-    """Return whether any of the processes is suspended by a signal."""
-    for process in of:
-        with suppress(psutil.Error):
-            if process.status() == psutil.STATUS_STOPPED:
-                return True
-    return False
+def _is_suspended(process: psutil.Process) -> bool:
+    return process.status() == psutil.STATUS_STOPPED

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import os
 import subprocess
-from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
-from faultline.grader.sandbox import users
-from faultline.grader.sandbox.activity import memory, processes
+from faultline.grader.sandbox.installation import HOME, variables
 from faultline.grader.sandbox.redis_service import FOLDER
-from faultline.grader.sandbox.submission import HOME, variables
-from faultline.grader.sandbox.task import Task
+from faultline.grader.sandbox.sandbox_messages import Task
+from faultline.grader.sandbox.user_processes import as_user, owner, processes, select, survey
 
 FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside the sandbox
 
@@ -30,16 +28,13 @@ class Limits:
         self._too_many = f"to run more than {task.processes} processes and threads"
         self.memory = 0
 
-    def command(self) -> list[str]:
-        """Return a command prefix that applies the limits to a program."""
-        task = self._task
-        limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
-        return ["nice", "prlimit", "--core=0", *(f"--{name}={n}" for name, n in limits.items())]
-
     def start(self, *words: object, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
         """Start one of the submission's programs, as its user and within the limits."""
+        task = self._task
+        limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
+        options = [f"--{name}={value}" for name, value in limits.items()]
         return subprocess.Popen(
-            users.command(self._task.user, *self.command(), *words),
+            as_user(task.user, "nice", "prlimit", "--core=0", *options, *words),
             cwd=HOME,
             env=variables(),
             stdin=stdin,
@@ -51,7 +46,7 @@ class Limits:
     def poll(self, of_submission: list[psutil.Process]) -> str:
         """Sample resource usage. Return why the submission must be stopped, or "" to continue."""
         task = self._task
-        self.memory = max(self.memory, memory(of_submission + processes(task.user + 1)))
+        self.memory = max(self.memory, _memory(of_submission + processes(task.user + 1)))
         if _threads(task.user) >= task.processes:
             self._reached.add(self._too_many)
         for folder in FOLDERS:
@@ -73,13 +68,15 @@ class Limits:
         return sorted(refused)
 
 
+def _memory(of: list[psutil.Process]) -> int:
+    """Return the total memory usage of the processes in bytes, counting shared pages only once."""
+    return sum(survey(of, lambda process: process.memory_full_info().pss).values())
+
+
 def _threads(user: int) -> int:
     """Count a user's threads, including zombies, as the kernel does for the process limit."""
-    total = 0
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            total += process.num_threads() if users.owner(process) == user else 0
-    return total
+    own = select(psutil.process_iter(), lambda process: owner(process) == user)
+    return sum(survey(own, psutil.Process.num_threads).values())
 
 
 def _escape_attempts() -> set[str]:

@@ -1,4 +1,4 @@
-"""Run the sandbox's Redis as a service that restarts automatically.
+"""Run the sandbox's Redis as a service that restarts automatically, and read its state.
 
 Submissions control it through the `docker` and `systemctl` stand-ins in bin/.
 """
@@ -13,6 +13,7 @@ import threading
 import time
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from redis.backoff import NoBackoff
 from redis.exceptions import ConnectionError, RedisError, ResponseError
 from redis.retry import Retry
 
-from faultline.grader.sandbox import users
+from faultline.grader.sandbox.user_processes import as_user, give_access
 
 FOLDER = Path("/var/lib/redis")
 SOCKET = "/run/redis.sock"
@@ -46,20 +47,28 @@ NEEDED = (
 )
 #: Save on shutdown, as in the course, but never take periodic checkpoints.
 SAVE = ("--save", "1000000 1")
+#: Scores are doubles, which can represent every integer up to this value.
+MAX_EXACT_SCORE = 1 << 53
+#: How many words to read per request.
+BATCH = 10_000
 
 
 @dataclass(frozen=True)
 class Entries:
-    """A summary of the stream's entries. The fields are described in `Outcome` (task.py)."""
+    """A summary of the stream's entries. The fields are described in `Outcome`."""
 
-    pending: int
-    unread: int
-    group: bool
-    claims: int
+    pending: int = 0
+    unread: int = 0
+    group: bool = False
+    claims: int = 0
 
     @property
     def left(self) -> int:
         return self.pending + self.unread
+
+
+class TooLarge(Exception):
+    """Raised when the counts would use too much memory to read."""
 
 
 class RedisService:
@@ -67,17 +76,17 @@ class RedisService:
 
     The server saves its data when it receives SIGTERM. ``errors`` counts the failed calls to each
     command listed in `NEEDED`. Redis resets its counters when it restarts, so we keep the highest
-    value seen.
+    value seen. The methods that query the server raise RedisError if it does not respond.
     """
 
     def __init__(self, server: str, user: int, address: str = "localhost") -> None:
         folder = FOLDER / address
         folder.mkdir()
-        users.give(folder, user)
+        give_access(folder, user)
         #: The file that holds the last checkpoint.
         self.dump = folder / "dump.rdb"
         options = ("--dir", folder, "--logfile", folder / "log", "--protected-mode", "no", *SAVE)
-        self._command = users.command(user, server, *options)
+        self._command = as_user(user, server, *options)
         self.errors: dict[str, int] = {}
         self._should_run = False
         self._process: subprocess.Popen[bytes] | None = None
@@ -159,10 +168,7 @@ class RedisService:
                 self.start()
 
     def entries(self) -> Entries:
-        """Return a summary of the stream's entries.
-
-        Raises RedisError if the server cannot be queried.
-        """
+        """Return a summary of the stream's entries."""
         stats = self.client.info("commandstats")
         names = ("cmdstat_xautoclaim", "cmdstat_xclaim")
         claims = sum(stats[name]["calls"] for name in names if name in stats)
@@ -173,52 +179,65 @@ class RedisService:
         try:
             groups = self.client.xinfo_groups(STREAM)
         except ResponseError:
-            return Entries(0, 0, False, claims)
+            return Entries(claims=claims)
         if not groups:
-            return Entries(0, self.client.xlen(STREAM), False, claims)
+            return Entries(unread=self.client.xlen(STREAM), claims=claims)
         last = groups[0]["last-delivered-id"].decode()
         unread = len(self.client.xrange(STREAM, min=f"({last}", count=MAX_UNREAD))
         return Entries(groups[0]["pending"], unread, True, claims)
 
     def pending(self) -> list[dict[str, Any]]:
-        """Return the first consumer group's pending entries (see XPENDING).
-
-        Raises RedisError if the server cannot be queried.
-        """
+        """Return the first consumer group's pending entries (see XPENDING)."""
         with suppress(ResponseError, IndexError):
             group = self.client.xinfo_groups(STREAM)[0]["name"]
             return list(self.client.xpending_range(STREAM, group, "-", "+", MAX_PENDING))
         return []
 
     def deliveries(self) -> int:
-        """Return the highest delivery count of any pending entry.
-
-        Raises RedisError if the server cannot be queried.
-        """
+        """Return the highest delivery count of any pending entry."""
         return max((entry["times_delivered"] for entry in self.pending()), default=0)
 
     def readers(self) -> int:
-        """Return the number of connections blocked in XREADGROUP.
-
-        Raises RedisError if the server cannot be queried.
-        """
+        """Return the number of connections blocked in XREADGROUP."""
         rows = self.client.client_list()
         return sum(row["cmd"] == "xreadgroup" and "b" in row["flags"] for row in rows)
 
     def saves(self) -> tuple[str, int]:
-        """Return the server's run ID and the number of saves since startup.
-
-        Raises RedisError if the server cannot be queried.
-        """
+        """Return the server's run ID and the number of saves since startup."""
         info = self.client.info()
         return info["run_id"], info["rdb_saves"]
 
     def changes(self) -> int:
-        """Return the number of changes since the last checkpoint.
-
-        Raises RedisError if the server cannot be queried.
-        """
+        """Return the number of changes since the last checkpoint."""
         return int(self.client.info("persistence")["rdb_changes_since_last_save"])
+
+    def counts(self, name: str, most: int) -> tuple[dict[str, int], str]:
+        """Return the submission's word counts, which may be malformed, and an error message.
+
+        The counts come from the sorted set ``name``. If it does not exist and Redis has exactly
+        one sorted set, that set is used instead. If neither is found, the counts are empty.
+
+        The error message is empty if all counts are integers. Raises TooLarge if the set uses more
+        than ``most`` bytes.
+        """
+        key = name.encode(errors="surrogateescape")
+        if self.client.type(key) != b"zset":
+            sets = list(islice(self.client.scan_iter(_type="zset", count=1000), 2))
+            if len(sets) != 1:
+                return {}, ""
+            (key,) = sets
+        if (size := self.client.memory_usage(key, samples=0)) > most:
+            raise TooLarge(
+                f"The sorted set uses {size >> 20} MB, but the limit is {most >> 20} MB."
+            )
+        counts, mistake = {}, ""
+        for first in range(0, self.client.zcard(key), BATCH):
+            for member, score in self.client.zrange(key, first, first + BATCH - 1, withscores=True):
+                word = member.decode(errors="surrogateescape")
+                counts[word] = int(min(max(score, -MAX_EXACT_SCORE), MAX_EXACT_SCORE))
+                if not score.is_integer():
+                    mistake = f"The count for {word[:50]!a} is {score}, which is not an integer."
+        return counts, mistake
 
     def serve(self) -> None:
         """Handle requests from the `docker` and `systemctl` stand-ins in a background thread."""

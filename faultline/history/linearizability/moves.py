@@ -7,13 +7,16 @@ called a move. The search skips a move if another move leaves all the same optio
 
 from __future__ import annotations
 
+import heapq
 import math
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from operator import attrgetter
 
-from faultline.history.linearizability.running import Event, Running
-from faultline.history.linearizability.steps import Step, by_begin, timed
+import msgspec
+
+from faultline.history.linearizability.register_steps import RegisterStep, by_begin, timed
 
 #: A state consists of the register's value ("" if it is never observed), a bitset of running steps
 #: that must still take effect, and a bitset of running updates that still can.
@@ -32,14 +35,14 @@ class Moves:
 
     def __init__(
         self,
-        certain: Sequence[Step],
-        optional: Sequence[Step],
+        certain: Sequence[RegisterStep],
+        optional: Sequence[RegisterStep],
         values: Collection[str],
         deadline: float,
     ) -> None:
         # Indexes by value: the certain steps that expect it, the start times of the steps that
         # write it, and the latest start and end times of the steps that expect it.
-        self._needs: dict[str, list[Step]] = defaultdict(list)
+        self._needs: dict[str, list[RegisterStep]] = defaultdict(list)
         self._offers: dict[str, list[float]] = defaultdict(list)
         self._asked_until: dict[str, float] = {}
         self._seen_until: dict[str, float] = {}
@@ -52,7 +55,7 @@ class Moves:
         for step in timed(sorted(certain, key=by_begin), deadline):
             if step.expects:
                 self._needs[step.expects].append(step)
-        self.running = Running(self._events(certain, optional), deadline)
+        self.running = _Running(self._events(certain, optional), deadline)
         self._starts = sorted(self._seen_until.keys() & values) or [""]
 
     def starts(self) -> Iterator[Move]:
@@ -111,17 +114,19 @@ class Moves:
     def _last_seen(self, value: str) -> float:
         return self._seen_until.get(value, -math.inf)
 
-    def _events(self, certain: Sequence[Step], optional: Sequence[Step]) -> Iterator[Event]:
+    def _events(
+        self, certain: Sequence[RegisterStep], optional: Sequence[RegisterStep]
+    ) -> Iterator[_Event]:
         for step in certain:
-            yield Event(step.began, False, step, True)
-            yield Event(step.ended, True, step, True)
+            yield _Event(step.began, False, step, True)
+            yield _Event(step.ended, True, step, True)
         for step in optional:  # only relevant while its value can still be observed
             if step.began <= (until := self._last_seen(step.makes)):
-                yield Event(step.began, False, step, False)
+                yield _Event(step.began, False, step, False)
                 if (ended := min(step.ended, until)) < math.inf:
-                    yield Event(ended, True, step, False)
+                    yield _Event(ended, True, step, False)
 
-    def _changes(self, state: State, event: Event) -> list[tuple[float, int, Step]]:
+    def _changes(self, state: State, event: _Event) -> list[tuple[float, int, RegisterStep]]:
         """Return the updates (writes and swaps) that are worth linearizing at this event.
 
         An update is worth trying if it ends now, or if it writes a value that a running step
@@ -173,3 +178,69 @@ class Moves:
         ends += [step.ended for step in needs[need : need + 1]]
         is_in_time = not ends or (offer < len(offers) and offers[offer] <= min(ends))
         return None if is_in_time else min(ends)
+
+
+class _Event(msgspec.Struct, gc=False):
+    """The start or end of a step.
+
+    ``slot`` is the index of the bit that represents this step in bitsets of running steps.
+    """
+
+    time: float
+    is_end: bool
+    step: RegisterStep
+    is_certain: bool
+    slot: int = 0
+
+
+class _Running:
+    """A cursor over the sorted events that maintains bitsets of the currently running steps."""
+
+    def __init__(self, events: Iterable[_Event], deadline: float) -> None:
+        self._deadline = deadline
+        self.events = sorted(timed(events, deadline), key=attrgetter("is_end"))
+        self.events.sort(key=attrgetter("time"))
+        free: list[int] = []
+        slots: dict[int, int] = {}
+        for event in timed(self.events, deadline):
+            if event.is_end:
+                event.slot = slots.pop(event.step.operation)
+                heapq.heappush(free, event.slot)
+            else:
+                event.slot = heapq.heappop(free) if free else len(slots)
+                slots[event.step.operation] = event.slot
+        #: The maximum number of concurrent steps.
+        self.width = len(free) + len(slots)
+        #: The running steps, indexed by expected and written value together, and by each
+        #: separately.
+        self.effects: dict[str, dict[str, int]] = {}
+        self.expecting: dict[str, int] = {}
+        self.making: dict[str, int] = {}
+        self.unanswered = 0
+        self._steps: dict[int, RegisterStep] = {}
+        self._place = 0
+
+    def seek(self, place: int) -> None:
+        """Move the cursor forward or backward to just before the event at index ``place``."""
+        passed = self.events[self._place : place] or self.events[place : self._place][::-1]
+        self._place = place
+        for event in timed(passed, self._deadline) if len(passed) > 1000 else passed:
+            step, bit = event.step, 1 << event.slot
+            self._steps[event.slot] = step
+            _flip(self.effects.setdefault(step.expects, {}), step.makes, bit)
+            _flip(self.expecting, step.expects, bit)
+            _flip(self.making, step.makes, bit)
+            if step.ended == math.inf:
+                self.unanswered ^= bit
+
+    def steps(self, bits: int) -> Iterator[tuple[float, int, RegisterStep]]:
+        """Yield (end time, bit, step) for each step in a bitset."""
+        while bits:
+            slot = bits.bit_length() - 1
+            bits ^= 1 << slot
+            yield self._steps[slot].ended, 1 << slot, self._steps[slot]
+
+
+def _flip(sets: dict[str, int], key: str, bit: int) -> None:
+    if bits := sets.pop(key, 0) ^ bit:
+        sets[key] = bits

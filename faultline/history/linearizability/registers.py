@@ -11,25 +11,25 @@ from contextlib import suppress
 from functools import partial
 
 from cgroups.common.wording import plural
-from faultline.history.errors import quote_errors
-from faultline.history.linearizability.search import Search
-from faultline.history.linearizability.steps import (
+from faultline.history.evidence import quote_errors
+from faultline.history.linearizability.register_steps import (
     EMPTY,
-    Step,
+    RegisterStep,
     by_begin,
     by_end,
     effect,
     steps_of,
     timed,
 )
+from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.zones import Zones
 from faultline.history.operation import FAIL, Operation, shortened
+from faultline.history.operation_values import canonical
 from faultline.history.shrinking import shrink
-from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 
 #: A function that returns a non-linearizable subset of the given steps, or [].
-Checker = Callable[[Sequence[Step]], Sequence[Step]]
+Checker = Callable[[Sequence[RegisterStep]], Sequence[RegisterStep]]
 #: Up to this many steps can be shrunk quickly in any order.
 FEW = 20
 
@@ -70,10 +70,10 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
     return _invalid(name, part, steps, operations)
 
 
-def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
+def _smallest(part: Sequence[RegisterStep], checker: Checker) -> Sequence[RegisterStep]:
     """Shrink a non-linearizable set of steps until it is minimal or time runs out."""
 
-    def fails(kept: Sequence[Step], fewer: Sequence[Step]) -> bool:
+    def fails(kept: Sequence[RegisterStep], fewer: Sequence[RegisterStep]) -> bool:
         nonlocal part
         if is_refuted := bool(checker([*kept, *fewer])):
             part = [*kept, *fewer]
@@ -87,13 +87,13 @@ def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
     return part
 
 
-def _with_writes(part: Sequence[Step], steps: Sequence[Step]) -> list[Step]:
+def _with_writes(part: Sequence[RegisterStep], steps: Sequence[RegisterStep]) -> list[RegisterStep]:
     """Return the steps in ``part``, plus the writes whose values they observed.
 
     If a value was written several times, choose the last write that started before the observing
     step ended. If none had started by then, choose the first write.
     """
-    makers: dict[str, list[Step]] = {step.expects: [] for step in part if step.expects}
+    makers: dict[str, list[RegisterStep]] = {step.expects: [] for step in part if step.expects}
     for maker in sorted([step for step in steps if step.makes in makers], key=by_begin):
         makers[maker.makes].append(maker)
     found = list(part)
@@ -104,7 +104,10 @@ def _with_writes(part: Sequence[Step], steps: Sequence[Step]) -> list[Step]:
 
 
 def _invalid(
-    name: str, part: Sequence[Step], steps: Sequence[Step], operations: Sequence[Operation]
+    name: str,
+    part: Sequence[RegisterStep],
+    steps: Sequence[RegisterStep],
+    operations: Sequence[Operation],
 ) -> Verdict:
     """Build the verdict for non-linearizable steps, including the related writes for context."""
     shown = sorted(_with_writes(part, steps), key=by_begin)
@@ -125,7 +128,7 @@ def _invalid(
 
 
 def _cause(
-    step: Step, steps: Sequence[Step], operations: Sequence[Operation]
+    step: RegisterStep, steps: Sequence[RegisterStep], operations: Sequence[Operation]
 ) -> tuple[str, Operation | None]:
     """Explain why a step observed a value that had not been written.
 

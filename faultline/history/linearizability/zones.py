@@ -21,14 +21,20 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from faultline.history.linearizability.steps import EMPTY, Step, by_begin, by_end, timed
+from faultline.history.linearizability.register_steps import (
+    EMPTY,
+    RegisterStep,
+    by_begin,
+    by_end,
+    timed,
+)
 
 
 class _Zone(msgspec.Struct, gc=False):
     """The time bounds of a chain of steps: the first step to end and the last to start."""
 
-    first: Step
-    last: Step
+    first: RegisterStep
+    last: RegisterStep
 
     def precedes(self, other: _Zone) -> bool:
         return self.first.ended < other.last.began
@@ -45,7 +51,7 @@ class Zones:
     checker may miss a violation, but it never reports a false positive.
     """
 
-    def __init__(self, steps: Sequence[Step], deadline: float) -> None:
+    def __init__(self, steps: Sequence[RegisterStep], deadline: float) -> None:
         self._deadline = deadline
         times_made = Counter(step.makes for step in timed(steps, deadline) if step.makes)
         self.repeated = {value for value, times in times_made.items() if times > 1}
@@ -57,7 +63,7 @@ class Zones:
             seen = {step.expects for step in timed(steps, deadline)}
             self._openers = [s for s in self._openers if s.ended < math.inf or s.makes in seen]
 
-    def conflict(self, part: Sequence[Step]) -> Sequence[Step]:
+    def conflict(self, part: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
         """Return a few steps from ``part`` that prove a violation, or [] if none is found.
 
         The steps conflict no matter how the history's other steps are ordered.
@@ -65,7 +71,7 @@ class Zones:
         found = {step.operation for step in self._conflict(self._mask_repeated(part))}
         return [step for step in part if step.operation in found] if found else []
 
-    def _mask_repeated(self, steps: Sequence[Step]) -> Sequence[Step]:
+    def _mask_repeated(self, steps: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
         """Return the steps with all repeated values masked out.
 
         A step that expected a repeated value now accepts any value. A read or write of a repeated
@@ -84,7 +90,7 @@ class Zones:
             for step in timed(steps, self._deadline)
         ]
 
-    def _conflict(self, part: Sequence[Step]) -> Sequence[Step]:
+    def _conflict(self, part: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
         if not part:
             return []
         # These two steps limit how long the register could have held its initial value.
@@ -93,7 +99,7 @@ class Zones:
         other = min(others, key=by_end, default=None)
         found = [first, other or first]
         for rest, opener in self._starts(part, first, other.ended if other else math.inf):
-            proofs: dict[str, Step] = {}
+            proofs: dict[str, RegisterStep] = {}
             try:
                 _compare(self._zones(rest, opener, proofs), self._deadline)
             except _Conflict as conflict:
@@ -103,8 +109,8 @@ class Zones:
         return found
 
     def _starts(
-        self, part: Sequence[Step], first: Step, changed: float
-    ) -> Iterator[tuple[Iterable[Step], Step | None]]:
+        self, part: Sequence[RegisterStep], first: RegisterStep, changed: float
+    ) -> Iterator[tuple[Iterable[RegisterStep], RegisterStep | None]]:
         """Yield a (steps, swap) pair for each way that the history could have started.
 
         ``swap`` is the swap that replaced the register's initial value, or None. ``steps`` omits
@@ -121,14 +127,17 @@ class Zones:
                 yield [s for s in steps if s.expects != value or s.makes or s.began > until], opener
 
     def _zones(
-        self, part: Iterable[Step], opener: Step | None, proofs: dict[str, Step]
+        self,
+        part: Iterable[RegisterStep],
+        opener: RegisterStep | None,
+        proofs: dict[str, RegisterStep],
     ) -> Iterator[_Zone]:
         """Group the steps in ``part`` into chains, and yield each chain's zone (time bounds).
 
         This also fills in ``proofs``, which maps each value to a step proving that the register
         held it. Raises _Conflict if a chain is inconsistent.
         """
-        reads: dict[str, list[Step]] = defaultdict(list)
+        reads: dict[str, list[RegisterStep]] = defaultdict(list)
         for step in timed(part, self._deadline):
             if step.makes:
                 proofs[step.makes] = step
@@ -153,15 +162,15 @@ class Zones:
             raise _Conflict(swaps.popitem()[1])
 
     def _changes(
-        self, proofs: dict[str, Step], opener: Step | None
-    ) -> tuple[list[Step], dict[str, Step]]:
+        self, proofs: dict[str, RegisterStep], opener: RegisterStep | None
+    ) -> tuple[list[RegisterStep], dict[str, RegisterStep]]:
         """Return the writes and swaps that must have produced the values in ``proofs``.
 
         Each swap is keyed by the old value that it replaced. These old values must also have been
         written, so they are added to ``proofs`` and traced in turn.
         """
-        writes: list[Step] = []
-        swaps: dict[str, Step] = {}
+        writes: list[RegisterStep] = []
+        swaps: dict[str, RegisterStep] = {}
         values = list(proofs)
         while values:
             needed = []
@@ -180,8 +189,11 @@ class Zones:
         return writes, swaps
 
     def _chain(
-        self, write: Step, swaps: dict[str, Step], reads: dict[str, list[Step]]
-    ) -> Iterator[list[Step]]:
+        self,
+        write: RegisterStep,
+        swaps: dict[str, RegisterStep],
+        reads: dict[str, list[RegisterStep]],
+    ) -> Iterator[list[RegisterStep]]:
         """Yield the reads and swaps that depend on ``write``, as an ordered series of groups.
 
         The reads of the written value come first, then the swap that replaced it, then the reads of

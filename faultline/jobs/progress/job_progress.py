@@ -9,16 +9,19 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, get_args
 
-from faultline.jobs.state.job_state import JobState, ask, job_state, merge_wait_reasons
-from faultline.wc_client.hosts import Answer, HostError, JobHosts
-from provision.inventory.model import Host
+from faultline.jobs.progress.job_state import JobState, ask, job_state, merge_wait_reasons
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from provision.connect.hosts import split_results
+from provision.inventory.schema import Host
 from provision.reporting.exit_codes import CommandError
 from wc.core.flow import pacing
+from wc.core.replies import HostProgress, Phase
 from wc.requests.job_requests import ReadProgress, WatchJob
 
 if TYPE_CHECKING:  # slow to import, and `status` does not need it
@@ -30,9 +33,6 @@ RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
 STATE_SECONDS = 3.0
 #: How long to wait for an unreachable origin after all other origins have finished, in seconds.
 LAST_SECONDS = 10.0
-
-#: The phases that an origin goes through. A job is in the phase of its slowest reachable origin.
-PHASES = ("waiting", "unreachable", "enqueueing", "counting", "converging", "publishing", "done")
 
 
 class JobDeleted(CommandError):
@@ -48,7 +48,7 @@ class Progress:
     ``seconds`` is how long the controller has been watching the job.
     """
 
-    origins: dict[str, Answer] = field(default_factory=dict)
+    origins: dict[str, HostProgress] = field(default_factory=dict)
     seconds: float = 0.0
     lost_contact: list[str] = field(default_factory=list)
     """Origins that became unreachable and never reported completion, although all others did."""
@@ -58,9 +58,11 @@ class Progress:
     """The bytes already counted when we started watching, or None until all origins respond."""
     state: JobState | None = None
     """The job's full state, which is only set after STATE_SECONDS without progress."""
+    first_phases: dict[str, Phase] = field(default_factory=dict)
+    """The phase that each origin was in when it first responded."""
 
-    def _sum(self, key: str) -> int:
-        return sum(int(origin.get(key, 0)) for origin in self.origins.values())
+    def _sum(self, key: Literal["splits", "bytes", "applied", "dead", "counted"]) -> int:
+        return sum(origin.get(key, 0) for origin in self.origins.values())
 
     @property
     def splits(self) -> int:
@@ -81,7 +83,7 @@ class Progress:
     @property
     def had_ended(self) -> bool:
         """True if the job had already finished on all hosts when we started watching."""
-        return all(origin.get("had_ended") for origin in self.origins.values())
+        return all(self.first_phases.get(origin) == "done" for origin in self.origins)
 
     @property
     def rate(self) -> float:
@@ -91,11 +93,12 @@ class Progress:
         return max(0, self.counted - self.counted_before) / self.seconds
 
     @property
-    def phase(self) -> str:
+    def phase(self) -> Phase:
+        """The phase of the slowest reachable origin."""
         phases = {origin["phase"] for origin in self.origins.values()}
         if phases > {"unreachable"} and self.settled < self.splits:
             phases.add("counting")  # the other hosts may have finished their own splits
-        return min(phases - {"unreachable"} or phases, key=PHASES.index, default="waiting")
+        return min(phases - {"unreachable"} or phases, key=get_args(Phase).index, default="waiting")
 
     @property
     def figures(self) -> tuple[str, int, int]:
@@ -120,6 +123,18 @@ class Progress:
     @property
     def complete(self) -> bool:
         return all(outcome["complete"] for outcome in self.outcomes.values())
+
+    @property
+    def stats(self) -> Counter[str]:
+        """The numbers of takeovers, duplicates and so on, summed over the finished hosts."""
+        stats: Counter[str] = Counter()
+        for outcome in self.outcomes.values():
+            stats.update(outcome["stats"])
+        return stats
+
+    def uncounted(self, reason: Literal["shed", "unsent"]) -> int:
+        """Return how many files a finished stream dropped, or did not have time to send."""
+        return sum(outcome.get(reason, 0) for outcome in self.outcomes.values())
 
     @property
     def away(self) -> list[str]:
@@ -212,12 +227,11 @@ def follow(
 
 def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:
     """Return the current progress of a job, without following it."""
-
-    def ask_origin(host: Host) -> Answer:
-        return next(cluster.follow(host, WatchJob(job=spec.name)))
-
-    answers = cluster.on_all(ask_origin, cluster.origins(spec))
-    states = {name: a for name, a in answers.items() if not isinstance(a, HostError)}
+    request = WatchJob(job=spec.name)
+    answers = cluster.on_all(
+        lambda host: next(cluster.follow(host, request)), cluster.origins(spec)
+    )
+    states, _ = split_results(answers)
     progress = Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec.origins})
     _fill_in(cluster, spec, progress)
     return progress
@@ -229,14 +243,14 @@ def _fill_in(cluster: JobHosts, spec: JobSpec, progress: Progress) -> None:
         progress.origins[origin] |= _ask_others(cluster, spec, progress, origin)
 
 
-def _ask_others(cluster: JobHosts, spec: JobSpec, progress: Progress, origin: str) -> Answer:
-    """Return an unreachable host's figures from another replica, or {} if none has them."""
+def _ask_others(cluster: JobHosts, spec: JobSpec, progress: Progress, origin: str) -> HostProgress:
+    """Return an unreachable host's progress, with the figures from any replica that has them."""
     for host in cluster.origins(spec):
         if host.name not in {origin, *progress.unreachable}:
             with suppress(HostError):
                 answer = cluster.call(host, ReadProgress(job=spec.name, origin=origin))
                 return answer | {"phase": "unreachable"}
-    return {}
+    return {"phase": "unreachable"}
 
 
 def _follow_origin(
@@ -249,19 +263,18 @@ def _follow_origin(
                 if update["phase"] == "deleted":
                     progress.deleted = True
                     return
+                progress.first_phases.setdefault(host.name, update["phase"])
                 # Updates contain no numbers while Redis is down, so keep the previous values.
-                had_ended = {"had_ended": update["phase"] == "done"}
-                origins[host.name] = {**had_ended, **origins[host.name], **update}
+                origins[host.name] = origins[host.name] | update
                 if "error" not in update:
                     origins[host.name].pop("error", None)
                 if update["phase"] == "done" or stop.is_set():
                     return
         except HostError as error:
-            figures = {}
+            figures = HostProgress(phase="unreachable")
             if (asked := time.monotonic()) >= ask_at:  # a large manifest takes seconds to read
                 figures = _ask_others(cluster, spec, progress, host.name)
                 ask_at = asked + pacing.BACKOFF_FACTOR * (time.monotonic() - asked)
             if not stop.is_set():  # otherwise, `follow` may have newer figures
-                failure = {"phase": "unreachable", "error": error.reason, "troubles": {}}
-                origins[host.name] |= figures | failure
+                origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
         stop.wait(RETRY_SECONDS)

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, TypedDict
 
 from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import Answer
+from faultline.wc_client.job_hosts import Answer
 from provision.reporting.formats import format_duration, format_list, format_size
-from wc.core.records import JobFacts
+from wc.core.replies import JobFacts
 
 if TYPE_CHECKING:  # slow to import, and `status` does not need them
-    from faultline.jobs.planning.revisions import Revision
+    from faultline.jobs.revisions import Revision
     from wc.jobs.spec import JobSpec
 
 #: The summary mentions publishing if it took longer than this.
@@ -56,31 +55,26 @@ class Figures(TypedDict, total=False):
 
 def figures(spec: JobSpec, progress: Progress) -> Figures:
     outcomes = list(progress.outcomes.values())
-    stats: Counter[str] = Counter()
-    for outcome in outcomes:
-        stats.update(outcome["stats"])
     ends = _first_outcomes(progress.outcomes)
     last = max((float(end["ended"]) for end in ends), default=0.0)
     began = [float(end.get("began") or spec.created) for end in ends]
-    # Outcomes written by older versions have no "counted" key.
-    summed = [float({"counted": end["ended"], **end}["counted"]) for end in ends]
-    extents = [outcome["published"] for outcome in outcomes if outcome.get("published")]
-    revision = max((outcome.get("revision", 0) for outcome in outcomes), default=0)
+    counted = [float(end["counted"]) - start for end, start in zip(ends, began, strict=True)]
+    revision = max((outcome["revision"] for outcome in outcomes), default=0)
     totals: Figures = {
         "seconds": last - min(began, default=last),
-        "counted": min(
-            (end - start for end, start in zip(summed, began, strict=True)), default=0.0
-        ),
+        "counted": min(counted, default=0.0),
         "revised": bool(revision),
         "later": {
             host: float(outcome["ended"])
             for host, outcome in progress.outcomes.items()
             if float(outcome["ended"]) > last
         },
-        "published": extents[0] if extents else None,
+        "published": next(
+            (outcome["published"] for outcome in outcomes if outcome["published"]), None
+        ),
         "splits": progress.splits,
         "bytes": progress.bytes,
-        "stats": dict(stats),
+        "stats": dict(progress.stats),
         "losses": losses(outcomes),
         "away": progress.away,
     }
@@ -94,22 +88,17 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
 def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
     """Return the outcome that each host reported when it first finished the job.
 
-    Hosts that were unavailable or lost their disk are skipped. Hosts running an older version only
-    report their latest outcome, so that is used instead.
+    Hosts that were unavailable or lost their disk are skipped.
     """
-    firsts = {host: outcome.get("first", outcome) for host, outcome in outcomes.items()}
-    away = {name for end in firsts.values() for name in end.get("away", ())}
-    present = [end for host, end in firsts.items() if end and host not in away]
+    firsts = {host: outcome["first"] for host, outcome in outcomes.items() if outcome["first"]}
+    away = {name for end in firsts.values() for name in end["away"]}
+    present = [end for host, end in firsts.items() if host not in away]
     return present or list(outcomes.values())
 
 
-def losses(hosts: Iterable[JobFacts | Answer]) -> dict[str, int]:
-    """Return how many splits had to be recounted or copied because Redis lost data.
-
-    Hosts running an older version do not report these two numbers.
-    """
-    counts = [host.get("losses", {}) for host in hosts]
-    return {kind: sum(host.get(kind, 0) for host in counts) for kind in ("recounted", "copied")}
+def losses(hosts: Collection[JobFacts | Answer]) -> dict[str, int]:
+    """Return how many splits had to be recounted or copied because Redis lost data."""
+    return {kind: sum(host["losses"][kind] for host in hosts) for kind in ("recounted", "copied")}
 
 
 def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
@@ -136,9 +125,8 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     """Format the summary of a finished job."""
     dead = dead_lines(progress)
     totals = figures(spec, progress)
-    shed = sum(outcome.get("shed", 0) for outcome in progress.outcomes.values())
-    unsent = sum(outcome.get("unsent", 0) for outcome in progress.outcomes.values())
-    state = "incomplete" if dead or shed else "ended early" if unsent else "complete"
+    shed, unsent = progress.uncounted("shed"), progress.uncounted("unsent")
+    state = final_state(not dead and not shed, unsent)
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
         counted += f" (size unknown for the files from {format_list(unknown)})"
@@ -179,6 +167,11 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
             "splits. Hosts receive the full results when they come back."
         )
     return lines + dead
+
+
+def final_state(is_complete: bool, unsent: int) -> str:
+    """Say how a job ended. ``unsent`` is the number of files that a stream never sent."""
+    return ("ended early" if unsent else "complete") if is_complete else "incomplete"
 
 
 def uncounted_lines(shed: int, unsent: int) -> list[str]:

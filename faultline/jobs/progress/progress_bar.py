@@ -9,9 +9,10 @@ from typing import TextIO
 
 from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
-from faultline.jobs.state.job_state import format_wait, silent_steps
+from faultline.jobs.progress.job_state import format_wait, silent_steps
 from provision.reporting.formats import format_duration, format_size
 from provision.reporting.output import folded, with_program_name
+from wc.core.replies import COUNTING_PHASES
 
 #: The interval between progress lines when the output is not a terminal.
 LINE_SECONDS = 5.0
@@ -33,7 +34,7 @@ def line(progress: Progress) -> str:
     ]
     if rate:
         parts.append(f"{format_size(rate)}/s")
-    if left > 0 and not state and progress.phase in ("enqueueing", "counting"):
+    if left > 0 and not state and progress.phase in COUNTING_PHASES:
         parts.append(f"about {format_duration(left)} left")
     return ", ".join(parts)
 
@@ -61,15 +62,7 @@ def indented(texts: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:
     return [folded(f"  {with_program_name(' '.join(text.split()))}", width) for text in texts]
 
 
-def repair_notice(progress: Progress) -> str:
-    """Return a reminder if the job is waiting for a manual read repair, or an empty string."""
-    state = progress.state
-    if state is None or not state.needs_repair:
-        return ""
-    return with_program_name(format_wait(state.waits_for[0]))
-
-
-class Lines:
+class _Lines:
     """Prints a progress line at the start of each phase, and then every LINE_SECONDS.
 
     The notes below the line are only repeated if they have changed.
@@ -95,7 +88,7 @@ class Lines:
 def reporter(out: TextIO) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows a job's progress, as a bar on a terminal or as plain lines."""
     if not out.isatty():
-        yield Lines(out)
+        yield _Lines(out)
         return
     # These modules are slow to import and only needed on a terminal.
     from rich.console import Console, Group  # noqa: PLC0415

@@ -1,16 +1,27 @@
-"""Ask the replicas for a job's most frequent words, and show them as a table."""
+"""Ask the replicas for a job's most frequent words, and show them as a table.
 
-from collections.abc import Container, Iterator, Sequence
-from typing import cast
+A long list is streamed from the host in groups of words that share a count (see StreamTop in
+wc/requests/word_requests.py), and stays in that form until it is printed.
+"""
+
+from __future__ import annotations
+
+import json
+import marshal
+from collections.abc import Container, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from itertools import chain, repeat
+from typing import NamedTuple, cast
 
 from faultline.jobs.option_values import ALL_WORDS
-from faultline.wc_client.hosts import HostError, JobHosts
-from faultline.wc_client.word_stream import WordList, counts_of, groups_of, word_stream
-from provision.inventory.model import Host
+from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.inventory.schema import Host
 from provision.reporting.formats import SHOWN_WORD, printable
+from provision.reporting.output import LongList
 from provision.reporting.result import Verbatim
-from wc.core.records import TopWords
-from wc.requests.word_requests import ReadTop, StreamTop
+from wc.core.replies import TopWords
+from wc.core.word_groups import Group, grouped
+from wc.requests.word_requests import ReadTop, StreamTop, WordGroup
 
 #: Lists with more words than this are streamed from the host, and printed without borders.
 SHORT_LIST = 1000
@@ -50,6 +61,72 @@ def ask_top(
     return cluster.first(ask, hosts)
 
 
+class WordStream(NamedTuple):
+    """A job's state on one replica, the number of words to expect, and the words as they arrive."""
+
+    header: TopWords
+    rows: int
+    groups: Iterator[Group]
+
+
+@contextmanager
+def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[WordStream]:
+    """Receive a job's most frequent words from a host for the duration of the block.
+
+    Raises HostError if the command fails, or if any of its output is missing.
+    """
+
+    def groups() -> Iterator[Group]:
+        received = 0
+        for line in cast(Iterator[WordGroup], lines):
+            received += len(line["words"])
+            yield line["count"], line["words"]
+        if received != rows:
+            reason = f"Expected {rows:,} words, but received {received:,}. Try again."
+            raise HostError(host.name, reason)
+
+    with closing(cluster.follow(host, request)) as lines:
+        if (header := next(lines, None)) is None:
+            raise HostError(host.name, "The command ended without a response. Try again.")
+        rows = cast(dict[str, int], header).pop("rows")
+        yield WordStream(cast(TopWords, header), rows, groups())
+
+
+class WordList(LongList):
+    """(word, count) pairs, stored in about a fifth of the memory that a list would need."""
+
+    def __init__(self, groups: Iterable[Group]) -> None:
+        self._groups = [(count, len(words), marshal.dumps(words)) for count, words in groups]
+
+    def __len__(self) -> int:
+        return sum(size for _, size, _ in self._groups)
+
+    def __iter__(self) -> Iterator[tuple[str, int]]:
+        return chain.from_iterable(zip(words, repeat(count)) for count, words in self.groups())
+
+    def counts(self) -> set[int]:
+        return {count for count, _, _ in self._groups}
+
+    def groups(self) -> Iterator[Group]:
+        for count, _, words in self._groups:
+            yield count, marshal.loads(words)  # noqa: S302 - written by the constructor
+
+    def json_items(self) -> Iterator[str]:
+        for count, words in self.groups():
+            items = json.dumps(words, separators=(f", {count}], [", ""))[1:-1]
+            yield f"[{items}, {count}]"
+
+
+def counts_of(words: Iterable[tuple[str, int]]) -> set[int]:
+    """Return the distinct counts in a WordList or in an ordinary list."""
+    return words.counts() if isinstance(words, WordList) else {count for _, count in words}
+
+
+def groups_of(words: Iterable[tuple[str, int]]) -> Iterator[Group]:
+    """Group the pairs in a WordList or in an ordinary list."""
+    return words.groups() if isinstance(words, WordList) else grouped(words)
+
+
 def table(words: list[tuple[str, int]]) -> Iterator[object]:
     """Yield the parts of a table of (word, count) pairs."""
     if len(words) > SHORT_LIST:  # rich lays out only a few thousand rows per second
@@ -57,10 +134,21 @@ def table(words: list[tuple[str, int]]) -> Iterator[object]:
         yield f"{'count':>{width}}  word"
         for count, group in groups_of(words):
             yield plain_rows(f"{count:>{width},}  ", group)
-        return
-    from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - slow to import
+    else:
+        yield word_table(words) if words else "No words have been counted."
 
-    yield word_table(words) if words else "No words have been counted."
+
+def word_table(rows: Iterable[tuple[str, int]]) -> object:
+    """Build a table with borders from (word, count) pairs."""
+    from rich.table import Table  # noqa: PLC0415 - slow to import
+    from rich.text import Text  # noqa: PLC0415
+
+    table = Table()
+    table.add_column("count", justify="right")
+    table.add_column("word")
+    for word, count in rows:
+        table.add_row(f"{count:,}", Text(printable(word)))
+    return table
 
 
 def plain_rows(prefix: str, words: list[str]) -> Verbatim:

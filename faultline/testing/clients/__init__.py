@@ -1,6 +1,6 @@
 """Implementation of `cluster.clients()`.
 
 Each client is a separate process, so even its thread pools and C libraries are confined to its
-host's network. parent.py and process.py run on the hosts, and call back to the test through
-channel.py. In the test's process, start reading at block.py.
+host's network. client_process.py runs on the hosts, and calls back to the test through channel.py.
+In the test's process, start reading at block.py.
 """

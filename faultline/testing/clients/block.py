@@ -1,10 +1,11 @@
-"""Coordinate the processes started by `cluster.clients()`."""
+"""Run the processes of a `cluster.clients()` block, and save their history and logs as a run."""
 
 from __future__ import annotations
 
 import inspect
 import os
 import pickle
+import re
 import sys
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -12,28 +13,25 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from cgroups.common.wording import sentence
-from faultline.dispatch.core_cluster import CoreCluster
-from faultline.history.environment import Environment
+from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.history.operation import read
-from faultline.history.recording import History, NoAnswer, wall_clock
+from faultline.history.recording import LOG, Environment, History, NoAnswer, wall_clock
 from faultline.tasks.command import Error
+from faultline.testing.clients.capture_globals import Modules, warning_of_changes
 from faultline.testing.clients.channel import Functions, serving
-from faultline.testing.clients.faults import ClientFaults
-from faultline.testing.clients.handle import Client
-from faultline.testing.clients.process import (
+from faultline.testing.clients.client_control import Client, ClientError, ClientFaults, Stages
+from faultline.testing.clients.client_process import (
     KILLED,
     Shared,
 )
-from faultline.testing.clients.saving import run_name, save_run
-from faultline.testing.clients.stages import ClientError, Stages
-from faultline.testing.clients.state.capture import Modules
-from faultline.testing.clients.state.changes import warning_of_changes
-from faultline.testing.clients.state.snapshot import dumps
-from faultline.testing.forking import ForkingCluster
+from faultline.testing.clients.globals_snapshot import dumps
 from provision.connect.factory import connect_from_outside
-from provision.host.programs import isolation
-from provision.inventory.model import Inventory
+from provision.host import isolation_prefix
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import CommandError
+
+#: How many lines from the end of each program's log are saved with a run.
+KEPT_LINES = 10_000
 
 
 class Clients(History):
@@ -105,8 +103,8 @@ def clients(
             raise
         finally:
             if not isinstance(sys.exception(), KeyboardInterrupt):
-                history.run = save_run(
-                    cluster, inventory, history, run_name(function), Path(folder)
+                history.run = _save_run(
+                    cluster, inventory, history, _run_name(function), Path(folder)
                 )
             if history.run and Environment.current:
                 Environment.current.runs.append(history.run)
@@ -126,7 +124,7 @@ def _enter(inventory: Inventory, name: str) -> list[str]:
     host = inventory.host(name)
     try:
         with connect_from_outside(inventory, host) as connector:
-            return [*connector.enter(), *isolation.for_commands(inventory, host)]
+            return [*connector.enter(), *isolation_prefix.for_commands(inventory, host)]
     except CommandError as error:
         raise Error(str(error)) from None
 
@@ -148,3 +146,37 @@ def _pickled(function: Callable[..., object], no_answer: NoAnswer) -> bytes:
             f"Cannot send the client to another process: {sentence(error)}"
             " Create connections inside the client function."
         ) from None
+
+
+def _save_run(
+    cluster: CoreCluster, inventory: Inventory, history: History, name: str, folder: Path
+) -> Path | None:
+    """Save a history as a run, along with the client and program logs, and plot its timeline.
+
+    Errors are logged rather than raised, so that they cannot hide the test's verdict.
+    """
+    if not history.save(file := folder / f"{name}.jsonl").stat().st_size:
+        return None
+    for host in inventory.hosts:
+        for program in inventory.programs_of(host):
+            try:
+                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
+                lines = log["lines"]
+            except Error as error:
+                lines = [f"Could not read the log. {error}"]
+            Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
+    try:
+        run = cluster.record_history(file, logs=folder)["run"]
+        return Path(cluster.timeline(run=run)["html"]).parent
+    except Error as error:
+        LOG.warning("could not finish saving the run: %s", error)
+        return None
+
+
+def _run_name(function: object) -> str:
+    """Name a run after the current test and its parameters, or else after the client function."""
+    test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
+    if not test:
+        return str(getattr(function, "__name__", "clients")).strip("<>")[:60]
+    parameters = re.sub(r"[^A-Za-z0-9_.]+", "-", test[2] or "")
+    return test[1][:60] + parameters[:50].rstrip("-")

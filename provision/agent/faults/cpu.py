@@ -6,13 +6,13 @@ from contextlib import contextmanager, suppress
 from typing import ClassVar, NotRequired, TypedDict
 
 from cgroups import processes
+from cgroups.cpu_share import probe
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
-from cgroups.probe import probe
+from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.protocol import Request
-from provision.agent.records.records import Record
 
 
 class LimitCpu(Fault):
@@ -34,6 +34,11 @@ class LimitCpu(Fault):
     def heal(self, folder: str, record: Record) -> None:
         with _groups() as groups:
             groups.set_limit(self.group, record.before)
+
+    def clean_up_after_reboot(self, folder: str, record: Record) -> None:
+        # Emulated cgroups are ordinary files. Real ones are gone, and healing would recreate them.
+        if hierarchy().limit(self.group) is not None:
+            self.heal(folder, record)
 
     def check(self, folder: str, record: Record) -> str:
         with _groups() as groups:
@@ -59,7 +64,7 @@ def _has_started(main: processes.Process) -> bool:
 
 
 class CpuShare(TypedDict):
-    """The result of a CPU measurement, with the fields of `cgroups.probe.Measurement`.
+    """The result of a CPU measurement, with the fields of `cgroups.cpu_share.Measurement`.
 
     `escaped` lists any of the program's processes that are outside its cgroup.
     """
@@ -70,7 +75,7 @@ class CpuShare(TypedDict):
     limit: float | None
     throttled: int
     escaped: str
-    idle: NotRequired[float]  # older agents do not report this
+    idle: NotRequired[float]
 
 
 class MeasureCpu(Request[CpuShare]):

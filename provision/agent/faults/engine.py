@@ -4,6 +4,10 @@
 fault. If the agent is killed before the timer starts, nothing has been broken yet. If it is killed
 later, the timer heals the fault. Healing is idempotent, so the timer, the user and `fab provision`
 can all safely heal the same fault.
+
+Something outside faultline, such as a firewall reload, can make a fault vanish. A fault is watched
+from the end of its injection until healing starts, so a fault that is only partly in place never
+raises an alarm. Its timer checks it every second, and it is checked once more before it is healed.
 """
 
 import math
@@ -12,13 +16,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, NotRequired, TypedDict
 
-from provision.agent import logout
-from provision.agent.faults import daemon, reboot, watching
+from provision.agent import history, logout
+from provision.agent.fault_records import Record, Records, boot_id, since_boot
+from provision.agent.faults import daemonize
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode
-from provision.agent.records import history
-from provision.agent.records.records import Record, Records, boot_id, since_boot
 
 LONGEST_SLEEP_SECONDS = 1.0  # wake up regularly in case the machine was suspended
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # delays between heal attempts; the last one repeats
@@ -47,7 +50,7 @@ class Ending(TypedDict):
 
     ended: list[ActiveFault]
     left: list[ActiveFault]
-    vanished: NotRequired[list[dict[str, Any]]]  # older agents do not report this
+    vanished: NotRequired[list[dict[str, Any]]]
 
 
 class StartFault(Request[Any]):
@@ -58,7 +61,7 @@ class StartFault(Request[Any]):
     needs no healing.
     """
 
-    # Timers and commands from an older version would not understand the record.
+    # The host's own agent and timers must be able to read the record.
     needs_installed_agent: ClassVar[bool] = True
 
     id: str
@@ -80,13 +83,13 @@ class StartFault(Request[Any]):
         end_earlier_boots(folder)  # their saved state must not be inherited
         with records.lock():
             same = (self.kind, self.target)
-            older = [other for other in records.all() if (other.fault, other.target) == same]
-            if older and type(decode(older[0].effect)) is not type(self.fault):
-                _end(folder, older.pop(0))  # an older version saved its state in another format
-            inherits = older and self.fault.inherits
-            record = self._record(older[0].before if inherits else self.fault.prepare(folder))
+            replaced = [other for other in records.all() if (other.fault, other.target) == same]
+            if replaced and type(decode(replaced[0].effect)) is not type(self.fault):
+                _end(folder, replaced.pop(0))  # its saved state has another format
+            inherits = replaced and self.fault.inherits
+            record = self._record(replaced[0].before if inherits else self.fault.prepare(folder))
             records.write(record)
-            self._inject(folder, record, older)
+            self._inject(folder, record, replaced)
         return record.before
 
     def timeout(self) -> float:
@@ -97,13 +100,13 @@ class StartFault(Request[Any]):
         times = now, now + self.seconds, boot_id(), since_boot() + self.seconds
         return Record(self.id, self.kind, self.target, self.text, *times, before, effect)
 
-    def _inject(self, folder: str, record: Record, older: list[Record]) -> None:
+    def _inject(self, folder: str, record: Record, replaced: list[Record]) -> None:
         records = Records(folder)
         try:
-            records.write_timer(record, daemon.start(lambda: self._time(folder, record)))
+            records.write_timer(record, daemonize.start(lambda: self._time(folder, record)))
             records.note(record, stage="pending")
-            for other in older:
-                watching.stop_if_vanished(folder, other)
+            for other in replaced:
+                _stop_if_vanished(folder, other)
                 records.unwatch(other)
                 # Healing the new fault also heals the old one, as long as they saved the same
                 # state.
@@ -151,9 +154,9 @@ class StartFault(Request[Any]):
                 due = max(due + self.every, since_boot())  # skip any missed repetitions
             until_due = max(0.0, due - since_boot())
             time.sleep(min(record.seconds_left, until_due, LONGEST_SLEEP_SECONDS))
-            if watching.check(folder, record) or self.fault.is_over(folder, record):
+            if why_vanished(folder, record) or self.fault.is_over(folder, record):
                 with records.lock():  # check again, in case the injection was still in progress
-                    if watching.stop_if_vanished(folder, record):
+                    if _stop_if_vanished(folder, record):
                         return
                     if self.fault.is_over(folder, record):
                         return
@@ -169,9 +172,9 @@ class CheckFaults(Request[None]):
 
     def run(self, folder: str) -> None:
         for record in (records := Records(folder)).all():
-            if watching.check(folder, record):
+            if why_vanished(folder, record):
                 with records.lock():
-                    if watching.stop_if_vanished(folder, record):
+                    if _stop_if_vanished(folder, record):
                         _end(folder, record)
 
 
@@ -228,7 +231,7 @@ class EndFaults(Request[Ending]):
 
 def ended_by_reboot(folder: str) -> list[ActiveFault]:
     """Return the faults that a reboot has ended, but whose records have not been removed yet."""
-    return _describe(folder, list(filter(reboot.has_ended, Records(folder).all())))
+    return _describe(folder, list(filter(_is_ended_by_reboot, Records(folder).all())))
 
 
 def end_earlier_boots(folder: str) -> None:
@@ -243,20 +246,54 @@ def _end(folder: str, record: Record) -> None:
     The caller must hold the lock on the fault records.
     """
     if (records := Records(folder)).exists(record.id):
-        watching.stop_if_vanished(folder, record)
+        _stop_if_vanished(folder, record)
         records.unwatch(record)
         if record.predates_boot:
-            reboot.clean_up(folder, record)
+            decode(record.effect).clean_up_after_reboot(folder, record)
         else:
             decode(record.effect).heal(folder, record)
         records.close(record)
+
+
+def why_vanished(folder: str, record: Record) -> str:
+    """Return the reason why a watched fault is no longer in place, or "" if there is none."""
+    records, now = Records(folder), time.time()
+    if records.last_seen(record) is None:
+        return ""
+    if _is_ended_by_reboot(record):
+        return "the host rebooted"
+    try:
+        reason: str = decode(record.effect).check(folder, record)
+    except Exception:  # a check that cannot run proves nothing, and must not prevent healing
+        return ""
+    if not reason:
+        records.mark_seen(record, now)
+    return reason
+
+
+def _stop_if_vanished(folder: str, record: Record) -> bool:
+    """If a fault has vanished, log this, stop watching it and return True.
+
+    The caller must hold the lock on the fault records.
+    """
+    records = Records(folder)
+    if not (reason := why_vanished(folder, record)) or (seen := records.last_seen(record)) is None:
+        return False
+    vanished = history.Vanished(reason=reason, until=record.deadline)
+    records.note(record, ended=seen, vanished=vanished)
+    records.unwatch(record)
+    return True
+
+
+def _is_ended_by_reboot(record: Record) -> bool:
+    return record.predates_boot and not decode(record.effect).survives_reboot
 
 
 def _in_effect(folder: str, records: list[Record]) -> list[Record]:
     return [
         record
         for record in records
-        if not (reboot.has_ended(record) or decode(record.effect).is_over(folder, record))
+        if not (_is_ended_by_reboot(record) or decode(record.effect).is_over(folder, record))
     ]
 
 

@@ -2,8 +2,8 @@
 
 from typing import Any, ClassVar
 
+from provision.agent.fault_records import Record
 from provision.agent.protocol import Message
-from provision.agent.records.records import Record
 
 
 class Fault(Message):
@@ -14,6 +14,8 @@ class Fault(Message):
 
     #: True if this fault inherits the saved state (`before`) of the fault that it replaces.
     inherits: ClassVar[bool] = False
+    #: True if this fault works by creating files, and so stays in effect after a reboot.
+    survives_reboot: ClassVar[bool] = False
     #: How many seconds the controller waits for the injection.
     timeout: ClassVar[float] = 90
 
@@ -30,8 +32,17 @@ class Fault(Message):
     def heal(self, folder: str, record: Record) -> None:
         """Undo the fault. This must be safe to call twice, or after a partial injection."""
 
+    def clean_up_after_reboot(self, folder: str, record: Record) -> None:
+        """Remove what is left of a fault that was active when the machine went down.
+
+        The usual `heal` is unsafe then, because the recorded PIDs may belong to other processes,
+        and supervisord may not be running. Only what can outlast a reboot is undone.
+        """
+        if self.survives_reboot:
+            self.heal(folder, record)
+
     def check(self, folder: str, record: Record) -> str:
-        """Return "" if the fault is still in place, or say what happened to it (see watching.py).
+        """Return "" if the fault is still in place, or say what happened to it.
 
         The reason is a phrase such as "its firewall rules were removed". This is called every
         second, so it must be cheap.

@@ -1,15 +1,16 @@
-"""Fill this host's disk (provision/agent/disk.py) with a large file.
+"""Fill this host's disk (provision/agent/dedicated_disk.py) with a large file.
 
 The file's blocks are allocated but never written, so they take up no space on the real disk.
 """
 
 import errno
 import os
+from typing import ClassVar
 
-from provision.agent.disk import Disk
+from provision.agent.dedicated_disk import Disk
+from provision.agent.durable_files import sync
+from provision.agent.fault_records import Record, Records
 from provision.agent.faults.fault import Fault
-from provision.agent.files import sync
-from provision.agent.records.records import Record, Records
 
 #: The second file claims the last block, which the first could not do without an extra metadata
 #: block.
@@ -19,6 +20,8 @@ TRIES = 10
 
 
 class FillDisk(Fault):
+    survives_reboot: ClassVar[bool] = True
+
     def prepare(self, folder: str) -> None:
         with (disk := Disk(folder)).lock():
             disk.check()

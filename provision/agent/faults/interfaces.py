@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from cgroups import processes
-from provision.agent.commands import run
 from provision.agent.faults import iptables, tc
 from provision.agent.protocol import Request
+from provision.agent.system_commands import run
 
 TUNNELS = (
     "wireguard", "tun", "ovpn", "ovpn-dco", "vxlan", "geneve", "gre", "gretap", "ip6gre",

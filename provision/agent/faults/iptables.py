@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple, NotRequired, TypedDict
 
-from provision.agent.commands import run
+from provision.agent.system_commands import run
 
 
 class Rule(TypedDict):
@@ -196,23 +196,6 @@ def _tables() -> Iterator[tuple[str, str, str]]:
                 yield family, table, listing
     with suppress(OSError):
         yield from re.findall(r"(?ms)^table (ip6?) (\w+) (.*?)^}", run("nft", "list", "chains"))
-
-
-def remove_shared(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
-    """Remove the rules of a fault from an older version, in which all faults shared chains."""
-    with ExitStack() as steps:
-        for shared in {chain(cluster, "", rule) for rule in rules}:
-            steps.callback(_remove_from, shared, fault)
-
-
-def _remove_from(shared: Chain, fault: str) -> None:
-    shared.try_change(f"-N {shared.name}")  # listing a missing chain would fail
-    _, *present = run("iptables", "-w", "-t", shared.table, "-S", shared.name).splitlines()
-    ours = [rule for rule in present if fault in rule.replace('"', "").split()]
-    if ours == present:
-        shared.delete()
-    else:
-        shared.change(*(f"-D{rule.removeprefix('-A')}" for rule in ours))
 
 
 def ipv6_error() -> str:

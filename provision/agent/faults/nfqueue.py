@@ -17,9 +17,9 @@ import time
 from contextlib import suppress
 
 from cgroups import processes
-from provision.agent.faults import daemon
+from provision.agent.fault_records import since_boot
+from provision.agent.faults import daemonize
 from provision.agent.faults.tc import LIMIT
-from provision.agent.records.records import since_boot
 
 #: Use high queue numbers to avoid the low ones that are common in handwritten rules.
 NUMBERS = range(1 << 15, 1 << 16)
@@ -134,7 +134,7 @@ def start(seconds: float, delay: float, jitter: float) -> list[int]:
         hold(queue, since_boot() + seconds, delay, jitter, stopped)
 
     with queue.socket:
-        process = daemon.start(main, keep=queue.socket.fileno())
+        process = daemonize.start(main, keep=queue.socket.fileno())
     return [queue.number, process.pid, process.start]
 
 

@@ -2,8 +2,9 @@
 
 A power cut has two steps, so that every affected host is frozen before any process is killed.
 First, `PowerCut` freezes all processes. Then `FinishPowerCut` kills them and replaces the disk
-image (provision/agent/disk.py) with a copy. The copy contains only the data that reached the
-device, so unsynced writes are lost. supervisord keeps running so that it can restart the programs.
+image (provision/agent/dedicated_disk.py) with a copy. The copy contains only the data that reached
+the device, so unsynced writes are lost. supervisord keeps running so that it can restart the
+programs.
 """
 
 import json
@@ -17,15 +18,15 @@ from typing import TypedDict
 
 from cgroups import processes
 from cgroups.processes import Process
-from provision.agent.disk import Disk, run
+from provision.agent import history
+from provision.agent.dedicated_disk import Disk, run
+from provision.agent.durable_files import opened
+from provision.agent.fault_records import Record, Records
 from provision.agent.faults.fault import Fault
-from provision.agent.files import opened
-from provision.agent.layout import EXTRA_WORKERS
-from provision.agent.programs import lifecycle, process_tree, stopping, supervisord
+from provision.agent.programs import lifecycle, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import Request
-from provision.agent.records import history
-from provision.agent.records.records import Record, Records
+from provision.agent.shared_names import EXTRA_WORKERS
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
 #: The PIDs of the frozen programs. If the second step is late, supervisord has already killed some.
@@ -52,6 +53,11 @@ class PowerCut(Fault):
 
     def heal(self, folder: str, record: Record) -> None:
         power_on(folder, ending=[record.id])
+
+    def clean_up_after_reboot(self, folder: str, record: Record) -> None:
+        # An unfinished cut would otherwise be completed later, and kill the new processes.
+        Path(folder, DUE).unlink(missing_ok=True)
+        Disk(folder).copy.unlink(missing_ok=True)
 
     def check(self, folder: str, record: Record) -> str:
         for program in supervisord.programs(folder):
@@ -95,7 +101,7 @@ def freeze(data: str, moment: float, fault_id: str = "") -> None:
         host.pause()
         Path(data, FROZEN).write_text(json.dumps(_pids(data)))
         for program in programs:
-            stopping.request_stop(data, program["name"])  # its SIGTERM stays pending
+            lifecycle.request_stop(data, program["name"])  # its SIGTERM stays pending
 
 
 def power_on(data: str, ending: Collection[str]) -> None:
@@ -149,8 +155,8 @@ def _kill(data: str) -> dict[str, int]:
     for reaper in reapers:
         reaper.send(signal.SIGCONT)
     for name in pids:
-        stopping.request_stop(data, name)
-        stopping.await_stop(data, name, kill=True)
+        lifecycle.request_stop(data, name)
+        lifecycle.await_stop(data, name, kill=True)
     with suppress(FileNotFoundError, ValueError):  # the first step was interrupted
         frozen = json.loads(Path(data, FROZEN).read_text())
         pids = {name: frozen.get(name) or pid for name, pid in pids.items()}

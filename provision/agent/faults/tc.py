@@ -4,9 +4,9 @@ import re
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
-from provision.agent.commands import run
+from provision.agent.system_commands import run
 
 #: The maximum number of queued packets per host.
 LIMIT = 50_000
@@ -19,12 +19,11 @@ ROOT_QUEUE = re.compile(r"^qdisc \S+ (?!0:)(\w+:) dev (\S+) root", re.M)
 class Queue(TypedDict):
     """A tc queue that applies a `rate` limit and a `delay` to packets in class `HANDLE:1`.
 
-    An empty `rate` means no limit. `delay` and `jitter` are in seconds. Older versions did not
-    record the `device`.
+    An empty `rate` means no limit. `delay` and `jitter` are in seconds.
     """
 
     handle: str
-    device: NotRequired[str]
+    device: str
     rate: str
     delay: float
     jitter: float
@@ -32,9 +31,8 @@ class Queue(TypedDict):
 
 def add(queue: Queue) -> None:
     handle, rate = f"{queue['handle']}:", queue["rate"] or UNLIMITED
-    if (
-        device := queue["device"]
-    ) in root_handles():  # never replace another program's or fault's queue
+    device = queue["device"]
+    if device in root_handles():  # never replace another program's or fault's queue
         raise OSError(
             f"Traffic shaping is already active on {device}. A host supports only one --rate or"
             " --delay at a time, so run `fab heal` first."
@@ -55,17 +53,13 @@ def add(queue: Queue) -> None:
 
 def remove(queues: Sequence[Queue]) -> None:
     """Remove any of the queues that still exist, identified by their handles."""
-    present = {
-        device: queue
-        for device, handle in root_handles().items()
-        for queue in queues
-        if handle == f"{queue['handle']}:" and queue.get("device", device) == device
-    }
-    delays = [queue["delay"] + queue["jitter"] for queue in present.values() if queue["delay"]]
+    handles = root_handles()
+    present = [queue for queue in queues if handles.get(queue["device"]) == f"{queue['handle']}:"]
+    delays = [queue["delay"] + queue["jitter"] for queue in present if queue["delay"]]
     time.sleep(min(max(delays, default=0), DRAIN_SECONDS))
     with ExitStack() as steps:
-        for device, queue in present.items():
-            steps.callback(_tc, f"qdisc del dev {device} root handle {queue['handle']}:")
+        for queue in present:
+            steps.callback(_tc, f"qdisc del dev {queue['device']} root handle {queue['handle']}:")
 
 
 def exist(queues: Sequence[Queue]) -> bool:

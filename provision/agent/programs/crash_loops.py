@@ -14,9 +14,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from provision.agent import history
+from provision.agent.fault_records import Records
 from provision.agent.programs import supervisord
-from provision.agent.records import history
-from provision.agent.records.records import Records
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
 RUNS, SHORT_SECONDS = 3, 30.0

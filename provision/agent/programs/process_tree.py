@@ -8,12 +8,12 @@ orphans, so all of the program's processes remain its descendants.
 from __future__ import annotations
 
 import signal
-import time
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from cgroups import processes
+from cgroups.common.waiting import attempts, wait_until
 from cgroups.processes import Process
 
 #: The signal that tells a reaper to kill its program without recording an unexpected exit.
@@ -23,7 +23,7 @@ STOP_SECONDS = 10.0
 #: How long to wait for a signal to take effect.
 EFFECT_SECONDS = 30.0
 POLL_SECONDS = 0.005
-#: The reaper's module name in the current version and in older versions.
+#: The reaper's module name, and its alias (see legacy.py).
 REAPERS = ("provision.agent.programs.reaper", "faults.host.reaper")
 
 
@@ -95,9 +95,8 @@ class ProcessTree(NamedTuple):
 
     def pause(self) -> None:
         """Pause every process in the tree, including any that are forked in the meantime."""
-        deadline = time.monotonic() + EFFECT_SECONDS
         stopped_before: set[int] = set()
-        while True:
+        for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
             members = self.members()
             stopped = {member.pid for member in members if _is_stopped(member, members)}
             # Check twice in a row, because the throttling loop may be about to resume a process.
@@ -106,7 +105,7 @@ class ProcessTree(NamedTuple):
             for member in running:
                 member.send(signal.SIGSTOP)
             stopped_before = stopped
-            _wait(deadline, signal.SIGSTOP, running)
+        raise _no_effect(signal.SIGSTOP, running)
 
     def resume(self) -> None:
         for member in reversed(self.members()):  # so that no parent sees a stopped child
@@ -117,24 +116,21 @@ class ProcessTree(NamedTuple):
 
         Any `known` members are killed first, without the delay of searching for them.
         """
-        deadline = time.monotonic() + EFFECT_SECONDS
-        members = list(known) or self.members()
-        while members:
-            # Stop them all first, so that none can react to another's death.
-            for member in members:
-                member.send(signal.SIGSTOP)
-            for member in reversed(members):
-                member.send(signal.SIGKILL)
-            _wait(deadline, signal.SIGKILL, members)
+        members = list(known)
+        _kill_together(members)
+        for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
             # Remember earlier members. Without a reaper, children leave the tree when their parent
             # dies.
             members = list({m[:2]: m for m in [*_alive(members), *self.members()]}.values())
+            if not members:
+                return
+            _kill_together(members)
+        raise _no_effect(signal.SIGKILL, members)
 
     def await_exit(self) -> None:
         """Wait for the top process to exit after the tree has been killed."""
-        deadline = time.monotonic() + EFFECT_SECONDS
-        while _alive([self.top]):
-            _wait(deadline, signal.SIGKILL, self.members() or [self.top])
+        if not wait_until(lambda: not _alive([self.top]), EFFECT_SECONDS, POLL_SECONDS):
+            raise _no_effect(signal.SIGKILL, self.members() or [self.top])
 
 
 def named(members: Iterable[Process]) -> str:
@@ -148,7 +144,7 @@ def _alive(members: list[Process]) -> list[Process]:
 def _is_stopped(member: Process, members: list[Process]) -> bool:
     """Return True if all of a process's threads are stopped and another SIGSTOP is pending.
 
-    The CPU limiter in cgroups/slowing.py also stops and resumes processes. The pending signal tells
+    The CPU limiter in cgroups/signals.py also stops and resumes processes. The pending signal tells
     the limiter to leave this process paused.
     """
     idle = {"T", "t", *processes.GONE}
@@ -158,7 +154,13 @@ def _is_stopped(member: Process, members: list[Process]) -> bool:
     return is_idle and processes.has_signal(member.pid, "ShdPnd", signal.SIGSTOP)
 
 
-def _wait(deadline: float, number: signal.Signals, members: list[Process]) -> None:
-    if time.monotonic() > deadline:
-        raise TimeoutError(f"{number.name} had no effect on {named(members)}.")
-    time.sleep(POLL_SECONDS)
+def _kill_together(members: list[Process]) -> None:
+    """Kill processes, stopping them all first so that none can react to another's death."""
+    for member in members:
+        member.send(signal.SIGSTOP)
+    for member in reversed(members):
+        member.send(signal.SIGKILL)
+
+
+def _no_effect(number: signal.Signals, members: list[Process]) -> TimeoutError:
+    return TimeoutError(f"{number.name} had no effect on {named(members)}.")

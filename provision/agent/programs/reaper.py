@@ -26,9 +26,9 @@ from typing import NoReturn
 from cgroups import processes
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
+from provision.agent import history
 from provision.agent.programs import process_tree
 from provision.agent.programs.process_tree import KILL_PROGRAM, STOP_SECONDS, ProcessTree
-from provision.agent.records import history
 
 PR_SET_CHILD_SUBREAPER = 36
 PASSED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}

@@ -14,9 +14,9 @@ import re
 import time
 from typing import Any
 
-from provision.agent.layout import EXTRA_WORKERS
-from provision.agent.programs import lifecycle, stopping, supervisord
-from provision.agent.records.records import Records
+from provision.agent.fault_records import Records
+from provision.agent.programs import lifecycle, supervisord
+from provision.agent.shared_names import EXTRA_WORKERS
 
 log = logging.getLogger(__name__)
 
@@ -83,7 +83,7 @@ def adjust(folder: str, count: int) -> None:
             with Records(folder).lock():
                 lifecycle.start(folder, to_start)
             for name in to_stop:
-                stopping.request_stop(folder, name)
+                lifecycle.request_stop(folder, name)
     except OSError as error:  # the next event is at most 5 seconds away
         log.warning("%s", error)
 

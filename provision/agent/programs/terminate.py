@@ -2,13 +2,13 @@
 
 import os
 import signal
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from cgroups import processes
+from cgroups.common.waiting import attempts, wait_until
 from cgroups.processes import Process
-from provision.agent import users
+from provision.agent import accounts
 from provision.agent.programs import process_tree
 from provision.agent.protocol import Request, RequestError
 
@@ -33,15 +33,13 @@ class TerminateAll(Request[None]):
         uids = set()
         for user in self.users:
             with suppress(RequestError):  # a user that does not exist has no processes
-                uids.add(users.ids(user)[0])
+                uids.add(accounts.ids(user)[0])
 
         def named(text: str) -> list[Process]:
             return [one for one, line in _processes(folder, uids).items() if text in line]
 
         def wait_for_end(text: str, seconds: float) -> None:
-            deadline = time.monotonic() + seconds
-            while named(text) and time.monotonic() < deadline:
-                time.sleep(POLL_SECONDS)
+            wait_until(lambda: not named(text), seconds, POLL_SECONDS)
 
         if not self.now:
             _send(named("supervisord"), signal.SIGTERM)
@@ -50,17 +48,16 @@ class TerminateAll(Request[None]):
             _send(named(""), signal.SIGTERM, signal.SIGCONT)
             wait_for_end("-server", REDIS_SECONDS)  # redis-server or valkey-server
             wait_for_end("", TERM_SECONDS)
-        deadline = time.monotonic() + KILL_SECONDS
-        while remaining := _processes(folder, uids):
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}.")
+        for _ in attempts(KILL_SECONDS, POLL_SECONDS):
+            if not (remaining := _processes(folder, uids)):
+                return
             # Kill supervisord first, or it would restart the programs as we kill them.
             _send((one for one in remaining if "supervisord" in remaining[one]), signal.SIGKILL)
             # Let each reaper kill its program and exit last, so that new forks cannot escape.
             reapers = {one for one in remaining if process_tree.is_reaper(one.pid)}
             _send(reapers, process_tree.KILL_PROGRAM, signal.SIGCONT)
             _send(remaining.keys() - reapers, signal.SIGKILL)
-            time.sleep(POLL_SECONDS)
+        raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}.")
 
 
 def _processes(folder: str, uids: set[int]) -> dict[Process, str]:
@@ -101,7 +98,7 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
         return names_folder and _works_inside(process.pid, folder)
     if words[:4] == [f"{folder}/env/bin/python", "-P", "-m", "wc"]:
         return True
-    with users.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
+    with accounts.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
         if _works_inside(process.pid, folder):
             return names_folder or not process.has_terminal
         variable = os.fsencode(f"SUPERVISOR_SERVER_URL=unix://{folder}/")

@@ -1,14 +1,26 @@
-"""Choose the Redis passwords, which are generated once and shared by all hosts."""
+"""Choose and install the Redis passwords, which are generated once and shared by all hosts."""
 
 from __future__ import annotations
 
 import secrets
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 
-from provision.host.gathering.facts import Facts
-from provision.host.redis_users import USERS
-from provision.host.secrets.survey import Survey, sha256
+from provision import old_installations
+from provision.host import layout
+from provision.host.actions import Action
+from provision.host.facts import Facts
+from provision.host.redis_users import PROGRAMS, USERS
+from provision.host.secrets.secret_files import (
+    Key,
+    Reader,
+    Survey,
+    secret,
+    sha256,
+)
+from provision.host.supervision import REDIS, SENTINEL
+from provision.inventory.schema import Host, Inventory
 
 RANDOM_BYTES = 32
 
@@ -51,11 +63,20 @@ def choose(survey: Survey) -> Secrets:
 
 
 def missing_secrets(hashes: Mapping[str, str], facts: Iterable[Facts]) -> list[str]:
-    """Return the Redis users whose passwords might exist only on an unreachable host.
+    """Return the Redis users whose passwords might exist only on an unreachable host."""
+    existing = old_installations.existing_redis_users(USERS, (fact.redis_users for fact in facts))
+    return [user for user in existing if user not in hashes]
 
-    Users that do not appear in any ACL file are skipped. They were added in this version of
-    faultline, so they have no passwords yet.
-    """
-    files = [fact.redis_users for fact in facts if fact.redis_users]
-    existing = frozenset().union(*files) if files else frozenset(USERS)
-    return [user for user in USERS if user not in hashes and user in existing]
+
+def install(
+    facts: Facts, inventory: Inventory, host: Host, chosen: Secrets, clients: Reader
+) -> Iterator[Action]:
+    """Install the Redis passwords and the object store credentials."""
+    folder, redis = inventory.folder(host), inventory.redis_user
+    peers = (REDIS, SENTINEL) if inventory.redis.replication == "wait" else ()
+    readers = dict.fromkeys(PROGRAMS, clients) | {"peer": Reader(redis, redis, peers)}
+    for user in USERS:
+        password = Key(chosen.hashes[user], partial(chosen.value, user))
+        yield from secret(facts, folder, user, password, readers.get(user, Reader()))
+    credentials = Key(sha256(inventory.credentials()), inventory.credentials)
+    yield from secret(facts, folder, layout.CREDENTIALS, credentials, clients)

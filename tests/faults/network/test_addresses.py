@@ -13,7 +13,7 @@ import pytest
 
 from faultline.faults.network.addresses import Coverage
 from provision.agent.faults.interfaces import Device, Interfaces
-from tests.faults.network.test_options import make_inventory
+from tests.faults.network.test_partition_options import make_inventory
 from tests.faults.network.wires import PORT, SILENCE_SECONDS, heal, in_host, partition
 from tests.netns import TestCluster, poll
 

@@ -14,9 +14,9 @@ from datetime import timedelta
 import pytest
 
 from cgroups import processes
+from provision.agent.fault_records import Records
 from provision.agent.faults.tc import LIMIT
-from provision.agent.records.records import Records
-from provision.doctor.trials import NETEM
+from provision.host.capability_checks import NETEM
 from tests.faults.commands import errors_of, run
 from tests.faults.network.wires import PORT, all_rules, heal, partition, udp_link
 from tests.faults.worker import records

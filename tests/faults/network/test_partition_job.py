@@ -14,10 +14,12 @@ from dataclasses import replace
 import pytest
 
 from faultline.api import COMMANDS
-from faultline.chaos.work import Work
+from faultline.chaos.workloads import Work
 from faultline.faults.network import topology
-from faultline.jobs.planning import specifying, submission
-from faultline.wc_client.hosts import JobHosts
+from faultline.jobs.job_request import JobRequest
+from faultline.jobs.plan_files import files_by_origin
+from faultline.jobs.submit_job import Submission, activate, prepare, specify
+from faultline.wc_client.job_hosts import JobHosts
 from tests.end_to_end.support import admin, applied, holding
 from tests.faults.commands import run
 from tests.faults.network.wires import heal, partition, rules
@@ -60,12 +62,12 @@ def submit_job(cluster, folder, job):
     for number in range(FILES):
         (folder / f"{number}.txt").write_text(" ".join(rng.choices(words, k=WORDS_PER_FILE)))
     pattern = f"{folder}/*.txt"
-    request = specifying.JobRequest(pattern, job, "whitespace", "strict", SPLIT_BYTES, shared=True)
+    request = JobRequest(pattern, job, {"split_size": SPLIT_BYTES})
     with JobHosts(cluster.inventory) as hosts:
-        shares = submission.files_by_origin(hosts, request)
-        spec = replace(specifying.specify(cluster.inventory, request, shares), batch=1)
-        submission.prepare(hosts, submission.submission(spec, shares), HOSTS)
-        submission.activate(hosts, spec)
+        shares = files_by_origin(hosts, request)
+        spec = replace(specify(cluster.inventory, request, shares), batch=1)
+        prepare(hosts, Submission(spec, shares), HOSTS)
+        activate(hosts, spec)
 
 
 def test_a_job_keeps_counting_correctly_during_every_kind_of_partition(cluster, folder):

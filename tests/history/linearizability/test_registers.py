@@ -15,10 +15,10 @@ import pytest
 
 from bench.suite import simulated
 from faultline.history.checker import judge
-from faultline.history.linearizability import walk
+from faultline.history.linearizability import search
+from faultline.history.linearizability.register_steps import steps_of
 from faultline.history.linearizability.registers import check_register
 from faultline.history.linearizability.search import Search
-from faultline.history.linearizability.steps import steps_of
 from faultline.history.linearizability.zones import Zones
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 
@@ -216,6 +216,6 @@ def test_the_checker_stops_promptly_at_any_deadline(
 
 
 def test_running_out_of_memory_makes_the_verdict_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(walk, "MEMORY", 2000)
+    monkeypatch.setattr(search, "MEMORY", 2000)
     verdict = check_register("x", simulated.history(1000, 10, 0, 20), math.inf)
     assert repr(verdict).startswith("unknown: ran out of memory while checking 1,000 operations")

@@ -4,9 +4,9 @@ from datetime import datetime
 
 import pytest
 
+from provision.agent import history
+from provision.agent.fault_records import Records
 from provision.agent.programs import crash_loops, supervisord
-from provision.agent.records import history
-from provision.agent.records.records import Records
 from tests.netns import poll
 from tests.provision.agent.supervised import supervising
 

@@ -14,14 +14,19 @@ from typing import Any
 import pytest
 
 from cgroups import processes
-from provision.agent.faults import watching
-from provision.agent.faults.engine import CheckFaults, EndFaults, ListFaults, StartFault
-from provision.agent.faults.partition import StallClients
-from provision.agent.faults.process import Pause
+from provision.agent import history
+from provision.agent.fault_records import Record, Records
+from provision.agent.faults.engine import (
+    CheckFaults,
+    EndFaults,
+    ListFaults,
+    StartFault,
+    why_vanished,
+)
+from provision.agent.faults.partition_faults import StallClients
+from provision.agent.faults.program_faults import Pause
 from provision.agent.legacy import ShellFault
 from provision.agent.protocol import Request, encode
-from provision.agent.records import history
-from provision.agent.records.records import Record, Records
 from tests.netns import CHECKOUT, poll
 from tests.provision.agent.supervised import supervising
 
@@ -333,9 +338,9 @@ def test_a_fault_is_not_reported_as_vanished_during_injection_or_healing(
 ) -> None:
     def check_after(step: Any) -> Any:
         def run(fault: StallClients, folder: str, record: Record) -> None:
-            before = watching.check(folder, record)
+            before = why_vanished(folder, record)
             step(fault, folder, record)
-            assert before == watching.check(folder, record) == ""
+            assert before == why_vanished(folder, record) == ""
 
         return run
 
@@ -374,7 +379,7 @@ def test_a_request_from_another_version_is_refused(host: FakeHost, change: dict[
 def test_healing_proceeds_even_if_the_lock_is_never_released(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 0.05)
+    monkeypatch.setattr("provision.agent.fault_records.LOCK_SECONDS", 0.05)
     host.inject()
     with host.records.lock():
         assert len(host.run(EndFaults())["ended"]) == 1
@@ -418,7 +423,7 @@ def test_a_commands_children_are_killed_when_the_command_times_out(
 def test_a_repeating_fault_continues_after_an_injection_fails(host: FakeHost, monkeypatch) -> None:
     """The injections alternate between success and failure."""
     # On a busy machine, the timer holds the lock most of the time. Healing must wait for it.
-    monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 120.0)
+    monkeypatch.setattr("provision.agent.fault_records.LOCK_SECONDS", 120.0)
     done = host.folder / "done"
     host.inject(
         every=0.05,

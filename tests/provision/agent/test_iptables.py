@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 import subprocess
 import time
@@ -11,8 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from provision.agent.commands import run
-from provision.agent.faults.iptables import Rule, add, chains, check, remove, remove_shared
+from provision.agent.fault_records import Records, boot_id
+from provision.agent.faults.engine import EndFaults
+from provision.agent.faults.iptables import Rule, add, chains, check, remove
+from provision.agent.legacy import remove_shared
+from provision.agent.system_commands import run
 from tests.end_to_end.support import inside
 from tests.machine import needs_namespaces
 from tests.netns import unique_name
@@ -91,6 +95,37 @@ def test_a_faults_rules_can_be_removed_even_if_native_nftables_rules_exist() -> 
     left = run("nft", "list", "ruleset") + run("iptables-legacy-save")
     assert "FL-" not in left
     assert left.count("ct state established accept") == 2
+
+
+@needs_namespaces
+@pytest.mark.parametrize("rebooted", [False, True])
+def test_a_partition_that_was_recorded_with_shared_chains_is_healed(
+    tmp_path: Path, rebooted: bool
+) -> None:
+    before = show()
+    run("iptables", "-w", "-N", "FL-ab-in")
+    run("iptables", "-w", "-I", "INPUT", "-j", "FL-ab-in")
+    run("iptables", "-w", "-A", "FL-ab-in", "-m", "comment", "--comment", "partition-1")
+    queue = {"handle": "e001", "rate": "1mbit", "delay": 0, "jitter": 0}
+    run("tc", "qdisc", "add", "dev", "lo", "root", "handle", "e001:", "pfifo")
+    arguments = {"cluster": "ab", "rules": RULES[:1], "ports": [], "queue": queue, "hold": None}
+    record = {
+        **dict.fromkeys(("id", "target", "text"), "partition-1"),
+        **dict.fromkeys(("started", "deadline", "until"), 0),
+        "fault": "partition",
+        "boot": "another" if rebooted else boot_id(),
+        "before": None,
+        "effect": {"version": 1, "action": "Partition", "arguments": arguments},
+    }
+    records = Records(str(tmp_path))
+    records.folder.mkdir(parents=True)
+    (records.folder / "partition-1.json").write_text(json.dumps(record))
+
+    EndFaults().run(str(tmp_path))
+
+    assert show() == before
+    assert "e001:" not in run("tc", "qdisc", "show")
+    assert records.all() == []
 
 
 @needs_namespaces

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from provision import destroy
 from provision.agent.programs import prepare
-from provision.destroy import removal
-from provision.host.programs.shipped import archive
+from provision.host.program_files import pack_files
 from tests.netns import unique_name, write_inventory
 
 #: A command prefix that drops root's capabilities, so that file permissions apply to root.
@@ -39,16 +39,16 @@ def test_link_targets_are_unchanged_when_read_only_directories_are_deleted(
     assert run(data, "sh", "-ec", f"{LOCK} chmod 000 .") == 0
     if command == "empty":
         call = f"empty_folder('{data}', {os.getuid()}, {os.getgid()})"
-        code = f"from provision.agent.commands import empty_folder; {call}"
+        code = f"from provision.agent.system_commands import empty_folder; {call}"
         assert run(tmp_path, sys.executable, "-c", code) == 0
         assert os.listdir(data) == []
     else:
         document = {"cluster": {"name": unique_name(), "hosts": 1}}
         inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
-        values = removal.values(inventory, inventory.hosts[0])
+        values = destroy.script_values(inventory, inventory.hosts[0])
         values |= {"folder": str(host), "cluster_folder": str(tmp_path)}
         (host / values["mark"]).touch()
-        assert run(tmp_path, "sh", "-c", removal.FOLDERS.format(**values)) == 0
+        assert run(tmp_path, "sh", "-c", destroy.FOLDERS.format(**values)) == 0
         assert not host.exists()
     assert [path.stat().st_mode & 0o777 for path in (outside, outside / "file")] == [0o500, 0o400]
 
@@ -58,7 +58,7 @@ def start(root: Path, content: str, init: str = "") -> int:
     for name in ("source/lib", "data", "state"):
         (root / name).mkdir(parents=True, exist_ok=True)
     (root / "source/lib/code").write_text(content)
-    (root / "files.tar").write_bytes(archive("node", [], ["lib"], root / "source", "/data"))
+    (root / "files.tar").write_bytes(pack_files("node", [], ["lib"], root / "source", "/data"))
     words = ["../state", "../files.tar", *(["sh", "-c", init] if init else [])]
     return run(root / "data", sys.executable, "-I", prepare.__file__, *words)
 

@@ -11,8 +11,8 @@ import pytest
 
 from cgroups import processes
 from provision.agent.programs import process_tree
-from provision.connect.loopback import LoopbackConnector
-from provision.inventory.model import Host
+from provision.connect.local_connectors import LoopbackConnector
+from provision.inventory.schema import Host
 from tests.netns import poll
 
 

@@ -34,7 +34,9 @@ def project_files(content: bytes) -> set[str]:
 def test_the_bundle_is_reproducible() -> None:
     first, second = bundle(this_machine()), bundle(this_machine())
     assert (first.name, first.content) == (second.name, second.content)
-    assert {"wc/worker/daemon.py", "wc/backends/lua/merge.lua"} <= project_files(first.content)
+    assert {"wc/worker/worker_daemon.py", "wc/backends/lua/merge.lua"} <= project_files(
+        first.content
+    )
     if not extension.extension(platform.machine()):
         skip("needs a C compiler, and Python's headers")
     assert "wc/counts/_kernel.abi3.so" in project_files(first.content)

@@ -1,8 +1,8 @@
 """The environment of commands on hosts, and the message for a command that times out."""
 
 from provision.connect.contract import CommandTimedOut
-from provision.connect.loopback import LoopbackConnector
-from provision.inventory.model import Host
+from provision.connect.local_connectors import LoopbackConnector
+from provision.inventory.schema import Host
 
 
 def host_variables():

@@ -13,8 +13,9 @@ import pytest
 from provision.connect import hosts as module
 from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts, results_or_raise
-from provision.connect.loopback import LoopbackConnector
-from provision.inventory.model import Host, load
+from provision.connect.local_connectors import LoopbackConnector
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Host
 from tests.netns import poll
 
 INVENTORY = '[cluster]\nname = "many"\nconnection = "netns"\n'

@@ -12,9 +12,10 @@ import pytest
 import toml
 
 from faultline.chaos import scenario
-from faultline.faults.network.options import PartitionOptions, parse_partition
+from faultline.faults.network.partition_options import PartitionOptions, parse_partition
 from provision.connect import placement
-from provision.inventory.model import Inventory, load
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
 
 Place = Callable[..., Inventory]

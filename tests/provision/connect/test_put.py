@@ -14,7 +14,7 @@ import pytest
 
 from faultline.wc_client.host_file import host_file
 from provision.connect.contract import CommandFailed, Connector, RawResult
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 from tests.machine import require_root
 from tests.netns import poll
 

@@ -18,11 +18,11 @@ from provision import exclusive, provisioning
 from provision.connect.contract import CommandFailed, CommandTimedOut, ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARD, SshConnector
-from provision.destroy.destroying import destroy
+from provision.destroy import destroy
 from provision.exclusive import ProvisionError, exclusive_hosts
 from provision.host.plan import Options
 from provision.host.redis_users import USERS
-from provision.report import Reporter
+from provision.step_reporter import Reporter
 from tests.netns import SECONDS, TestCluster, poll
 
 pytestmark = [

@@ -13,7 +13,7 @@ import pytest
 from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
 from provision.connect.ssh_config import Target, login_command, target
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 from tests.machine import needs_program
 from tests.netns import TestCluster, poll
 

@@ -26,7 +26,7 @@ from provision.agent.protocol import encode
 from provision.connect.contract import ConnectionFailed
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts
-from provision.inventory.model import Host
+from provision.inventory.schema import Host
 from tests.end_to_end.support import inside
 from tests.environments import preinstall
 from tests.faults.network.wires import heal, partition

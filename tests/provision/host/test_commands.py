@@ -14,7 +14,7 @@ import pytest
 
 from provision.host import operations
 from provision.host.actions import Command, WriteFile
-from provision.host.gathering.facts import Facts
+from provision.host.facts import Facts
 from tests.netns import poll, unique_name
 
 LOCKED_APT_GET = """#!/bin/sh

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from provision.host.gathering.fact_commands import is_damaged, is_foreign
+from provision.host.facts import is_damaged, is_foreign
 from tests.netns import poll
 
 pytestmark = pytest.mark.cluster

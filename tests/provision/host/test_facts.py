@@ -6,9 +6,8 @@ import subprocess
 
 import psutil
 
-from provision.host.gathering import facts
-from provision.host.gathering.fact_commands import MEMORY
-from provision.host.gathering.facts import PathFact, UserFact
+from provision.host import facts
+from provision.host.facts import MEMORY, PathFact, UserFact
 
 DIGEST = "ab" * 32
 
@@ -34,9 +33,9 @@ def test_unix_users_and_the_redis_function_library_status_are_parsed() -> None:
     assert facts.users("fl-a|fl-a|999|faultline cluster a\n") == {
         "fl-a": UserFact("fl-a", "faultline cluster a", "999")
     }
-    assert facts.library('{"ping": true}') == {"ping": True}
-    assert facts.library("Traceback") == {}
-    assert facts.library("[]") == {}
+    assert facts.json_object('{"ping": true}') == {"ping": True}
+    assert facts.json_object("Traceback") == {}
+    assert facts.json_object("[]") == {}
 
 
 def test_the_reported_memory_is_capped_by_cgroup_limits() -> None:

@@ -14,10 +14,9 @@ from typing import Any
 
 import pytest
 
-from provision.host import operations
+from provision.host import operations, supervision
 from provision.host.actions import PreconditionError
-from provision.host.gathering.facts import Facts, PathFact, UserFact
-from provision.host.supervisord import supervision
+from provision.host.facts import Facts, PathFact, UserFact
 
 FOLDER = Path(__file__).parents[2] / "data" / "operations"
 CASES = [

@@ -11,9 +11,10 @@ import pytest
 
 from provision.host import server_commands
 from provision.host.actions import PreconditionError
-from provision.host.gathering.facts import Facts, lines
+from provision.host.facts import Facts, lines
 from provision.host.site import software
-from provision.inventory.model import Inventory, load
+from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from tests.machine import needs_root
 
 SERVER = "/usr/bin/redis-server"

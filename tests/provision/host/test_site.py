@@ -11,15 +11,16 @@ from typing import Any
 
 import pytest
 
-from provision.host import templates, wc_config
+from provision.host import config_files
 from provision.host.actions import Command, PreconditionError
-from provision.host.gathering.facts import Facts
-from provision.host.layout import FORMAT, program_names
+from provision.host.facts import Facts
+from provision.host.layout import program_names
 from provision.host.redis_users import USERS
 from provision.host.secrets.passwords import Secrets, missing_secrets
 from provision.host.site import Site, check_format
-from provision.inventory.model import load
-from wc.core import versions
+from provision.inventory.inventory_file import load
+from wc.core.config import load as load_config
+from wc.core.versions import FORMAT
 
 INVENTORY = """
 [cluster]
@@ -62,10 +63,10 @@ def test_the_repair_daemon_runs_only_if_it_is_enabled_and_there_are_several_repl
     inventory = load(tmp_path / "inventory.toml")
     for host in inventory.hosts:
         site = Site(inventory, host, Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
-        programs = templates.render("programs.conf", site._values(Facts(), "/env")).decode()
+        programs = config_files.render("programs.conf", site._values(Facts(), "/env")).decode()
         assert ("-m wc.replication.anti_entropy" in programs) == runs
         assert ("repair" in program_names(inventory, host)) == runs
-        config: dict[str, Any] = json.loads(wc_config.render(inventory, site.host))
+        config: dict[str, Any] = json.loads(config_files.wc_json(inventory, site.host))
         assert config["repair_interval_seconds"] == inventory.repair.interval_seconds
         assert config["repair_bytes_per_second"] == 8 << 20
 
@@ -88,11 +89,11 @@ def test_a_host_gets_a_scaler_only_if_it_has_a_driver_and_spare_workers(
     inventory = load(tmp_path / "inventory.toml")
     for host in inventory.hosts:
         site = Site(inventory, host, Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
-        programs = templates.render("programs.conf", site._values(Facts(), "/env")).decode()
+        programs = config_files.render("programs.conf", site._values(Facts(), "/env")).decode()
         for part in ("[eventlistener:", "[program:extra-workers]", "stdout_capture_maxbytes"):
             assert (part in programs) == (host.name in scaled), part
         assert ("scaler" in program_names(inventory, host)) == (host.name in scaled)
-        config: dict[str, Any] = json.loads(wc_config.render(inventory, site.host))
+        config: dict[str, Any] = json.loads(config_files.wc_json(inventory, site.host))
         assert config["workers_per_host"] == 2
         assert config["workers_most"] == inventory.workers.max_per_host
 
@@ -118,7 +119,7 @@ def test_most_of_the_memory_is_divided_among_the_redis_servers_on_a_machine(
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
     values = site._values(replace(Facts(), memory=10_000_000_000), "/env")
-    assert f"maxmemory {expected}\n" in templates.render("redis.conf", values).decode()
+    assert f"maxmemory {expected}\n" in config_files.render("redis.conf", values).decode()
 
 
 def test_a_new_redis_user_is_not_expected_to_have_a_password() -> None:
@@ -135,7 +136,6 @@ def test_a_new_redis_user_is_not_expected_to_have_a_password() -> None:
 
 
 def test_a_host_is_refused_if_a_newer_version_provisioned_it() -> None:
-    assert FORMAT == versions.FORMAT
     for known in ({}, {"format": FORMAT, "version": "0.0"}):
         check_format(replace(Facts(), config=known))
     newer = {"format": FORMAT + 1, "version": "3.1"}
@@ -166,9 +166,9 @@ def test_each_durability_setting_configures_redis_and_the_driver(
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
     values = site._values(replace(Facts(), redis=(7, 0, 15)), "/env")
-    rendered = templates.render("redis.conf", values).decode().splitlines()
+    rendered = config_files.render("redis.conf", values).decode().splitlines()
     assert [line for line in lines if line not in rendered] == []
-    config = json.loads(wc_config.render(inventory, site.host))
+    config = json.loads(config_files.wc_json(inventory, site.host))
     assert config["checkpoint_seconds"] == {"": 10, "checkpoint_seconds = 5": 5}.get(keys, 0)
     assert config["checkpoint_by_cost"] == ("checkpoint_seconds" not in keys)
     driver = next(line for line in _acl(values) if line.startswith("user driver"))
@@ -198,4 +198,15 @@ def test_redis_is_stopped_before_its_damaged_data_is_moved(tmp_path: Path, state
 
 
 def _acl(values: dict[str, Any]) -> list[str]:
-    return templates.render("users.acl", values).decode().splitlines()
+    return config_files.render("users.acl", values).decode().splitlines()
+
+
+def test_the_word_count_gets_its_settings_from_the_inventory(tmp_path: Path) -> None:
+    text = INVENTORY.format(connection="netns")
+    text += '[workers]\nper_host = 3\nmax_deliveries = 7\n[redis]\ncompact_bytes = "2MiB"\n'
+    (tmp_path / "inventory.toml").write_text(text)
+    inventory = load(tmp_path / "inventory.toml")
+    (tmp_path / "wc.json").write_bytes(config_files.wc_json(inventory, inventory.hosts[0]))
+    config = load_config(tmp_path / "wc.json")
+    assert (config.workers_most, config.max_deliveries, config.compact_bytes) == (3, 7, 2 << 20)
+    assert vars(inventory.host_settings).items() <= vars(config).items()

@@ -13,7 +13,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from provision.host import templates
+from provision.host import config_files
 from provision.host.redis_users import USERS, commands
 from tests.netns import poll
 
@@ -29,7 +29,7 @@ def server(folder: Path, socket: Path) -> Iterator[redis.Redis]:
         "commands": {user: commands(user, (7, 0, 15)) for user in USERS if user != "admin"},
         "replication": "crdt",
     }
-    acl.write_bytes(templates.render("users.acl", values))
+    acl.write_bytes(config_files.render("users.acl", values))
     command = f"redis-server --port 0 --unixsocket {socket} --dir {folder} --aclfile {acl}"
     options = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
     with subprocess.Popen([*command.split(), *options], stdout=subprocess.DEVNULL) as process:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from provision.connect.contract import ConnectionFailed
-from provision.inventory.model import InventoryError
+from provision.inventory.inventory_file import InventoryError
 from provision.reporting.exit_codes import Declined, UsageError, exit_code
 
 

@@ -69,7 +69,7 @@ def test_control_characters_are_escaped_on_a_terminal() -> None:
 
 
 WORDS = """
-from faultline.jobs.progress.word_table import word_table
+from faultline.jobs.progress.top_words import word_table
 from provision.reporting.printer import Printer
 from provision.reporting.result import Result
 from provision.reporting.output import exit_on_broken_pipe, print_text

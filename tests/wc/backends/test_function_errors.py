@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from tests.wc.support.cluster import Cluster
-from wc.backends.api import Commit, DueSplit
+from wc.backends.backend_types import Commit, DueSplit
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import LARGE_BYTES, ResultStore
 from wc.backends.redis.work_queue import WorkQueue

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.wc.support.cluster import Cluster
-from wc.backends.api import Extent
+from wc.backends.backend_types import Extent
 from wc.backends.redis import publication
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica

@@ -10,9 +10,9 @@ import pytest
 from tests.wc.support.cluster import SECONDS, eventually
 from tests.wc.support.raft_cluster import PlainRaft
 from tests.wc.support.resp_proxy import RespProxy
-from wc.backends.api import Commit, Rejected, Unavailable
+from wc.backends.backend_types import Commit, Rejected, Unavailable
 from wc.backends.raft import nodes
-from wc.backends.raft.replica import RaftReplica
+from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.result_store import LARGE_BYTES
 from wc.core.config import ReplicaAddress
 from wc.counts import delta

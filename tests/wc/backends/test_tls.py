@@ -14,7 +14,7 @@ import pytest
 
 from provision.host.secrets import certificates
 from tests.wc.support.cluster import Cluster, eventually
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
 from wc.cli import redis_admin

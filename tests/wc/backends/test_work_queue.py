@@ -9,7 +9,7 @@ import pytest
 
 from tests.machine import hdrh
 from tests.wc.support.cluster import Cluster
-from wc.backends.api import Claim, Commit, DueSplit
+from wc.backends.backend_types import Claim, Commit, DueSplit
 from wc.backends.redis import work_queue
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica

@@ -16,7 +16,7 @@ import pytest
 from tests.wc.support.cluster import REPOSITORY, Cluster, ForkServer, children, eventually
 from wc.cli import fork_client
 from wc.cli.main import main
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import JobSpec
 

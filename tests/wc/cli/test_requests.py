@@ -11,11 +11,11 @@ from wc.cli.main import main
 from wc.core import config
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.tasks import Tasks
-from wc.requests.base import COMMANDS
 from wc.requests.input_requests import ListFiles, PlanFiles
 from wc.requests.job_requests import ActivateJob, PrepareRevision
 from wc.requests.map_reduce_requests import CheckApp, CheckCombiner, ClearTasks
 from wc.requests.replica_requests import ReadRepair
+from wc.requests.word_count_request import COMMANDS
 from wc.requests.word_requests import CountWords, ReadTop, Recount, StreamTop
 
 TASKS = Tasks("map", "app.py", "source", {}, "lines", 1, "/folder", "/output", version=3)

@@ -12,7 +12,7 @@ from tests.wc.support import csv_truth
 from tests.wc.support.strategies import cut, piece_sizes
 from wc.counts import delta, python_kernel
 from wc.counts.kernel import BadEncoding, BadRecord
-from wc.text import csv_buffer
+from wc.text import csv_records
 from wc.text.tweets_csv import Part, read_header
 from wc.text.word_limit import LONGEST_WORD
 
@@ -103,7 +103,7 @@ def test_a_csv_record_may_reach_the_length_limit_but_not_exceed_it(
 ) -> None:
     record = b'"%b",a\n' % (b"x" * 95)
     data = b"id,text\n\n%b1,b" % record
-    monkeypatch.setattr(csv_buffer, "LONGEST_RECORD", len(record))
+    monkeypatch.setattr(csv_records, "LONGEST_RECORD", len(record))
     assert outcome(compiled, data, size) == {"a": 1, "b": 1}
-    monkeypatch.setattr(csv_buffer, "LONGEST_RECORD", len(record) - 1)
+    monkeypatch.setattr(csv_records, "LONGEST_RECORD", len(record) - 1)
     assert "Record 2 (starting on line 3) is longer than" in outcome(compiled, data, size)

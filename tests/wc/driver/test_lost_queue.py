@@ -7,7 +7,7 @@ from wc.backends.redis import keys
 from wc.backends.redis.keys import GROUP
 from wc.driver.queueing import stream_outbox
 from wc.jobs.manifests.schedule import Schedule
-from wc.jobs.stream import Stream
+from wc.jobs.spec import Stream
 
 pytestmark = pytest.mark.cluster
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.wc.support.cluster import eventually
 from tests.wc.support.sample_job import change, submit_job
-from wc.backends.api import Extent
+from wc.backends.backend_types import Extent
 
 pytestmark = pytest.mark.cluster
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from wc.inputs.encoding_check import explain_invalid_utf8
 from wc.inputs.expand import InputError, expand
-from wc.inputs.not_utf8 import explain
-from wc.jobs.reading import Reading
+from wc.jobs.job_options import Reading
 
 TEXT = "The mill is quiet. The miller counts sacks.\n"
 RUSSIAN = "Мельница тиха. Мельник считает мешки.\n"
@@ -166,7 +166,7 @@ def test_the_error_gives_the_line_number_even_if_the_invalid_byte_is_late_in_the
     path.write_bytes(pack(before + "Un café.\n".encode("cp1252")))
     assert expand(str(path), Reading())
     at = len(before) + 6
-    message = explain(str(path), at)
+    message = explain_invalid_utf8(str(path), at)
     for fact in (
         f"UTF-8 at byte {at}, line 4001.",
         "probably cp1252",
@@ -176,4 +176,4 @@ def test_the_error_gives_the_line_number_even_if_the_invalid_byte_is_late_in_the
         assert fact in message
     # If the file also has valid non-ASCII UTF-8, the error suggests replacing the invalid byte.
     path.write_bytes(pack("é ".encode() + before + b"caf\xe9"))
-    assert "--encoding-errors replace" in explain(str(path), len(before) + 6)
+    assert "--encoding-errors replace" in explain_invalid_utf8(str(path), len(before) + 6)

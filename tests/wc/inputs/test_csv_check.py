@@ -9,12 +9,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from faultline.jobs.planning import input_notes
+from faultline.jobs import input_notes
 from provision.reporting.result import Listener
-from wc.inputs.csv.csv_check import UNPACKED_BYTES
+from wc.inputs.csv_check import UNPACKED_BYTES
 from wc.inputs.expand import expand, expand_all
 from wc.jobs.findings import Findings
-from wc.jobs.reading import Reading
+from wc.jobs.job_options import Reading
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])

@@ -11,12 +11,11 @@ import pytest
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import BadInput
 from wc.inputs.transcoding import WrongEncoding
-from wc.jobs.manifests.manifest import Manifest
-from wc.jobs.manifests.small_files import group_small_files
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import Manifest, group_small_files
 from wc.jobs.manifests.splits import Split
-from wc.jobs.reading import Reading
 from wc.jobs.spec import JobSpec
-from wc.mapreduce.readers import records
+from wc.mapreduce.formats.readers import records
 from wc.text.charset import codec_name
 from wc.worker.count_split import reader
 

@@ -9,7 +9,7 @@ import pytest
 
 from wc.inputs import expand
 from wc.inputs.expand import InputError, expand_all
-from wc.jobs.reading import Reading
+from wc.jobs.job_options import Reading
 
 #: The reported size of a file in /sys, regardless of its contents.
 SYS_BYTES = os.sysconf("SC_PAGESIZE")

@@ -13,8 +13,7 @@ from hypothesis import strategies as st
 
 from tests.wc.support import strategies
 from wc.counts import delta, kernel
-from wc.inputs.shared_split_reader import SharedSplitReader
-from wc.inputs.split_reader import PIECE_BYTES, InputChanged
+from wc.inputs.split_reader import PIECE_BYTES, InputChanged, SharedSplitReader
 from wc.jobs.manifests.splits import SharedFile, SharedSplit
 
 

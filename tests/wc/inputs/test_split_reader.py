@@ -14,12 +14,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 
 from tests.wc.support import strategies
+from tests.wc.support.recount import count_file
 from wc.counts import delta, kernel
 from wc.inputs.expand import expand
 from wc.inputs.split_reader import PIECE_BYTES, BadInput, InputChanged, SplitReader
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
-from wc.jobs.reading import Reading
-from wc.verify.serial_count import count_file
 
 if sys.version_info >= (3, 14):
     from compression import zstd

@@ -15,12 +15,12 @@ import pytest
 
 from tests.netns import CHECKOUT
 from wc.inputs import globs, storage
-from wc.inputs.csv.record_reader import RecordReader
+from wc.inputs.csv_reader import RecordReader
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import InputChanged, SplitReader
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest
-from wc.jobs.reading import Reading
-from wc.mapreduce.readers import records
+from wc.mapreduce.formats.readers import records
 
 TEXT = b"one two three\n" * 10
 SIGNED = "/a%20b.txt?v=[1]&sig=top/secret%2B*"

@@ -15,7 +15,7 @@ from moto.server import ThreadedMotoServer
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
 from wc.inputs.storage import StorageError
-from wc.jobs.reading import Reading
+from wc.jobs.job_options import Reading
 
 #: A function that takes a request's path and query, and returns a status, headers and a body.
 Answer = Callable[[str, dict[str, list[str]]], tuple[int, dict[str, str], bytes]]

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.wc.support.sample_job import change, submit_job
-from wc.inputs import shared_split_reader
+from wc.inputs import split_reader
 
 pytestmark = pytest.mark.cluster
 
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.cluster
 def test_each_file_is_counted_once_if_a_worker_crashes_partway_through_a_shared_split(
     make_stepped, monkeypatch
 ):
-    monkeypatch.setattr(shared_split_reader, "PIECE_BYTES", 1)  # read one file at a time
+    monkeypatch.setattr(split_reader, "PIECE_BYTES", 1)  # read one file at a time
     cluster = make_stepped(nodes=1)
     job = submit_job(cluster, files=8, share=4)
     job.enqueue()

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from faultline.counts import comparison
-from faultline.jobs.state.job_state import job_state
+from faultline.counts import verify
+from faultline.jobs.progress.job_state import job_state
 from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.disk import no_room, record_syncs
 from tests.wc.support.sample_job import change, submit_job
@@ -16,7 +16,7 @@ from wc.jobs import plan_progress, tombstones
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.on_cluster import job_of
 from wc.queries import job_watch
-from wc.replication.bases import delta_archive
+from wc.replication import delta_archive
 
 
 @pytest.fixture
@@ -119,11 +119,11 @@ def test_verification_stops_waiting_for_a_lost_job_if_the_replica_becomes_unreac
     job_missing = {"reachable": True, "job": None}
     unreachable = {"reachable": False, "job": None, "error": "off"}
     replies = iter([job_missing, job_missing, unreachable])
-    monkeypatch.setattr(comparison, "require", lambda *_: SimpleNamespace(name="job", created=0))
-    monkeypatch.setattr(comparison, "ask", lambda *_: {"h1": next(replies)})
-    monkeypatch.setattr(comparison, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr(verify, "require", lambda *_: SimpleNamespace(name="job", created=0))
+    monkeypatch.setattr(verify, "ask", lambda *_: {"h1": next(replies)})
+    monkeypatch.setattr(verify, "POLL_SECONDS", 0.0)
     cluster = SimpleNamespace(inventory=SimpleNamespace(replicas=[]))
-    assert comparison.verify(cluster, "job", 1, print)["reason"] == "h1: off."
+    assert verify.verify_job(cluster, "job", 1, print)["reason"] == "h1: off."
 
 
 # Full disks.

@@ -5,8 +5,8 @@ import math
 from contextlib import chdir
 from unittest import mock
 
-from wc.mapreduce import summary
-from wc.mapreduce.standalone.command import main
+from wc.mapreduce import job_summary
+from wc.mapreduce.standalone.standalone_command import main
 
 MAP = "def map(place, line):\n    yield line, 1\n"
 REDUCE = "def reduce(key, values):\n    yield sum(values)\n"
@@ -37,7 +37,7 @@ def run(
     (directory / "in").write_bytes(text if isinstance(text, bytes) else text.encode())
     answers = []
     # A busy machine must not trigger the warning about a slow reduce task.
-    with chdir(directory), mock.patch.object(summary, "SLOW_SECONDS", math.inf):
+    with chdir(directory), mock.patch.object(job_summary, "SLOW_SECONDS", math.inf):
         words = ["--app", app, "--input", input, "--output", output, "--json", *options]
         assert main(words, answers.append) == code, answers
     if code:

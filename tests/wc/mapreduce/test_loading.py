@@ -9,9 +9,9 @@ import pytest
 from tests.netns import CHECKOUT
 from tests.wc.mapreduce.project import MAP, REDUCE, run, write
 from tests.wc.mapreduce.shipped_app import hash_with_seed_zero
+from wc.mapreduce.apps import app_environment
+from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.loading import environment, packages
-from wc.mapreduce.loading.source import AppSource
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,10 @@ def test_the_versions_and_extras_of_required_packages_are_checked(tmp_path, monk
     metadata = "Name: demo\nVersion: 2.0\nRequires-Dist: no-such-package; extra == 'fast'\n"
     write(tmp_path, {"demo-2.0.dist-info/METADATA": metadata})
     monkeypatch.syspath_prepend(tmp_path)
-    assert packages.missing(["Demo>=2", "demo<2", "demo[fast]"]) == ["demo<2", "demo[fast]"]
+    assert app_environment.missing_packages(["Demo>=2", "demo<2", "demo[fast]"]) == [
+        "demo<2",
+        "demo[fast]",
+    ]
 
 
 def test_the_error_explains_how_to_declare_a_file_that_is_missing_on_a_worker(tmp_path):
@@ -190,5 +193,5 @@ def test_the_error_explains_how_to_declare_a_file_that_is_missing_on_a_worker(tm
     app = AppSource.read(f"{tmp_path}/app.py")
     job = MapReduceJob(app.path, app.text, {}, "", {}, 1, tmp_path, workspace=app.workspace({}))
     (tmp_path / "data/stop").unlink()
-    with environment.restored():
+    with app_environment.restored():
         assert 'files = ["data/stop"]' in job.problem()

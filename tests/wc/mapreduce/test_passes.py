@@ -5,8 +5,8 @@ import tracemalloc
 import pytest
 
 from tests.wc.mapreduce.project import run, write
-from wc.mapreduce import values
-from wc.mapreduce.encoding import encode
+from wc.mapreduce.apps import reduce_values
+from wc.mapreduce.ordered_encoding import encode
 
 START = """\
 import heapq, itertools, statistics, helper
@@ -46,7 +46,7 @@ def first(items):
 def test_a_reduce_function_can_treat_its_values_as_a_collection_or_an_iterator(
     tmp_path, monkeypatch, batch, body, expected
 ):
-    monkeypatch.setattr(values, "BATCH", batch)
+    monkeypatch.setattr(reduce_values, "BATCH", batch)
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[]).split() == expected.split()
 
@@ -67,10 +67,12 @@ def test_a_job_warns_if_the_app_loops_over_values_that_it_has_partly_read(tmp_pa
 
 
 def test_values_can_be_read_twice_even_if_they_do_not_fit_in_memory(tmp_path, monkeypatch):
-    monkeypatch.setattr(values, "MEMORY_BYTES", 100_000)
+    monkeypatch.setattr(reduce_values, "MEMORY_BYTES", 100_000)
     tracemalloc.start()
     try:
-        items = values.stored((encode(f"{number:2000}") for number in range(10_000)), tmp_path)
+        items = reduce_values.stored(
+            (encode(f"{number:2000}") for number in range(10_000)), tmp_path
+        )
         assert sum(map(int, items)) == sum(map(int, items)) == sum(range(10_000))
         assert tracemalloc.get_traced_memory()[1] < 5_000_000
     finally:

@@ -23,13 +23,13 @@ from tests.wc.mapreduce import project
 from tests.wc.mapreduce.test_apps import lines, run
 from tests.wc.support.disk import record_syncs
 from wc.inputs.expand import expand_all
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest
-from wc.jobs.reading import Reading
-from wc.mapreduce import map_output, runs
+from wc.mapreduce import map_output, sorted_runs
 from wc.mapreduce.__main__ import main
-from wc.mapreduce.encoding import encode
+from wc.mapreduce.formats.readers import READERS, SPLITTABLE, place, records
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.readers import READERS, SPLITTABLE, place, records
+from wc.mapreduce.ordered_encoding import encode
 
 
 @pytest.mark.parametrize("reader", sorted(READERS.keys() - {"fields"}))
@@ -69,22 +69,24 @@ def test_sorted_runs_can_be_written_and_read_back(
 ) -> None:
     path = tmp_path_factory.mktemp("runs") / "run"
     with path.open("wb") as file:
-        sizes = runs.write(file, [sorted(part) for part in parts])
+        sizes = sorted_runs.write(file, [sorted(part) for part in parts])
     assert [not size for size in sizes] == [not part for part in parts]
-    found = [[pair for block in runs.read(path, n) for pair in block] for n in range(len(parts))]
+    found = [
+        [pair for block in sorted_runs.read(path, n) for pair in block] for n in range(len(parts))
+    ]
     assert found == [sorted(part) for part in parts]
 
 
 def test_sorted_runs_are_merged_correctly_if_there_are_too_many_for_one_pass(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(runs, "MAX_RUNS", 3)
+    monkeypatch.setattr(sorted_runs, "MAX_RUNS", 3)
 
-    def blocks(number: int) -> Iterator[list[runs.Pair]]:
+    def blocks(number: int) -> Iterator[list[sorted_runs.Pair]]:
         for at in range(0, 50, 7):
             yield [(b"%03d" % (key * (number + 1)), b"") for key in range(at, min(at + 7, 50))]
 
-    merged = list(runs.merge([blocks(number) for number in range(11)], tmp_path))
+    merged = list(sorted_runs.merge([blocks(number) for number in range(11)], tmp_path))
     expected = sorted((b"%03d" % (key * n), b"") for n in range(1, 12) for key in range(50))
     assert merged == expected
 
@@ -94,7 +96,7 @@ def test_a_sorted_run_never_yields_wrong_pairs_even_if_it_is_corrupt_or_truncate
 ) -> None:
     path = tmp_path / "run"
     file = BytesIO()
-    runs.write(file, [[(b"key", b"value")], [(b"more", b"")]])
+    sorted_runs.write(file, [[(b"key", b"value")], [(b"more", b"")]])
     whole = file.getvalue()
     changed = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(len(whole))]
     for content in (*changed, *(whole[:at] for at in range(len(whole)))):
@@ -102,8 +104,8 @@ def test_a_sorted_run_never_yields_wrong_pairs_even_if_it_is_corrupt_or_truncate
         found = []
         for number in (0, 1):
             try:
-                found += [pair for block in runs.read(path, number) for pair in block]
-            except runs.DamagedRun as error:
+                found += [pair for block in sorted_runs.read(path, number) for pair in block]
+            except sorted_runs.DamagedRun as error:
                 assert "run is missing or corrupt" in str(error)  # noqa: PT017 - one part may be intact
         assert set(found) < {(b"key", b"value"), (b"more", b"")}
 
@@ -417,11 +419,11 @@ def test_saved_intermediate_files_follow_the_naming_scheme_of_the_mit_mapreduce_
 MERGE = """
 import resource, sys
 from pathlib import Path
-from wc.mapreduce import runs
+from wc.mapreduce import sorted_runs
 folder = Path(sys.argv[1])
 resource.setrlimit(resource.RLIMIT_AS, (200_000_000,) * 2)
-made = [runs.read(folder / str(number), 0) for number in range(190)]
-print(sum(1 for _ in runs.merge(made, folder)))
+made = [sorted_runs.read(folder / str(number), 0) for number in range(190)]
+print(sum(1 for _ in sorted_runs.merge(made, folder)))
 """
 
 
@@ -432,7 +434,7 @@ def test_merging_needs_little_memory_even_if_there_are_millions_of_tiny_pairs(
     pairs = [(encode(""), encode(()))] * 12_000
     for number in range(190):
         with (tmp_path / str(number)).open("wb") as file:
-            runs.write(file, [pairs])
+            sorted_runs.write(file, [pairs])
     merged = subprocess.run(
         [sys.executable, "-c", MERGE, tmp_path], capture_output=True, check=False
     )

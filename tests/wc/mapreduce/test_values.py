@@ -9,7 +9,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.wc.mapreduce.project import MAP, REDUCE, run, write
-from wc.mapreduce import map_output, rows
+from wc.mapreduce import map_output
+from wc.mapreduce.formats import rows
 
 FROM_JSON = "import json\ndef map(place, line): yield json.loads(line)\n"
 

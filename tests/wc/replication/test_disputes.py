@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from faultline.replicas.read_repair import repair_lines
+from faultline.replicas.repair_report import repair_lines
 from tests.wc.support.replicated_job import HOSTS, JOB, packed
 from tests.wc.support.texts import write_files
 from wc.backends.redis.result_store import ResultStore

@@ -15,7 +15,7 @@ from tests.wc.support.twin import NAMES, dots
 from wc.core import hold_points
 from wc.crdt.pn_counter import Dot
 from wc.driver.progress_report import ProgressReport
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 
 pytestmark = pytest.mark.cluster
 

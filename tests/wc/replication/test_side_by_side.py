@@ -7,9 +7,9 @@ from collections import Counter
 
 import pytest
 
-from faultline.replicas.read_repair import repair_lines
+from faultline.replicas.repair_report import repair_lines
 from tests.wc.support.steps import SteppedReplicas
-from wc.backends.api import Commit
+from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
 from wc.core import config
 from wc.counts import delta

@@ -32,11 +32,11 @@ from wc.cli.main import main
 from wc.core import config, hold_points
 from wc.core.files import atomic_file
 from wc.core.flow import host_speed
-from wc.driver import daemon as driver
+from wc.driver import driver_daemon as driver
 from wc.jobs import wakeup_pipe
 from wc.replication import anti_entropy
 from wc.stream import recorder
-from wc.worker import daemon as worker
+from wc.worker import worker_daemon as worker
 from wc.worker.step import HEAD_START_SECONDS
 
 #: The default step of the simulated clock while the whole cluster runs, in seconds.

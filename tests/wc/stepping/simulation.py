@@ -22,7 +22,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core.config import Config
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.status import JobStatus
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.replication.read_repair import Repair
 
 JOB = "job"

@@ -18,7 +18,7 @@ from tests.wc.support.disk import no_room
 from wc.inputs.expand import InputError
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.stream import arrivals, left_out, pending_files
+from wc.stream import arrivals, left_out, watched_folder
 from wc.stream.arrivals import Arrivals
 from wc.stream.watched_folder import require_watchable
 
@@ -26,8 +26,8 @@ from wc.stream.watched_folder import require_watchable
 @pytest.fixture(autouse=True)
 def _short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(arrivals, "RETRY_SECONDS", 0.01)
-    monkeypatch.setattr(pending_files, "QUIET_SECONDS", 0.0)
-    monkeypatch.setattr(pending_files, "LINK_SECONDS", 0.05)
+    monkeypatch.setattr(watched_folder, "QUIET_SECONDS", 0.0)
+    monkeypatch.setattr(watched_folder, "LINK_SECONDS", 0.05)
 
 
 def watched_manifest() -> StreamManifest:
@@ -161,7 +161,7 @@ def test_a_file_is_counted_once_if_it_arrives_as_a_link(
         await_live(watched, manifest, "empty mail symbolic")
 
         # Rename a file by linking and unlinking it. Then edit the file behind the symbolic link.
-        monkeypatch.setattr(pending_files, "LINK_SECONDS", 600.0)
+        monkeypatch.setattr(watched_folder, "LINK_SECONDS", 600.0)
         (folder / "read").hardlink_to(folder / "mail")
         (folder / "mail").unlink()
         await_live(watched, manifest, "empty read symbolic")

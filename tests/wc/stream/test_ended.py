@@ -7,12 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import JobSpec
-from wc.jobs.stream import Stream
+from wc.jobs.spec import JobSpec, Stream
 from wc.stream.ended import revisable
 
 SCHEDULE = Schedule(0, 0, 20, batch=10)

@@ -11,7 +11,7 @@ from wc.core import bitmap
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.stream import Stream
+from wc.jobs.spec import Stream
 from wc.stream.injector import LOSS_SECONDS, Injector
 
 pytestmark = pytest.mark.cluster

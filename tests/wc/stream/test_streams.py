@@ -16,9 +16,9 @@ from watchdog.events import FileClosedEvent
 from wc.backends.redis.keys import JobKeys
 from wc.core.files import json_lines
 from wc.jobs.manifests.schedule import Schedule
-from wc.jobs.stream import Stream
-from wc.replication.bases.compaction import compact
-from wc.replication.bases.delta_archive import Archive
+from wc.jobs.spec import Stream
+from wc.replication.compaction import compact
+from wc.replication.delta_archive import Archive
 from wc.stream import arrivals, recorder
 
 pytestmark = pytest.mark.cluster

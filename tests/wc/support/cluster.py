@@ -40,7 +40,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.cli import fork_client, redis_admin
 from wc.core import config
 from wc.crdt.status import JobStatus
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 
 REPOSITORY = Path(__file__).resolve().parents[3]

@@ -16,7 +16,7 @@ from hypothesis.stateful import (
 from tests.wc.support.lockstep import SPLIT, Lockstep
 from tests.wc.support.machine import Machine, one, some
 from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, join, packed
-from wc.backends.api import Claim, Commit, Unavailable
+from wc.backends.backend_types import Claim, Commit, Unavailable
 from wc.backends.redis import result_store
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.pn_counter import Dot, apply

@@ -28,18 +28,15 @@ from tests.wc.support.twin import (
     sealed_as,
     unsettled,
 )
-from wc.backends.api import Claim
+from wc.backends.backend_types import Claim
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.pn_counter import Dot, PNCounter, apply, retract
 from wc.jobs.manifests.splits import FileSplit
-from wc.replication.bases.compaction import compact
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.bases.delta_search import search_deltas
-from wc.replication.bases.next_base import BaseChanged
-from wc.replication.bases.shared_compaction import SharedCompaction
+from wc.replication.compaction import BaseChanged, SharedCompaction, compact
+from wc.replication.delta_archive import Archive, search_deltas
 from wc.replication.read_repair import Repair, Report
 
 #: A placeholder split for queue entries. Its file is never read.

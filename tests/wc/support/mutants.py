@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis import functions
 
 
@@ -187,7 +187,7 @@ PYTHON = (
     PythonBug(
         "repair does not copy retractions",
         "wc.replication.read_repair:Repair._repair_origin",
-        "self._copy_marks(origin, have, report)",
+        "self._copy_marks(origin, have)",
         "pass",
     ),
     PythonBug(
@@ -240,13 +240,13 @@ PROCESSES = (
     ),
     PythonBug(
         "a driver publishes before all splits are counted",
-        "wc.driver.job_loop:JobRun._converged",
+        "wc.driver.convergence:Convergence.check",
         "return settled and digests",
         "return digests",
     ),
     PythonBug(
         "a driver does not notice that Redis has lost a finished job",
-        "wc.driver.daemon:Driver._is_published",
+        "wc.driver.driver_daemon:Driver._is_published",
         "return status.published",
         "return True or status.published",
         is_elusive=True,
@@ -259,14 +259,14 @@ PROCESSES = (
     ),
     PythonBug(
         "a driver keeps the counts that it published for an earlier revision",
-        "wc.driver.job_loop:JobRun._publish",
+        "wc.driver.publisher:Publisher.publish",
         "if status.published == status.digest",
         "if status.published",
         is_elusive=True,
     ),
     PythonBug(
         "compaction claims one more split than the base contains",
-        "wc.replication.bases.shared_compaction:SharedCompaction._install",
+        "wc.replication.compaction:SharedCompaction._install",
         "base.through, base.excluded",
         "base.through + 1, base.excluded",
     ),

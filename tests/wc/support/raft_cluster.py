@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.wc.support.cluster import SECONDS, Cluster, Node, rules
-from wc.backends.raft.replica import RaftReplica
+from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import functions
 from wc.cli import raft_admin

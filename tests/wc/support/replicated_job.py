@@ -11,8 +11,8 @@ from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
 from wc.jobs.spec import JobSpec
-from wc.replication.bases.compaction import compact
-from wc.replication.bases.delta_archive import Archive
+from wc.replication.compaction import compact
+from wc.replication.delta_archive import Archive
 from wc.replication.merged_view import View, WordsView
 from wc.replication.read_repair import Repair
 

@@ -9,8 +9,8 @@ from collections import Counter
 from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
-from wc.jobs import losses
-from wc.jobs.folder import JobFolder
+from wc.jobs import repair_logs
+from wc.jobs.job_folder import JobFolder
 
 #: How far the simulated clock advances between polls, in seconds.
 TICK = 0.3
@@ -125,8 +125,8 @@ class SampleJob:
 
     def losses(self):
         """Return how many lost splits were recounted, and how many were copied from a replica."""
-        totals = [losses.total(self.folder(host).path) for host in self.spec.origins]
-        return {kind: sum(total[kind] for total in totals) for kind in losses.KINDS}
+        totals = [repair_logs.total_losses(self.folder(host).path) for host in self.spec.origins]
+        return {kind: sum(total[kind] for total in totals) for kind in repair_logs.LOSS_KINDS}
 
     def ask(self, host, command, *options, stdin=None):
         """Run `python -m wc COMMAND --job NAME` on a host. ``stdin`` is encoded as JSON."""

@@ -15,7 +15,7 @@ from unittest import mock
 
 import redis
 
-from provision.host import redis_users, templates
+from provision.host import config_files, redis_users
 from tests import forked
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node, Port, eventually
 from wc.core.files import atomic_file
@@ -68,7 +68,7 @@ class SentinelCluster(Cluster):
         (folder / "etc").mkdir()
         (folder / "redis").mkdir()
         for name in ("redis.conf", "users.acl", "sentinel.conf", "sentinel.acl"):
-            (folder / "etc" / name).write_bytes(templates.render(name, values))
+            (folder / "etc" / name).write_bytes(config_files.render(name, values))
         self.write_setup(node)
 
     def write_setup(self, node: Node, down_after: float = NEVER) -> Path:

@@ -13,8 +13,8 @@ from typing import Any
 import redis
 
 from tests.wc.support.cluster import Cluster
-from wc.backends.api import Unavailable
-from wc.backends.redis.client import Guard, GuardedPipeline, GuardedRedis
+from wc.backends.backend_types import Unavailable
+from wc.backends.redis.guarded_client import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config
 

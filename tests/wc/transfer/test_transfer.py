@@ -11,17 +11,17 @@ import pytest
 
 from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, ReplicatedJob, packed, total
 from tests.wc.support.texts import write_files
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import JobRegistry
 from wc.cli.main import main
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.replication import side_by_side
-from wc.transfer.export import _Origin, export
-from wc.transfer.merge import merge_file
-from wc.transfer.records import read
+from wc.transfer.state_export import _Origin, export
 from wc.transfer.state_file import StateError
+from wc.transfer.state_merge import merge_file
+from wc.transfer.state_records import read
 
 pytestmark = pytest.mark.cluster
 
@@ -284,7 +284,7 @@ def test_an_import_can_be_retried_after_an_interruption_at_any_record(
     for count in range(1, len(records)):
         job.wipe()
         with monkeypatch.context() as killed:
-            killed.setattr("wc.transfer.merge.read", lambda _, n=count: iter(records[:n]))
+            killed.setattr("wc.transfer.state_merge.read", lambda _, n=count: iter(records[:n]))
             job.merge(path, "h2")
         assert job.merge(path, "h2")["h2"]["left"] == 0
         assert job.state("h2") == before

@@ -7,7 +7,7 @@ import pytest
 
 from tests.wc.stepping.cluster import stepped_cluster
 from wc.backends.redis.result_store import ResultStore
-from wc.verify import word_table
+from wc.verify import count_table
 
 pytestmark = pytest.mark.cluster
 
@@ -35,7 +35,7 @@ def test_one_host_can_recount_the_files_of_all_hosts(counted, tmp_path):
     out = tmp_path / "table"
     options = ("--job", "all", "--out", str(out), "--sum", "h1", "h2", "h3")
     answer = counted.ask(counted.nodes[0], "recount", *options)
-    assert word_table.add(Counter(), out.read_bytes().splitlines()) == WORDS
+    assert count_table.add(Counter(), out.read_bytes().splitlines()) == WORDS
     assert (answer["files"], answer["words"], answer["tokens"]) == (3, 5, 12)
 
 
@@ -54,9 +54,9 @@ def test_a_host_refuses_to_recount_if_its_copy_of_a_manifest_is_out_of_date(coun
 def test_the_compare_command_accepts_expected_counts_as_a_table_or_a_json_object(
     counted, tmp_path, monkeypatch, job, change
 ):
-    monkeypatch.setattr(word_table, "LINE_WORDS", 2)
+    monkeypatch.setattr(count_table, "LINE_WORDS", 2)
     expected = +Counter(dict(WORDS) | change)
-    (tmp_path / "table").write_bytes(b"".join(word_table.lines(expected)))
+    (tmp_path / "table").write_bytes(b"".join(count_table.lines(expected)))
     (tmp_path / "object").write_text(json.dumps(expected))
     command = (counted.nodes[1], "compare", "--job", job, "--expected")
     answer = counted.ask(*command, str(tmp_path / "table"), "--table")
@@ -70,7 +70,7 @@ def test_the_compare_command_detects_a_wrong_tie_break_in_the_top_words(counted,
     store = ResultStore(counted.client("h3"), "top")
     swap = counted.client("h3").pipeline()
     swap.zrem(store.keys.counts, "d").zadd(store.keys.counts, {"c": 2}).execute()
-    (tmp_path / "table").write_bytes(b"".join(word_table.lines(WORDS)))
+    (tmp_path / "table").write_bytes(b"".join(count_table.lines(WORDS)))
     options = ("--job", "top", "--expected", str(tmp_path / "table"), "--table")
     answer = counted.ask(counted.nodes[2], "compare", *options)
     assert answer["differences"] == [["published", "c", 0, 2], ["published", "d", 2, 0]]

@@ -15,18 +15,18 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from tests.wc.support import csv_truth, strategies
+from tests.wc.support.recount import count_file
 from wc.counts import delta, kernel
-from wc.verify import csv_dialect, file_text, serial_count
-from wc.verify import tweets as tweets_recount
+from wc.verify import file_text, serial_count, serial_csv
 
 on_disk = settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
 def test_the_recount_shares_no_code_with_the_workers():
-    for module in (serial_count, tweets_recount, csv_dialect, file_text):
+    for module in (serial_count, serial_csv, file_text):
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-        allowed = r"from wc\S+( import tweets$|\.(csv_dialect|file_text|unicode_14|window_guard) )"
+        allowed = r"from wc\S+( import serial_csv$|\.(file_text|unicode_14|window_guard) )"
         imported = {line for line in map(ast.unparse, found) if not re.match(allowed, line)}
         assert imported
         assert "wc" not in " ".join(imported)
@@ -42,7 +42,7 @@ def test_regular_expressions_and_str_split_agree_on_what_is_whitespace():
 def test_the_whitespace_tokenizer_agrees_with_str_split(tmp_path, data):
     path = tmp_path / "input"
     path.write_bytes(data)
-    counts = serial_count.count_file(str(path), errors="replace")
+    counts = count_file(str(path), errors="replace")
     assert counts == Counter(data.decode(errors="replace").split())
 
 
@@ -51,7 +51,7 @@ def test_the_whitespace_tokenizer_agrees_with_str_split(tmp_path, data):
 def test_the_letters_tokenizer_agrees_with_the_kernel(tmp_path, data):
     path = tmp_path / "input"
     path.write_bytes(data)
-    counts = serial_count.count_file(str(path), "letters", "replace")
+    counts = count_file(str(path), "letters", "replace")
     assert counts == delta.unpack(kernel.count([data], "letters", "replace"))
 
 
@@ -65,14 +65,14 @@ def test_the_letters_tokenizer_agrees_with_the_kernel(tmp_path, data):
 def test_newer_tokenizer_versions_agree_with_the_kernel(tmp_path, text, tokenizer):
     path = tmp_path / "input"
     path.write_bytes(text.encode())
-    counts = serial_count.count_file(str(path), tokenizer)
+    counts = count_file(str(path), tokenizer)
     assert counts == delta.unpack(kernel.count([text.encode()], tokenizer))
 
 
 def test_a_very_long_line_is_counted(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"a bc\x1c " * 200_000)
-    assert serial_count.count_file(str(path)) == {"a": 200_000, "bc": 200_000}
+    assert count_file(str(path)) == {"a": 200_000, "bc": 200_000}
 
 
 @pytest.mark.parametrize("space", [" ", "\u3000"])
@@ -81,7 +81,7 @@ def test_a_word_is_counted_whole_even_if_it_crosses_a_chunk_boundary(tmp_path, s
     words = ["\xe9" * length for length in (size - 1, size, 1, size + 1, 5 * size, 2)]
     path = tmp_path / "input"
     path.write_bytes(space.join(words).encode())
-    assert serial_count.count_file(str(path)) == Counter(words)
+    assert count_file(str(path)) == Counter(words)
 
 
 @on_disk
@@ -99,14 +99,14 @@ def test_counting_a_file_in_parts_gives_the_same_result_as_counting_it_whole(
     path = tmp_path / "input"
     path.write_bytes(data)
     parts = serial_count.cut(serial_count.Part(str(path), marked), tokenizer, size)
-    whole = serial_count.count_file(str(path), tokenizer, "replace", marked=marked)
+    whole = count_file(str(path), tokenizer, "replace", marked=marked)
     assert serial_count.count_parts(parts, tokenizer, "replace") == whole
 
 
 def tweets(path, data):
     path.write_bytes(data)
     try:
-        return serial_count.count_file(str(path), "tweets-csv-2")
+        return count_file(str(path), "tweets-csv-2")
     except ValueError:
         return None
 
@@ -152,13 +152,13 @@ def test_the_error_names_the_file_that_contains_invalid_utf8(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"a \xff")
     with pytest.raises(UnicodeDecodeError) as caught:
-        serial_count.count_file(str(path))
+        count_file(str(path))
     assert str(path) in " ".join(caught.value.__notes__)
 
 
 def test_an_unknown_tokenizer_is_rejected(tmp_path):
     with pytest.raises(ValueError, match=r"tokenizer 'x'.* whitespace"):
-        serial_count.count_file(str(tmp_path), "x")
+        count_file(str(tmp_path), "x")
 
 
 def test_the_recount_measures_its_progress_in_compressed_bytes(tmp_path):
@@ -166,7 +166,8 @@ def test_the_recount_measures_its_progress_in_compressed_bytes(tmp_path):
     plain.write_bytes(b"a b\n" * 1_000_000)
     zipped.write_bytes(gzip.compress(b"b c\n" * 10) + gzip.compress(b"d"))
     progress = []
-    counts = serial_count.count_files([str(plain), str(zipped)], progress=progress.append)
+    parts = [file_text.Part(str(plain)), file_text.Part(str(zipped))]
+    counts = serial_count.count_parts(parts, "whitespace", "strict", progress.append)
     assert counts == {"a": 1_000_000, "b": 1_000_010, "c": 10, "d": 1}
     assert progress == sorted(progress)
     assert len(progress) > 2
@@ -187,11 +188,11 @@ def test_a_zstd_file_can_be_read_even_if_it_declares_a_2_gib_window(tmp_path):
     """`zstd --long=31` declares a 2 GiB window. The test file has a single uncompressed block."""
     path = tmp_path / "input"
     path.write_bytes(b"\x28\xb5\x2f\xfd\x00\xa8\x29\x00\x00a b a")
-    assert serial_count.count_file(str(path)) == {"a": 2, "b": 1}
+    assert count_file(str(path)) == {"a": 2, "b": 1}
 
 
 @pytest.mark.parametrize("module", [bz2, lzma, file_text.zstd])
 def test_a_compressed_file_is_read_completely_if_it_expands_to_several_chunks(tmp_path, module):
     path = tmp_path / "input"
     path.write_bytes(module.compress(b"a " * 2 * file_text.CHUNK) * 2)
-    assert serial_count.count_file(str(path)) == {"a": 4 * file_text.CHUNK}
+    assert count_file(str(path)) == {"a": 4 * file_text.CHUNK}

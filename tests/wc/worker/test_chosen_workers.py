@@ -4,7 +4,7 @@ import pytest
 
 from tests.wc.support.sample_job import submit_job
 from wc.jobs.spec import JobSpec
-from wc.worker.daemon import Worker
+from wc.worker.worker_daemon import Worker
 
 
 @pytest.mark.cluster

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from wc.backends.api import Claim
+from wc.backends.backend_types import Claim
 from wc.counts import kernel
 from wc.inputs.expand import expand
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
-from wc.jobs.reading import Reading
 from wc.jobs.spec import JobSpec
-from wc.text import csv_buffer
+from wc.text import csv_records
 from wc.text.word_limit import LONGEST_WORD
 from wc.worker import count_split
 from wc.worker.count_split import Failure
@@ -65,7 +65,7 @@ def test_an_overlong_word_fails_only_one_split(tmp_path: Path, errors: str) -> N
 def test_a_split_fails_if_a_csv_record_is_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(csv_buffer, "LONGEST_RECORD", MIB // 4)
+    monkeypatch.setattr(csv_records, "LONGEST_RECORD", MIB // 4)
     (tmp_path / "tweets").write_bytes(b"x" * 2 * MIB)
     assert "on line 1) is longer than" in permanent_error(count(tmp_path / "tweets", "tweets-csv"))
 

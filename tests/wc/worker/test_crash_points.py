@@ -14,7 +14,7 @@ from tests.wc.support.cluster import REPOSITORY
 WORKER = """
 import logging, sys, threading, time
 from pathlib import Path
-from wc.core import logs
+from wc.core import host_program
 from wc.worker.crash_points import CrashPoints
 
 class Slow(logging.StreamHandler):
@@ -23,7 +23,7 @@ class Slow(logging.StreamHandler):
         super().emit(record)
 
 logging.basicConfig(handlers=[Slow()], level=logging.INFO)
-logs.start()
+host_program.start_logging()
 crash = CrashPoints(Path(sys.argv[1]))
 threads = [threading.Thread(target=crash.at, args=("after-first-ack",)) for _ in range(2)]
 for thread in threads:

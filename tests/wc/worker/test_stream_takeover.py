@@ -4,7 +4,7 @@ import pytest
 
 from tests.wc.support.sample_job import submit_job
 from wc.jobs.manifests.schedule import Schedule
-from wc.jobs.stream import Stream
+from wc.jobs.spec import Stream
 
 pytestmark = pytest.mark.cluster
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import redis
 
-from wc.backends.raft.replica import RaftReplica
+from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.replica import error_message
 from wc.core.config import Config, ConfigError
 

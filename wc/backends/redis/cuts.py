@@ -15,7 +15,7 @@ from typing import Any
 
 import redis
 
-from wc.backends.redis.tls import Connection
+from wc.backends.redis.tls_connection import Connection
 
 POLL_SECONDS = 0.02
 

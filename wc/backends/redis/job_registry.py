@@ -140,7 +140,7 @@ class JobRegistry:
     def repair_stats(self, host: str) -> dict[str, Any] | None:
         """Return a host's background repair statistics, or None if repair has never run.
 
-        See wc/replication/repair_stats.py for the format.
+        See wc/replication/anti_entropy.py for the format.
         """
         text = self._redis.hget(keys.REPAIR, host)
         return None if text is None else json.loads(text)

@@ -110,6 +110,11 @@ class JobKeys:
             self.dead,
         ]
 
+    def commit(self, origin: str) -> list[str]:
+        """Return the keys that both of the functions in lua/commit.lua take first."""
+        queue = [self.tasks(origin), self.started(origin), self.copies(origin)]
+        return [*self.results(origin), *queue, self.pace, self.latency, self.stats]
+
     def all(self, origins: Collection[str]) -> list[str]:
         """Return every key that the job may have, temporary ones included."""
         names = [self.manifest, self.files, self.digest, self.voids, self.bases, self.latency]

@@ -12,8 +12,7 @@ from typing import Any
 
 import redis
 
-from wc.backends.api import Extent
-from wc.backends.redis.client import GuardedRedis
+from wc.backends.backend_types import Extent
 from wc.backends.redis.keys import JobKeys
 from wc.core.word_groups import Group
 from wc.counts.kernel import Tally
@@ -27,69 +26,104 @@ TRIP = 40 * SLICE
 READ_ROWS = 10_000
 
 
-def publish(
-    client: GuardedRedis,
-    keys: JobKeys,
-    publisher: str,
-    tally: Tally,
-    state: str,
-    limit: int = 0,
-    distinct: int | None = None,
-) -> Extent:
-    """Implement ResultStore.publish.
+class Publication:
+    """The methods of ResultStore that write and read the published counts."""
 
-    The circuit breaker is checked only at the start, so it cannot stop the operation halfway
-    through.
-    """
-    words = min(limit, len(tally)) if limit else len(tally)
-    extent = Extent(words, len(tally) if distinct is None else distinct, limit)
-    client.guarded(lambda bare: _publish(bare, keys, publisher, tally, state, extent))
-    return extent
+    _redis: Any
+    keys: JobKeys
 
+    def publish(
+        self, publisher: str, tally: Tally, state: str, limit: int = 0, distinct: int | None = None
+    ) -> Extent:
+        """Atomically replace the published counts with the most frequent words in ``tally``.
 
-def _publish(
-    client: redis.Redis, keys: JobKeys, publisher: str, tally: Tally, state: str, extent: Extent
-) -> None:
-    temporary = keys.publishing(publisher)
-    client.unlink(temporary)
-    _fill(client, temporary, tally.groups(extent.words))
-    pipe: Any = client.pipeline(transaction=True)
-    if extent.words:
-        pipe.rename(temporary, keys.counts)
-    else:
-        pipe.unlink(keys.counts)
-    _note(pipe, keys, state, extent)
-    pipe.execute()
+        ``limit`` is the number of words to publish, or 0 for all of them. ``state`` is the digest
+        of the splits in the tally, and ``publisher`` identifies the caller. If the tally has
+        already been truncated, pass the original number of words as ``distinct``.
+        """
+        words = min(limit, len(tally)) if limit else len(tally)
+        extent = Extent(words, len(tally) if distinct is None else distinct, limit)
+        temporary = self.keys.publishing(publisher)
 
+        def replace(client: redis.Redis) -> None:
+            client.unlink(temporary)
+            _fill(client, temporary, tally.groups(words))
+            pipe: Any = client.pipeline(transaction=True)
+            if words:
+                pipe.rename(temporary, self.keys.counts)
+            else:
+                pipe.unlink(self.keys.counts)
+            self._finish_publishing(pipe, state, extent)
 
-def note(client: redis.Redis, keys: JobKeys, state: str) -> Extent:
-    """See ResultStore.note_published."""
-    caller: Any = client
-    words = int(caller.zcard(keys.counts))
-    extent = Extent(words, words, 0)
-    pipe: Any = client.pipeline(transaction=True)
-    _note(pipe, keys, state, extent)
-    pipe.execute()
-    return extent
+        # Check the circuit breaker only at the start, so that it cannot stop this halfway through.
+        self._redis.guarded(replace)
+        return extent
 
+    def increment(self, counts: Iterable[tuple[str, int]]) -> None:
+        """Add ``counts`` to the published totals in one round trip.
 
-def _note(pipe: Any, keys: JobKeys, state: str, extent: Extent) -> None:
-    pipe.set(keys.published, state)
-    pipe.unlink(keys.extent)  # in case it has the wrong type
-    pipe.hset(keys.extent, mapping={"state": state, **extent._asdict()})
+        Unlike the other methods, this is neither atomic nor idempotent. Retrying it adds the counts
+        again.
+        """
+        pipe = self._redis.pipeline(transaction=False)
+        for word, count in counts:
+            pipe.zincrby(self.keys.counts, count, word)
+        pipe.execute()
 
+    def note_published(self, state: str) -> Extent:
+        """Mark the published counts as up to date with the digest ``state``.
 
-def read(client: redis.Redis, keys: JobKeys) -> Iterator[tuple[str, int | float]]:
-    """Yield every published word and its count.
+        This is for jobs whose commits update the published counts directly.
+        """
+        words = int(self._redis.zcard(self.keys.counts))
+        extent = Extent(words, words, 0)
+        self._finish_publishing(self._redis.pipeline(transaction=True), state, extent)
+        return extent
 
-    Redis stores the counts as doubles, so they are exact only up to 2^53.
-    """
-    reader: Any = client
-    start = 0
-    while rows := reader.zrange(keys.counts, start, start + READ_ROWS - 1, withscores=True):
-        for word, count in rows:
-            yield word.decode(), int(count) if count == int(count) else count
-        start += len(rows)
+    def _finish_publishing(self, pipe: Any, state: str, extent: Extent) -> None:
+        pipe.set(self.keys.published, state)
+        pipe.unlink(self.keys.extent)  # in case it has the wrong type
+        pipe.hset(self.keys.extent, mapping={"state": state, **extent._asdict()})
+        pipe.execute()
+
+    def extent(self) -> Extent | None:
+        """Return how much of the job's result has been published, or None if that is unknown."""
+        pipe = self._redis.pipeline(transaction=True)
+        self._queue_extent(pipe)
+        return self._take_extent(iter(pipe.execute()))
+
+    def _queue_extent(self, pipe: Any) -> None:
+        """Add the commands whose replies ``_take_extent`` consumes to a pipeline."""
+        pipe.get(self.keys.published)
+        pipe.hmget(self.keys.extent, "state", *Extent._fields)
+
+    def _take_extent(self, replies: Iterator[Any]) -> Extent | None:
+        published, (state, *numbers) = islice(replies, 2)
+        # Older versions replace the set without updating the extent.
+        return Extent(*map(int, numbers)) if state is not None and state == published else None
+
+    def is_publishing(self, publisher: str) -> bool:
+        """Return True if ``publisher`` is currently building a new sorted set."""
+        return bool(self._redis.exists(self.keys.publishing(publisher)))
+
+    def published_top(self, limit: int, skip: int = 0) -> list[tuple[str, int]]:
+        """Return the ``limit`` most frequent published words, highest count first.
+
+        If ``limit`` is 0, return all published words. The first ``skip`` of them are left out.
+        """
+        rows = self._redis.zrevrange(self.keys.counts, skip, limit - 1, withscores=True)
+        return [(word.decode(), int(count)) for word, count in rows]
+
+    def published(self) -> Iterator[tuple[str, int | float]]:
+        """Yield every published word and its count. A non-integer count is yielded as a float.
+
+        Redis stores the counts as doubles, so they are exact only up to 2^53.
+        """
+        key, start = self.keys.counts, 0
+        while rows := self._redis.zrange(key, start, start + READ_ROWS - 1, withscores=True):
+            for word, count in rows:
+                yield word.decode(), int(count) if count == int(count) else count
+            start += len(rows)
 
 
 def _fill(client: redis.Redis, key: str, groups: Iterable[Group]) -> None:

@@ -27,16 +27,17 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from wc.backends import breaker
-from wc.backends.api import Rejected, Unavailable
+from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.breaker import Breaker
 from wc.backends.error_counts import ErrorCounts
 from wc.backends.redis import functions
-from wc.backends.redis.client import GuardedRedis, Packer
 from wc.backends.redis.cuts import StallingConnection
+from wc.backends.redis.guarded_client import GuardedRedis, Packer
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
-from wc.backends.redis.tls import Connection
+from wc.backends.redis.sum_offer import SumOffer
+from wc.backends.redis.tls_connection import Connection
 from wc.backends.redis.work_queue import WorkQueue
 from wc.core.config import ReplicaAddress, TLSFiles
 from wc.core.flow import host_speed
@@ -148,7 +149,7 @@ class Replica:
         self._rejecting = (0.0, -math.inf)  # the first and last in a series of rejected writes
         self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
         self.errors = ErrorCounts()
-        #: For backends and admin tools. Other code should use ``job``, ``queue`` or ``registry``.
+        #: For backends and admin tools. Other code should use ``job``, ``queue`` and so on.
         self.client = GuardedRedis(self._guard, pools(ANSWER_SECONDS))
         self._watched = redis.Redis.from_pool(pools(WATCH_ANSWER_SECONDS))
 
@@ -168,6 +169,10 @@ class Replica:
     def queue(self, job: str) -> WorkQueue:
         """Return the job's queues on this replica."""
         return WorkQueue(self.client, job, self.name)
+
+    def sum_offer(self, job: str) -> SumOffer:
+        """Return the totals that this replica's driver shares with the job's other drivers."""
+        return SumOffer(self.client, job)
 
     @property
     def registry(self) -> JobRegistry:

@@ -1,21 +1,29 @@
-"""Read and write job results in Redis, using typed wrappers around the functions in lua/."""
+"""Read and write the counts of a job's splits on one replica.
+
+This is the last step in Python before Redis. Each write calls a function in wc/backends/lua/:
+
+- ``commit``, from a worker (wc/worker/committer.py), calls `wc_commit` in commit.lua.
+- ``apply`` and ``retract``, mostly from read repair (wc/replication/read_repair.py), call
+  `wc_apply` and `wc_retract` in merge.lua.
+- ``rebase`` and ``trim`` (wc/replication/compaction.py) call the functions in compaction.lua.
+"""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
 import redis
 
-from wc.backends.api import Commit, Extent, Rejected, Unavailable
-from wc.backends.redis import increments, publication, reading, sum_offer
+from wc.backends.backend_types import Commit, Extent, Rejected, Unavailable
+from wc.backends.redis.job_metadata import JobMetadata
 from wc.backends.redis.keys import JobKeys
-from wc.backends.redis.reading import Reading
+from wc.backends.redis.publication import Publication
 from wc.core import bitmap
-from wc.counts import compressed
-from wc.counts.kernel import Tally
+from wc.counts import compressed, kernel
 from wc.crdt import status
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, JobStatus
@@ -31,12 +39,41 @@ CHECKSUMS = 100
 SAMPLES = 50
 
 
-class ResultStore:
-    """One job's results on one replica."""
+@dataclass(frozen=True)
+class Reading:
+    """A job's state on one replica at a single moment.
+
+    Workers keep committing between round trips, so the replies to separate calls describe different
+    sets of splits. Figures that are shown together must therefore come from one Reading.
+
+    - ``dots``: the splits that the replica holds, by origin.
+    - ``extent``: how much of the result is published (see ResultStore.extent).
+    - ``published``: the published counts that were asked for. Unpublished words are left out.
+    """
+
+    status: JobStatus
+    dots: dict[str, DotSets]
+    extent: Extent | None
+    published: dict[str, int]
+
+    def lists_top(self, limit: int, job_limit: int) -> bool:
+        """Return True if the published counts include the top ``limit`` words, or all if it is 0.
+
+        ``job_limit`` is the number of words that the job publishes, or 0 for all of them.
+        """
+        if self.extent is None:  # older versions do not store an extent
+            return not job_limit or 0 < limit <= job_limit
+        return self.extent.complete or 0 < limit <= self.extent.words
+
+
+class ResultStore(JobMetadata, Publication):
+    """One job's results on one replica. The base classes cover all but the per-split counts."""
 
     def __init__(self, client: redis.Redis, job: str) -> None:
         self._redis: Any = client
         self.keys = JobKeys(job)
+
+    # Commits.
 
     def commit(self, origin: str, commits: Iterable[Commit], *, settle: bool) -> list[bool]:
         """Commit counted splits. Return True for each new split and False for each duplicate.
@@ -70,9 +107,7 @@ class ResultStore:
             if large:
                 commands.append(("HSETNX", keys.deltas(origin), seq, delta))
             args += (seq, entry if settle else "", delta[:HEAD_BYTES] if large else delta)
-        names = [*keys.results(origin), keys.tasks(origin), keys.started(origin)]
-        names += [keys.copies(origin), keys.pace, keys.latency, keys.stats]
-        names += [keys.injected(origin), keys.histogram]
+        names = [*keys.commit(origin), keys.injected(origin), keys.histogram]
         return [*commands, ("FCALL", "wc_commit", len(names), *names, *args)]
 
     def commit_increments(
@@ -81,24 +116,27 @@ class ResultStore:
         """Like ``commit``, but add each new split's counts directly to the published totals.
 
         This makes one atomic call per split. An empty placeholder is stored instead of the split's
-        own counts.
+        own counts. See docs/labs.md.
         """
-        return increments.commit(self._redis, self.keys, origin, commits, settle=settle)
+        names, empty = [*self.keys.commit(origin), self.keys.counts], kernel.new_tally().pack()
+        new = []
+        for seq, entry, delta in commits:
+            tally = kernel.new_tally()
+            tally.add(delta)
+            args: list[Any] = [origin, seq, entry if settle else "", empty]
+            for word, count in tally.items():
+                args += (count, word)
+            new.append(bool(self._redis.fcall("wc_commit_increments", len(names), *names, *args)))
+        return new
 
-    def increment(self, counts: Iterable[tuple[str, int]]) -> None:
-        """Add ``counts`` to the published totals in one round trip.
-
-        Unlike the other methods, this is neither atomic nor idempotent. Retrying it adds the counts
-        again.
-        """
-        increments.add(self._redis, self.keys, counts)
+    # Merging splits from other replicas.
 
     def apply(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> list[bool]:
         """Store splits copied from another replica, and return whether each one was new.
 
         ``deltas`` contains (sequence number, packed counts) pairs.
         """
-        return [bool(new) for new in self._call("wc_apply", origin, deltas)]
+        return [bool(new) for new in self._merge("wc_apply", origin, deltas)]
 
     def retract(self, origin: str, marks: Iterable[tuple[int, bytes]]) -> list[int]:
         """Subtract splits from the job's result.
@@ -109,7 +147,16 @@ class ResultStore:
         For each split, return 1 if this call retracted it, 0 if it was already retracted, or -1 if
         its counts were required but missing.
         """
-        return self._call("wc_retract", origin, marks)
+        return self._merge("wc_retract", origin, marks)
+
+    def _merge(self, function: str, origin: str, pairs: Iterable[tuple[int, bytes]]) -> list[int]:
+        names = self.keys.results(origin)
+        args: list[Any] = [origin]
+        for seq, delta in pairs:
+            args += (seq, delta)
+        return [int(result) for result in self._redis.fcall(function, len(names), *names, *args)]
+
+    # Compaction.
 
     def rebase(
         self,
@@ -147,10 +194,19 @@ class ResultStore:
                 self._redis.unlink(staged)
             raise
 
-    def digest(self, origin: str) -> tuple[DotSets, str]:
-        """Read the state of a host's splits, and their digest, in a single transaction."""
-        dots, (digest,) = self._read_dots(origin, ("HGET", self.keys.digest, origin))
-        return dots, digest.decode() if digest else NO_DIGEST
+    def delta_seqs(self, origin: str) -> list[int]:
+        """Return the sorted sequence numbers of the splits whose individual counts are stored.
+
+        The list can include splits that have already been compacted.
+        """
+        return sorted(map(int, self._redis.hkeys(self.keys.deltas(origin))))
+
+    def trim(self, origin: str, seqs: Sequence[int]) -> None:
+        """Delete the individual counts of the given splits, provided they have been compacted."""
+        names = self.keys.results(origin)
+        for start in range(0, len(seqs), TRIM_DOTS):
+            batch = seqs[start : start + TRIM_DOTS]
+            self._redis.fcall("wc_trim", len(names), *names, origin, *batch)
 
     def archived(self, origin: str) -> tuple[int, str]:
         """Return how many of host ``origin``'s splits are archived here, and their digest.
@@ -159,7 +215,7 @@ class ResultStore:
         Compacted splits count as archived, even if ``note_archived`` has not recorded them.
         """
         notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
-        return max(map(reading.parse_through, notes))
+        return max(map(_parse_through, notes))
 
     def note_archived(self, origin: str, through: int, digest: str) -> None:
         """Record that this replica's host has archived splits 1 to ``through``.
@@ -171,6 +227,8 @@ class ResultStore:
     def forget_archived(self, origin: str) -> None:
         """Forget which splits were archived, so that all uncompacted splits are archived again."""
         self._redis.hdel(self.keys.archived, origin)
+
+    # Finding and removing bad counts.
 
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
         """Return the checksum of each split's counts, or b"" for a missing or compacted split."""
@@ -214,88 +272,7 @@ class ResultStore:
             pipe.unlink(self.keys.base(origin))
         pipe.execute()
 
-    def delta_seqs(self, origin: str) -> list[int]:
-        """Return the sorted sequence numbers of the splits whose individual counts are stored.
-
-        The list can include splits that have already been compacted.
-        """
-        return sorted(map(int, self._redis.hkeys(self.keys.deltas(origin))))
-
-    def trim(self, origin: str, seqs: Sequence[int]) -> None:
-        """Delete the individual counts of the given splits, provided they have been compacted."""
-        names = self.keys.results(origin)
-        for start in range(0, len(seqs), TRIM_DOTS):
-            batch = seqs[start : start + TRIM_DOTS]
-            self._redis.fcall("wc_trim", len(names), *names, origin, *batch)
-
-    def _call(self, function: str, origin: str, pairs: Iterable[tuple[int, bytes]]) -> list[int]:
-        names = self.keys.results(origin)
-        args: list[Any] = [origin]
-        for seq, delta in pairs:
-            args += (seq, delta)
-        return [int(result) for result in self._redis.fcall(function, len(names), *names, *args)]
-
-    def seal(self, origin: str, revision: int, total: int, retracted: int) -> None:
-        """Mark a revision of a host's input file list as complete.
-
-        ``total`` is the number of splits, and ``retracted`` is how many of them have been
-        retracted. Raises Rejected if the revision was already marked complete with a different
-        total.
-        """
-        args = [origin, revision, total, retracted]
-        self._redis.fcall("wc_seal", 1, self.keys.manifest, *args)
-
-    def keep_manifest(self, origin: str, revision: int, packed: bytes) -> None:
-        """Store a copy of a host's input file list, replacing only an older revision."""
-        self._redis.fcall("wc_keep", 1, self.keys.files, origin, revision, packed)
-
-    def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
-        """Record splits that failed on another replica.
-
-        ``dead`` maps sequence numbers to errors. A split is skipped if it has already been
-        committed, retracted or marked as failed on this replica.
-        """
-        keys = self.keys
-        args: list[Any] = [origin]
-        for seq, error in dead.items():
-            args += (seq, json.dumps(error))
-        names = [keys.dead, keys.applied(origin), keys.retracted(origin), keys.manifest]
-        self._redis.fcall("wc_bury", len(names), *names, *args)
-
-    def retry_dead(self, origin: str, attempt: int) -> int:
-        """Clear the failures recorded before ``attempt``, so that the splits can be retried.
-
-        This affects only the splits assigned to host ``origin``. Return the number of failures
-        cleared. If one of those failures is reported again later, it is ignored. See JobStatus for
-        the current attempt number.
-        """
-        names = [self.keys.manifest, self.keys.dead, self.keys.errors]
-        return int(self._redis.fcall("wc_revive", len(names), *names, origin, attempt))
-
-    def keep_window(self, number: int, window: str) -> None:
-        """Store the word counts for one time window of a stream (see wc/stream/windows.py)."""
-        self._redis.hset(self.keys.windows, number, window)
-
-    def windows(self) -> dict[int, Any]:
-        """Return a stream's stored time windows, keyed by window number."""
-        raw = self._redis.hgetall(self.keys.windows)
-        return {int(number): json.loads(window) for number, window in raw.items()}
-
-    def window_numbers(self) -> set[int]:
-        """Return the set of window numbers that have been stored."""
-        return set(map(int, self._redis.hkeys(self.keys.windows)))
-
-    def packed_windows(self, numbers: Sequence[int]) -> list[bytes | None]:
-        """Return the raw JSON for each window, or None if it is missing."""
-        return self._hmget(self.keys.windows, numbers)
-
-    def note_stopped(self) -> None:
-        """Record that this host's driver has stopped sending splits for the stream."""
-        self._redis.hset(self.keys.stats, "stopped", 1)
-
-    def note_waste(self, seconds: float) -> None:
-        """Record time wasted on splits that another worker committed first."""
-        self._redis.hincrby(self.keys.stats, "wasted_ms", round(seconds * 1000))
+    # Reading the job's state.
 
     def status(self, origins: Sequence[str]) -> JobStatus:
         """Return the job's totals, digests and statistics on this replica."""
@@ -311,7 +288,20 @@ class ResultStore:
         """
         pipe = self._redis.pipeline(transaction=True)
         pipe.fcall_ro(*self.status_call(origins))
-        return reading.read(pipe, self.keys, origins, words, top)
+        for origin in origins:
+            self._queue_dots(pipe, origin)
+        self._queue_extent(pipe)
+        if words:
+            pipe.zmscore(self.keys.counts, words)
+        elif top is not None:
+            pipe.zrevrange(self.keys.counts, 0, top - 1, withscores=True)
+        replies = iter(pipe.execute())
+        job_status = status.parse(next(replies))
+        dots = {origin: _take_dots(replies) for origin in origins}
+        extent = self._take_extent(replies)
+        rows: list[Any] = next(replies, [])
+        scores = zip(words, rows, strict=True) if words else ((w.decode(), n) for w, n in rows)
+        return Reading(job_status, dots, extent, {w: int(n) for w, n in scores if n is not None})
 
     def status_call(self, origins: Sequence[str]) -> tuple[Any, ...]:
         """Build the FCALL arguments for wc_status."""
@@ -330,6 +320,11 @@ class ResultStore:
         """Return the sets of applied, retracted and compacted splits for host ``origin``."""
         return self._read_dots(origin)[0]
 
+    def digest(self, origin: str) -> tuple[DotSets, str]:
+        """Read the state of a host's splits, and their digest, in a single transaction."""
+        dots, (digest,) = self._read_dots(origin, ("HGET", self.keys.digest, origin))
+        return dots, digest.decode() if digest else NO_DIGEST
+
     def base(self, origin: str) -> tuple[DotSets, bytes | None]:
         """Return the state of a host's splits, and the combined counts of its compacted splits.
 
@@ -339,18 +334,20 @@ class ResultStore:
         dots, base = self._read_dots(origin, ("GET", self.keys.base(origin)))
         return dots, base[0]
 
-    def base_part(self, origin: str, start: int, end: int) -> bytes:
-        """Read the bytes ``[start:end]`` of the compacted counts for host ``origin``."""
-        # GETRANGE's end index is inclusive, and -1 means the end of the value.
-        return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
-
     def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
         pipe = self._redis.pipeline(transaction=True)
-        reading.queue_dots(pipe, self.keys, origin)
+        self._queue_dots(pipe, origin)
         for command in more:
             pipe.execute_command(*command)
         replies = iter(pipe.execute())
-        return reading.take_dots(replies), list(replies)
+        return _take_dots(replies), list(replies)
+
+    def _queue_dots(self, pipe: Any, origin: str) -> None:
+        """Add the commands whose replies ``_take_dots`` consumes to a pipeline."""
+        keys = self.keys
+        pipe.hget(keys.bases, origin)
+        for key in (keys.applied(origin), keys.retracted(origin), keys.taken(origin)):
+            pipe.get(key)
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
         """Return a pair of booleans, (applied, retracted), for each split."""
@@ -363,6 +360,8 @@ class ResultStore:
         bits = [seq - 8 * first for seq in seqs]
         applied, retracted = ([bitmap.contains(piece, bit) for bit in bits] for piece in pieces)
         return list(zip(applied, retracted, strict=True))
+
+    # Reading counts.
 
     def deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return each split's packed counts, or None for a missing or compacted split."""
@@ -389,6 +388,11 @@ class ResultStore:
     def _hmget(self, key: str, seqs: Sequence[int]) -> list[bytes | None]:
         return list(self._redis.hmget(key, seqs)) if seqs else []
 
+    def base_part(self, origin: str, start: int, end: int) -> bytes:
+        """Read the bytes ``[start:end]`` of the compacted counts for host ``origin``."""
+        # GETRANGE's end index is inclusive, and -1 means the end of the value.
+        return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
+
     def base_bytes(self, origin: str) -> int:
         """Return the size in bytes of the compacted counts for host ``origin``."""
         return int(self._redis.strlen(self.keys.base(origin)))
@@ -400,101 +404,13 @@ class ResultStore:
             pipe.memory_usage(self.keys.deltas(origin), samples=SAMPLES)
         return {origin: size or 0 for origin, size in zip(origins, pipe.execute(), strict=True)}
 
-    def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
-        """Return a host's input file list as (revision, packed data).
 
-        Return None if this replica has no copy of the list.
-        """
-        packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
-        return None if packed is None else (int(revision), packed)
+def _take_dots(replies: Iterator[Any]) -> DotSets:
+    base, applied, retracted, excluded = islice(replies, 4)
+    return DotSets(applied or b"", retracted or b"", excluded or b"", *_parse_through(base))
 
-    def dead(self) -> dict[str, Any]:
-        """Return the error for each failed split, keyed by "ORIGIN/seq"."""
-        raw = self._redis.hgetall(self.keys.dead)
-        return {dot.decode(): json.loads(error) for dot, error in raw.items()}
 
-    def latencies(self) -> list[float]:
-        """Return how long this host's recent splits took, in seconds, from queuing to commit."""
-        return [float(value) for value in self._redis.lrange(self.keys.latency, 0, -1)]
-
-    def publish(
-        self, publisher: str, tally: Tally, state: str, limit: int = 0, distinct: int | None = None
-    ) -> Extent:
-        """Atomically replace the published counts with the most frequent words in ``tally``.
-
-        ``limit`` is the number of words to publish, or 0 for all of them. ``state`` is the digest
-        of the splits in the tally, and ``publisher`` identifies the caller. If the tally has
-        already been truncated, pass the original number of words as ``distinct``.
-        """
-        return publication.publish(self._redis, self.keys, publisher, tally, state, limit, distinct)
-
-    def note_published(self, state: str) -> Extent:
-        """Mark the published counts as up to date with the digest ``state``.
-
-        This is for jobs whose commits update the published counts directly.
-        """
-        return publication.note(self._redis, self.keys, state)
-
-    def extent(self) -> Extent | None:
-        """Return how much of the job's result has been published.
-
-        Return None if the result is unpublished or was published by an older version of faultline.
-        """
-        pipe = self._redis.pipeline(transaction=True)
-        reading.queue_extent(pipe, self.keys)
-        return reading.take_extent(iter(pipe.execute()))
-
-    def is_publishing(self, publisher: str) -> bool:
-        """Return True if ``publisher`` is currently building a new sorted set."""
-        return bool(self._redis.exists(self.keys.publishing(publisher)))
-
-    def published_top(self, limit: int, skip: int = 0) -> list[tuple[str, int]]:
-        """Return the ``limit`` most frequent published words, highest count first.
-
-        If ``limit`` is 0, return all published words. The first ``skip`` of them are left out.
-        """
-        rows = self._redis.zrevrange(self.keys.counts, skip, limit - 1, withscores=True)
-        return [(word.decode(), int(count)) for word, count in rows]
-
-    def published(self) -> Iterator[tuple[str, int | float]]:
-        """Yield every published word and its count. A non-integer count is yielded as a float."""
-        return publication.read(self._redis, self.keys)
-
-    def offer_sum(self, state: str, packed: bytes, distinct: int) -> None:
-        """Share the job's total word counts with the other drivers.
-
-        ``state`` is the digest of the splits that were added up. ``packed`` may hold only the most
-        frequent words, so ``distinct`` gives the number of distinct words in the full result. The
-        shared counts expire after a minute, even if this driver dies.
-        """
-        sum_offer.write(self._redis, self.keys.sum, state, packed, distinct)
-
-    def offered_sum(self, state: str) -> tuple[bytes, int] | None:
-        """Return the word counts shared by ``offer_sum``, and the number of distinct words.
-
-        Return None if no counts were shared, or if their digest does not match ``state``.
-        """
-        return sum_offer.read(self._redis, self.keys.sum, state)
-
-    def note_summing(self) -> None:
-        """Send a heartbeat to show that this host's driver is still adding up the counts."""
-        sum_offer.beat(self._redis, self.keys.sum)
-
-    def summing_beats(self) -> int:
-        """Return the heartbeat counter that ``note_summing`` increments."""
-        return int(self._redis.hget(self.keys.sum, "beats") or 0)
-
-    def note_growing(self, is_growing: bool) -> None:
-        """Tell the other drivers whether the vocabulary grows too fast for compaction to help."""
-        sum_offer.note_growing(self._redis, self.keys.sum, is_growing)
-
-    def is_growing(self) -> bool:
-        """Return the value passed to ``note_growing``, or False if it has expired."""
-        return bool(self._redis.hget(self.keys.sum, "growing") == b"1")
-
-    def withdraw_sum(self) -> None:
-        """Make the counts shared by ``offer_sum`` expire in one second.
-
-        The delay gives current readers time to finish.
-        """
-        sum_offer.withdraw(self._redis, self.keys.sum)
+def _parse_through(note: bytes | None) -> tuple[int, str]:
+    """Parse a sequence number and a digest that are separated by a space."""
+    through, digest = note.decode().split() if note else ("0", NO_DIGEST)
+    return int(through), digest

@@ -7,68 +7,80 @@ from __future__ import annotations
 
 from typing import Any
 
+import redis
+
+from wc.backends.redis.keys import JobKeys
+
 #: The sum's time to live in seconds, after the last write and after being withdrawn.
 KEPT_SECONDS, LAST_SECONDS = 60, 1
 #: The chunk size. Redis can serve other clients between chunks.
 PIECE_BYTES = 4 << 20
 
 
-def write(client: Any, key: str, state: str, packed: bytes, distinct: int) -> None:
-    """Implement ResultStore.offer_sum.
+class SumOffer:
+    """The totals of one job that a driver shares through its replica (wc/driver/publisher.py)."""
 
-    ``state`` is written last, so that readers never use partially written totals.
-    """
-    client.unlink(key)
-    whole = memoryview(packed)
-    starts = range(0, len(packed), PIECE_BYTES)
-    for number, start in enumerate(starts):
-        pipe = client.pipeline(transaction=True)
-        pipe.hset(key, number, whole[start : start + PIECE_BYTES])
-        pipe.expire(key, KEPT_SECONDS)
+    def __init__(self, client: redis.Redis, job: str) -> None:
+        self._redis: Any = client
+        self._key = JobKeys(job).sum
+
+    def write(self, state: str, packed: bytes, distinct: int) -> None:
+        """Share the job's total word counts with the other drivers.
+
+        ``state`` is the digest of the splits that were added up. ``packed`` may hold only the most
+        frequent words, so ``distinct`` gives the number of distinct words in the full result. The
+        shared counts expire after a minute, even if this driver dies.
+        """
+        self._redis.unlink(self._key)
+        whole = memoryview(packed)
+        starts = range(0, len(packed), PIECE_BYTES)
+        for number, start in enumerate(starts):
+            self._write_expiring("HSET", number, whole[start : start + PIECE_BYTES])
+        # Write the state last, so that readers never use partially written totals.
+        fields = {"state": state, "pieces": len(starts), "distinct": distinct}
+        self._redis.hset(self._key, mapping=fields)
+
+    def read(self, state: str) -> tuple[bytes, int] | None:
+        """Return the shared word counts, and the number of distinct words.
+
+        Return None if no counts were shared, or if their digest does not match ``state``.
+        """
+        fields = "state", "pieces", "distinct"
+        header = offered, pieces, distinct = self._redis.hmget(self._key, fields)
+        # Ignore offers from older versions, which do not include the number of words.
+        if offered != state.encode() or None in header:
+            return None
+        values = [self._redis.hget(self._key, number) for number in range(int(pieces))]
+        # The sum may have been overwritten while we were reading it.
+        is_whole = None not in values and self._redis.hmget(self._key, fields) == header
+        return (b"".join(values), int(distinct)) if is_whole else None
+
+    def withdraw(self) -> None:
+        """Make the shared counts expire in one second, which gives readers time to finish.
+
+        Otherwise they expire long after the job finishes, which triggers an extra Redis checkpoint.
+        A driver that does not read them in time computes its own totals.
+        """
+        self._redis.expire(self._key, LAST_SECONDS)
+
+    def beat(self) -> None:
+        """Send a heartbeat to show that this host's driver is still adding up the counts."""
+        self._write_expiring("HINCRBY", "beats", 1)
+
+    def beats(self) -> int:
+        """Return the number of heartbeats so far."""
+        return int(self._redis.hget(self._key, "beats") or 0)
+
+    def note_growing(self, is_growing: bool) -> None:
+        """Tell the other drivers whether the vocabulary grows too fast for compaction to help."""
+        self._write_expiring("HSET", "growing", int(is_growing))
+
+    def is_growing(self) -> bool:
+        """Return the value passed to ``note_growing``, or False if it has expired."""
+        return bool(self._redis.hget(self._key, "growing") == b"1")
+
+    def _write_expiring(self, command: str, field: str | int, value: int | memoryview) -> None:
+        pipe = self._redis.pipeline(transaction=True)
+        pipe.execute_command(command, self._key, field, value)
+        pipe.expire(self._key, KEPT_SECONDS)
         pipe.execute()
-    client.hset(key, mapping={"state": state, "pieces": len(starts), "distinct": distinct})
-
-
-def read(client: Any, key: str, state: str) -> tuple[bytes, int] | None:
-    """See ResultStore.offered_sum."""
-    if (offered := _offered(client, key, state)) is None:
-        return None
-    pieces, distinct = offered
-    values = [client.hget(key, number) for number in range(pieces)]
-    # The sum may have been overwritten while we were reading it.
-    whole = None not in values and _offered(client, key, state) == offered
-    return (b"".join(values), distinct) if whole else None
-
-
-def beat(client: Any, key: str) -> None:
-    """See ResultStore.note_summing."""
-    pipe = client.pipeline(transaction=True)
-    pipe.hincrby(key, "beats", 1)
-    pipe.expire(key, KEPT_SECONDS)
-    pipe.execute()
-
-
-def note_growing(client: Any, key: str, is_growing: bool) -> None:
-    """See ResultStore.note_growing."""
-    pipe = client.pipeline(transaction=True)
-    pipe.hset(key, "growing", int(is_growing))
-    pipe.expire(key, KEPT_SECONDS)
-    pipe.execute()
-
-
-def withdraw(client: Any, key: str) -> None:
-    """See ResultStore.withdraw_sum."""
-    client.expire(key, LAST_SECONDS)
-
-
-def _offered(client: Any, key: str, state: str) -> tuple[int, int] | None:
-    """Return the number of chunks and the number of distinct words in the shared totals.
-
-    Return None if no totals have been shared for the digest ``state``.
-    """
-    offered, *numbers = client.hmget(key, "state", "pieces", "distinct")
-    # Ignore offers from older versions, which do not include the number of words.
-    if offered != state.encode() or None in numbers:
-        return None
-    pieces, distinct = map(int, numbers)
-    return pieces, distinct

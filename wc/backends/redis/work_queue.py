@@ -11,7 +11,7 @@ from typing import Any
 
 import redis
 
-from wc.backends.api import Claim, DueSplit, Latencies
+from wc.backends.backend_types import Claim, DueSplit, Latencies
 from wc.backends.redis.keys import JobKeys
 from wc.jobs.manifests.splits import Split, split_from_json
 

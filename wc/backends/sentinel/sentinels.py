@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import threading
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 import redis
 
 from wc.backends.redis.replica import options
-from wc.backends.redis.tls import CertificateError, Connection
+from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.core.config import ReplicaAddress, TLSFiles
 
 #: How many seconds to wait for one Sentinel before trying the next.
@@ -95,11 +96,8 @@ def states(
     """Return each reachable Sentinel's view of the primary, keyed by host name."""
     answers = {}
     for address in addresses:
-        with login.client(address) as client:
-            try:
-                masters: Any = client.sentinel_masters()
-            except (redis.RedisError, OSError):
-                continue
-        if service in masters:
-            answers[address.name] = masters[service]
+        with login.client(address) as client, suppress(redis.RedisError, OSError):
+            masters: Any = client.sentinel_masters()
+            if service in masters:
+                answers[address.name] = masters[service]
     return answers

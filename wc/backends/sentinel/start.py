@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import os
 import re
+import socket
 import sys
 import time
 from pathlib import Path
@@ -26,9 +27,9 @@ from typing import Any
 import redis
 
 from wc.backends.redis.start import repair_files
-from wc.backends.sentinel import candidates, sentinels, tls_change
+from wc.backends.sentinel import candidates, sentinels
+from wc.backends.sentinel.sentinel_setup import Setup, say
 from wc.backends.sentinel.sentinels import Login
-from wc.backends.sentinel.setup import Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 from wc.core.files import atomic_file
@@ -42,6 +43,10 @@ FAILOVER_WAIT_FACTOR = 7.5
 EMPTY_BYTES = 1024
 #: The name of Sentinel's notification script in the ``work`` directory (see candidates.py).
 EVENTS = "on-event"
+#: How often to poll the other hosts while TLS is changing, in seconds.
+TLS_POLL_SECONDS = 0.3
+#: The file in the ``work`` directory that holds the certificate that Redis last started with.
+LAST_CERTIFICATE = "last.crt"
 #: The directives that Sentinel uses to save its state in its configuration file.
 STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch", "known-sentinel")
 
@@ -115,7 +120,7 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     """
     has_data, started_before = _has_data(setup), (setup.work / "redis.conf").exists()
     patience = FAILOVER_WAIT_FACTOR * setup.down_after
-    tls_change.await_turn(setup, started_before, patience)
+    _await_tls_change(setup, started_before, patience)
     began = time.monotonic()
     speak_at = began
     while True:
@@ -131,6 +136,59 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
             speak_at = time.monotonic() + MESSAGE_SECONDS
             say(_waiting_message(patience if has_data else None, keys, [s.name for s in others]))
         time.sleep(POLL_SECONDS)
+
+
+def _await_tls_change(setup: Setup, started_before: bool, patience: float) -> None:
+    """If TLS is changing, wait until this server is the primary or can reach the primary.
+
+    Hosts may be unable to talk to each other while TLS is turned on or off, or the certificates
+    change, so a server that switches early can fall behind. A restart also resets a server's
+    replication offset, which means that the Sentinels cannot tell which server is behind. If they
+    promoted it, the other servers would discard their newer data.
+
+    Give up once the primary has been down for ``patience`` seconds, so that it can be replaced.
+    """
+    record = setup.work / LAST_CERTIFICATE
+    certificate = setup.tls.certificate.read_text() if setup.tls else ""
+    has_changed = certificate != (record.read_text() if record.exists() else "")
+    must_wait = has_changed if started_before else _others_differ(setup)
+    if must_wait:
+        _await_primary(setup, patience)
+    if has_changed:
+        atomic_file.write(record, certificate)
+
+
+def _others_differ(setup: Setup) -> bool:
+    """Return True if a server accepts connections, but does not respond to this host."""
+    running = tuple(each for each in setup.servers if _is_listening((each.host, each.port)))
+    return bool(sentinels.silent(running, setup.login()))
+
+
+def _await_primary(setup: Setup, patience: float) -> None:
+    say(
+        "this server is waiting for the primary and a majority of the Sentinels to respond"
+        f" {'with' if setup.tls else 'without'} TLS; if this persists, run `fab provision`"
+    )
+    login, servers = setup.login(), {(each.host, each.port): each for each in setup.servers}
+    deadline = time.monotonic() + patience
+    while time.monotonic() < deadline:
+        states = sentinels.states(setup.sentinels, setup.service, login)
+        # A minority of the Sentinels may have missed a failover.
+        place = sentinels.primary(states) if len(states) >= setup.quorum else None
+        primary = servers.get(place) if place else None
+        if primary and (primary == setup.own or not sentinels.silent((primary,), login)):
+            return
+        if place is None or _is_listening(place):
+            deadline = time.monotonic() + patience
+        time.sleep(TLS_POLL_SECONDS)
+
+
+def _is_listening(place: tuple[str, int]) -> bool:
+    try:
+        socket.create_connection(place, sentinels.ANSWER_SECONDS).close()
+    except OSError:
+        return False
+    return True
 
 
 def _waiting_message(patience: float | None, keys: dict[str, int], others: list[str]) -> str:

@@ -18,9 +18,9 @@ from collections.abc import Callable
 
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import repairs
 from wc.driver.queueing.outbox import Outbox
-from wc.jobs.folder import JobFolder
+from wc.jobs import repair_logs
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec
@@ -117,7 +117,7 @@ class Adoption:
                 outbox.close()
             self.outboxes[origin] = self._outbox(origin, manifest)
             self.outboxes[origin].share()
-            repairs.note_adopted(self._folder.path, origin)
+            repair_logs.note_adopted(self._folder.path, origin)
             log.warning("%s: %s is unreachable, adopting its splits", self._spec.name, origin)
         elif outbox is None:
             if origin not in self._without_manifest:

@@ -3,6 +3,9 @@
 Each driver has an outbox for its own splits. A driver that takes over from another host creates a
 second outbox. That outbox sends the other host's splits, with their original IDs, to a queue on the
 local Redis server. Every step checks the replicas first, so it is safe to repeat or interrupt.
+
+The job loop (wc/driver/job_loop.py) calls ``Outbox.enqueue``, which adds splits to the queue
+(wc/backends/redis/work_queue.py) and wakes the workers that claim them (wc/worker/step.py).
 """
 
 from __future__ import annotations
@@ -13,15 +16,14 @@ from contextlib import suppress
 from typing import Any
 
 from cgroups.common.wording import plural
-from wc.backends.api import Unavailable
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, hold_points
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
-from wc.replication.bases.delta_archive import Archive
-from wc.replication.bases.delta_search import search_deltas
+from wc.replication.delta_archive import Archive, search_deltas
 
 log = logging.getLogger(__name__)
 
@@ -143,11 +145,6 @@ class Outbox:
         """Return the number of retracted splits in the manifest."""
         return len(self.manifest.retracted())
 
-    @property
-    def has_ended(self) -> bool:
-        """True if the job is watching a directory and has reached its time limit."""
-        return False
-
     def close(self) -> None:
         """Stop sending splits."""
 
@@ -173,9 +170,7 @@ class Outbox:
         marks = bytearray()
         for seq in retracted:
             bitmap.add(marks, seq)
-        answers = self._replicas.ask_all(
-            lambda replica: replica.job(self._job).dot_sets(self.origin)
-        )
+        answers = self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(self.origin))
         for name, dots in answers.items():
             missing = list(bitmap.members(bitmap.difference(marks, dots.retracted)))
             for start in range(0, len(missing), RETRACT_DOTS):
@@ -202,9 +197,7 @@ class Outbox:
 
     def _settled_anywhere(self) -> bytes:
         """Return a bitmap of the splits that have been applied or retracted anywhere."""
-        answers = self._replicas.ask_all(
-            lambda replica: replica.job(self._job).dot_sets(self.origin)
-        )
+        answers = self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(self.origin))
         settled = bytearray()
         for seq in self.manifest.retracted():
             bitmap.add(settled, seq)

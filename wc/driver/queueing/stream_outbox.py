@@ -11,8 +11,7 @@ from wc.crdt.status import JobStatus
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.queueing.worker_scale import WorkerDemand, WorkerScale
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import JobSpec
-from wc.jobs.stream import Stream
+from wc.jobs.spec import JobSpec, Stream
 from wc.stream.arrivals import Arrivals
 from wc.stream.injector import Injector
 from wc.stream.windows import Windows
@@ -111,6 +110,7 @@ class StreamOutbox(Outbox):
 
     @property
     def has_ended(self) -> bool:
+        """True if the job is watching a directory and has reached its time limit."""
         return self._grows and self.injector.finished
 
     def finish(self) -> StreamManifest | None:

@@ -5,11 +5,11 @@ not fork-safe, so each process creates its own. They read credentials from the e
 hosts is populated from the inventory's `credentials` setting.
 """
 
-from wc.inputs.storage.clients import filesystem, is_url, source
-from wc.inputs.storage.errors import StorageError, translate_errors
-from wc.inputs.storage.reading import Status, buffered, open_file, status, status_of
+from wc.inputs.storage.file_access import buffered, open_file, status, status_of
+from wc.inputs.storage.storage_clients import filesystem, is_url, source
+from wc.inputs.storage.storage_errors import StorageError, translate_errors
 
 __all__ = [
-    "Status", "StorageError", "buffered", "filesystem", "is_url", "open_file", "source", "status",
+    "StorageError", "buffered", "filesystem", "is_url", "open_file", "source", "status",
     "status_of", "translate_errors",
 ]  # fmt: skip

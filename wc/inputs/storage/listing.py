@@ -9,8 +9,8 @@ from typing import Any
 from wc.core.files.user_paths import is_literal, unescape
 from wc.inputs import globs
 from wc.inputs.storage import s3
-from wc.inputs.storage.clients import OBJECT_STORES, filesystem
-from wc.inputs.storage.errors import REJECTED_KEY, translate_errors
+from wc.inputs.storage.storage_clients import OBJECT_STORES, filesystem
+from wc.inputs.storage.storage_errors import REJECTED_KEY, translate_errors
 
 #: An empty, "." or ".." segment of a path.
 ODD_SEGMENT = re.compile(r"/\.{0,2}(?=/)|/\.{1,2}\Z")

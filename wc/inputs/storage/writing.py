@@ -8,8 +8,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from wc.inputs.storage.clients import OBJECT_STORES, client_options, filesystem
-from wc.inputs.storage.errors import translate_errors
+from wc.inputs.storage.storage_clients import OBJECT_STORES, client_options, filesystem
+from wc.inputs.storage.storage_errors import translate_errors
 
 #: The file that tests write access. It remains only if a store accepts it but will not delete it.
 PROBE = "_WRITE_TEST"

@@ -1,8 +1,8 @@
 """The manifest, a durable list of one origin's splits.
 
-Each entry is either a single file or a group of small files that share a split (small_files.py). A
-file's splits have a fixed size and consecutive sequence numbers, so they are computed rather than
-stored. Memory and disk use therefore depend on the number of files, not the number of splits.
+Each entry is either a single file or a group of small files that share a split. A file's splits
+have a fixed size and consecutive sequence numbers, so they are computed rather than stored.
+Memory and disk use therefore depend on the number of files, not the number of splits.
 Sequence numbers run from 1 to n without gaps. The whole manifest is fsynced (manifest_file.py)
 before the first split is enqueued.
 
@@ -17,10 +17,14 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from wc.core.errors import WordCountError
 from wc.jobs.manifests.splits import Compression, FileSplit, SharedFile, SharedSplit, Split
 
+#: Maximum size of a shared split, unless the job's split size is smaller.
+SHARED_BYTES = 256 * 1024
 
-class ManifestError(Exception):
+
+class ManifestError(WordCountError):
     """A manifest is corrupt, too large or in an unsupported format."""
 
 
@@ -136,17 +140,15 @@ class Manifest:
         """Return the split with the given 1-based sequence number."""
         if not 1 <= seq <= self.total:
             raise IndexError(f"The split number must be between 1 and {self.total}, got {seq}.")
-        return self._split(bisect_right(self._first, seq) - 1, seq)
+        return self._split(seq)
 
     def splits(self, first: int, last: int) -> Iterator[tuple[int, Split]]:
         """Yield (seq, split) for first <= seq <= last."""
-        index = bisect_right(self._first, first) - 1
         for seq in range(first, min(last, self.total) + 1):
-            while index + 1 < len(self._first) and self._first[index + 1] <= seq:
-                index += 1
-            yield seq, self._split(index, seq)
+            yield seq, self.split(seq)
 
-    def _split(self, index: int, seq: int) -> Split:
+    def _split(self, seq: int) -> Split:
+        index = bisect_right(self._first, seq) - 1
         entry = self.entries[index]
         if not isinstance(entry, InputFile):
             return SharedSplit(tuple(SharedFile(f.path, f.size, f.mtime_ns) for f in entry))
@@ -156,6 +158,40 @@ class Manifest:
             offset = (seq - self._first[index]) * self.split_bytes
             length = min(self.split_bytes, entry.size - offset)
         return FileSplit(entry.path, offset, length, entry.size, entry.mtime_ns, entry.compression)
+
+
+def group_small_files(
+    files: Iterable[InputFile], max_files: int, split_bytes: int, shared_bytes: int = SHARED_BYTES
+) -> list[Entry]:
+    """Build manifest entries, combining small files into groups that share a split.
+
+    Queuing and replicating a split costs about as much as counting a few kilobytes of text, so it
+    pays to combine small files. The grouping is stored in the manifest, so changing these rules
+    does not affect existing jobs.
+
+    ``max_files`` limits the number of files in a group, and ``shared_bytes`` limits their combined
+    size. Set ``max_files`` to 1 to disable grouping.
+
+    Large files, remote files, files that must be read whole and files with a byte order mark are
+    never grouped. The files in a group do not have to be adjacent in ``files``.
+    """
+    limit = min(shared_bytes, split_bytes)
+    entries: list[Entry] = []
+    group: list[InputFile] = []
+    size = 0
+    for file in files:
+        alone = file.whole or file.compression != "none" or "://" in file.path
+        if max_files < 2 or alone or file.size > limit:
+            entries.append(file)
+            continue
+        if len(group) == max_files or size + file.size > limit:
+            entries.append(entry_of(group))
+            group, size = [], 0
+        group.append(file)
+        size += file.size
+    if group:
+        entries.append(entry_of(group))
+    return entries
 
 
 def files_of(entry: Entry) -> tuple[InputFile, ...]:

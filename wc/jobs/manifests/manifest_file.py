@@ -21,6 +21,7 @@ from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.jobs.old_files import upgrade_manifest_header
 
 #: Version 2 adds shared splits and version 3 adds streams. The lowest possible version is written.
 VERSIONS = (1, 2, 3)
@@ -78,7 +79,7 @@ def _stream(head: dict[str, Any], rows: list[Any], total: int) -> Manifest:
     manifest = StreamManifest(schedule, (), index, of, head["revision"])
     for file, due in zip(inputs, arrivals, strict=True):
         manifest.append(file, due)
-    for seq in head["stream"].get("renamed", ()):
+    for seq in head["stream"]["renamed"]:
         manifest.retract_renamed(seq)
     return manifest
 
@@ -87,7 +88,7 @@ def _parse(text: bytes, where: str) -> Manifest:
     try:
         # Parse all lines in one call. This is safe because JSON strings escape their newlines.
         rows = json.loads(b"[" + text.rstrip(b"\n").replace(b"\n", b",") + b"]")
-        head, seal = rows[0], rows.pop()
+        head, seal = upgrade_manifest_header(rows[0]), rows.pop()
         if head["version"] not in VERSIONS:
             raise ManifestError(
                 f"{where} uses format version {head['version']}, but this host only supports "
@@ -97,7 +98,7 @@ def _parse(text: bytes, where: str) -> Manifest:
         if "stream" in head:
             manifest = _stream(head, rows[1:], seal["sealed"])
         else:
-            manifest = Manifest(head["split_bytes"], map(_entry, rows[1:]), head.get("revision", 0))
+            manifest = Manifest(head["split_bytes"], map(_entry, rows[1:]), head["revision"])
         if seal != {"sealed": manifest.total}:
             raise ValueError(
                 f"It lists {plural(manifest.total, 'split')}, but its final record says {seal}."
@@ -150,6 +151,6 @@ def revision(path: Path) -> int:
     """Read just the revision number from a manifest. Raises the same errors as ``read``."""
     with path.open(encoding="utf-8") as lines:
         try:
-            return int(json.loads(next(lines)).get("revision", 0))
-        except (ValueError, AttributeError, StopIteration) as error:
+            return int(upgrade_manifest_header(json.loads(next(lines)))["revision"])
+        except (ValueError, KeyError, TypeError, StopIteration) as error:
             raise _corrupt(str(path), error) from None

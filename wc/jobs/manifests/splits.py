@@ -10,10 +10,10 @@ import json
 from dataclasses import dataclass
 from typing import ClassVar, Literal, NamedTuple
 
-from wc.core.files.printable import printable
+from wc.core.files.redaction import printable
 
 #: "mark" is uncompressed text with a byte order mark. "records" is a batch of records from an
-#: uncompressed CSV file (wc/inputs/csv/record_batches.py).
+#: uncompressed CSV file (wc/inputs/csv_boundaries.py).
 Compression = Literal["none", "gzip", "bzip2", "xz", "zstd", "mark", "records"]
 
 

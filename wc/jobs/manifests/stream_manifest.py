@@ -10,13 +10,12 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from copy import copy
 
 from wc.core import bitmap
-from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.manifest import SHARED_BYTES, Manifest
 from wc.jobs.manifests.schedule import TICK, Schedule
-from wc.jobs.manifests.small_files import SHARED_BYTES
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split
 
 #: Maximum number of files in a shared split. This is usually enough for a whole tick.
@@ -146,21 +145,12 @@ class StreamManifest(Manifest):
         """Return a split's due time as a Unix timestamp."""
         return self.schedule.begins + self.due[seq - 1]
 
-    def _inputs_of(self, seq: int) -> list[FileSplit]:
+    def _split(self, seq: int) -> Split:
         indices = range(self._inputs[seq - 1], self._inputs[seq])
-        return [self.inputs[index % len(self.inputs)] for index in indices]
-
-    def split(self, seq: int) -> Split:
-        if not 1 <= seq <= self.total:
-            raise IndexError(f"The split number must be between 1 and {self.total}, got {seq}.")
-        first, *others = self._inputs_of(seq)
+        first, *others = (self.inputs[index % len(self.inputs)] for index in indices)
         if not others:
             return first
         return SharedSplit(tuple(SharedFile(f.path, f.size, f.mtime_ns) for f in (first, *others)))
-
-    def splits(self, first: int, last: int) -> Iterator[tuple[int, Split]]:
-        for seq in range(first, min(last, self.total) + 1):
-            yield seq, self.split(seq)
 
     def counted(self, without: bytes) -> Counter[FileSplit]:
         """Return how many times each input occurs in the stream.

@@ -9,7 +9,7 @@ ray         Run tasks on Ray workers.
 An app needs its own working directory, imports and hash seed, so it never runs inside a worker,
 which other jobs may share. Instead, the engine (base.py) sends each task to a pool on the worker
 (pool.py), and the pool passes it to a child process (child.py). Remote workers receive the app's
-files and a copy of this package with the job (shipping.py).
+files and a copy of this package with the job (remote_code.py).
 """
 
 from __future__ import annotations
@@ -24,12 +24,17 @@ if TYPE_CHECKING:
     from wc.mapreduce.job import MapReduceJob
 
 
-def _start(name: str, address: str, job: MapReduceJob) -> AbstractContextManager[Engine]:
+def _start(
+    module: str, function: str, address: str, job: MapReduceJob
+) -> AbstractContextManager[Engine]:
     """Start an engine. Raises ModuleNotFoundError if it needs a package that is not installed."""
-    engine: AbstractContextManager[Engine] = import_module(f"{__name__}.{name}").start(address, job)
+    start = getattr(import_module(f"{__name__}.{module}"), function)
+    engine: AbstractContextManager[Engine] = start(address, job)
     return engine
 
 
 ENGINES = {
-    name: partial(_start, name) for name in ("sequential", "processes", "dask", "spark", "ray")
+    "sequential": partial(_start, "local", "start_sequential"),
+    "processes": partial(_start, "local", "start_processes"),
+    **{name: partial(_start, name, "start") for name in ("dask", "spark", "ray")},
 }

@@ -1,20 +1,31 @@
-"""The interface of an engine, and the messages that it exchanges with task processes."""
+"""The interface of an engine, and what all engines with a pool of workers have in common."""
 
 from __future__ import annotations
 
+import logging
+import os
 import pickle
 import signal
+import sys
+import time
+import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Protocol
 
 from wc.mapreduce.engines.pool import Reply, Request
-from wc.mapreduce.errors import AppError, UsageError
 from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.job_errors import AppError, CannotRunJob
+
+TIMEOUT_VARIABLE = "FAULTLINE_WORKER_TIMEOUT"
+#: How many seconds to wait for a worker. This is long enough for an autoscaling cluster to start
+#: a machine.
+DEFAULT_TIMEOUT = 600
 
 
-class UnusableWorker(UsageError):
+class UnusableWorker(CannotRunJob):
     """A worker lacks something that it needs to run any task."""
 
 
@@ -29,7 +40,7 @@ class Engine(Protocol):
 class PoolEngine(ABC):
     """An engine that runs tasks in its workers' pools.
 
-    Its methods raise AppError or OSError if a task fails, and UsageError if the cluster does.
+    Its methods raise AppError or OSError if a task fails, and CannotRunJob if the cluster does.
     """
 
     @abstractmethod
@@ -78,3 +89,53 @@ def _result(reply: Reply, activity: str) -> Any:
         f"A task process{where} exited unexpectedly with {cause} while {activity}. "
         "Check whether the app exits, crashes or runs out of memory."
     )
+
+
+class WorkerWatch:
+    """Limits how long a job waits for a cluster that has no workers.
+
+    Prints ``problem`` once the cluster has had none for ``quiet_seconds``.
+    """
+
+    def __init__(self, problem: str, quiet_seconds: float = 0) -> None:
+        timeout = os.environ.get(TIMEOUT_VARIABLE) or str(DEFAULT_TIMEOUT)
+        if not timeout.isdecimal():
+            raise CannotRunJob(
+                f"{TIMEOUT_VARIABLE} must be a whole number of seconds, got {timeout!r}."
+            )
+        self._problem, self._quiet_seconds, self._timeout = problem, quiet_seconds, int(timeout)
+        self._since: float | None = None
+        self._reported = False
+
+    def update(self, workers: int) -> None:
+        """Record the number of workers. Raises CannotRunJob if it has been zero for too long."""
+        if workers:
+            self._since, self._reported = None, False
+            return
+        self._since = self._since or time.monotonic()
+        waited = time.monotonic() - self._since
+        if waited >= self._timeout:
+            raise CannotRunJob(
+                f"{self._problem} after {self._timeout} s. "
+                f"Start a worker, or set {TIMEOUT_VARIABLE} to the number of seconds to wait."
+            )
+        if waited >= self._quiet_seconds and not self._reported:
+            self._reported = True
+            start = "\r" if sys.stderr.isatty() else ""  # Overwrite the progress line.
+            message = f"{start}{self._problem}. Waiting up to {self._timeout} s for one to start."
+            print(message, file=sys.stderr, flush=True)
+
+
+@contextmanager
+def quiet() -> Iterator[None]:
+    """Silence the client libraries, which log tracebacks for the same failures that we report.
+
+    This disables all logging and warnings in this process. Apps run elsewhere and are unaffected.
+    """
+    previous = logging.root.manager.disable
+    logging.disable()
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            yield
+    finally:
+        logging.disable(previous)

@@ -15,7 +15,7 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from wc.mapreduce.engines.pool import Outcome, Request
-from wc.mapreduce.errors import AppError, UsageError
+from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 #: The directories in a job's archive for the app's files, and for packages that a worker may lack.
 APP, FALLBACKS = "app", "fallbacks"
@@ -43,13 +43,13 @@ class Tasks:
         if self._missing:
             return "unusable", _not_installed(self._missing)
         from wc.inputs.split_reader import BadInput  # noqa: PLC0415
-        from wc.mapreduce.runs import DamagedRun  # noqa: PLC0415
+        from wc.mapreduce.sorted_runs import DamagedRun  # noqa: PLC0415
 
         try:
             return "result", pickle.dumps(self._call(*request))
         except ModuleNotFoundError as error:
             return "unusable", _not_installed([str(error.name)])
-        except (OSError, UsageError) as error:
+        except (OSError, CannotRunJob) as error:
             return "os error", str(error)
         except (AppError, BadInput, DamagedRun) as error:
             return "app error", str(error)

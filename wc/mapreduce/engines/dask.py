@@ -14,13 +14,11 @@ from typing import Any
 
 from distributed import KilledWorker, SchedulerPlugin, WorkerPlugin
 
-from wc.mapreduce.engines.base import PoolEngine
+from wc.mapreduce.engines.base import PoolEngine, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request
-from wc.mapreduce.engines.quiet import quiet
-from wc.mapreduce.engines.shipping import ROOT, Remote, archive
-from wc.mapreduce.engines.waiting import WorkerWatch
-from wc.mapreduce.errors import AppError, UsageError
+from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 PLUGINS = "dask_plugins.py"
 #: The body of a task. The scheduler unpickles tasks, so they cannot refer to our functions.
@@ -81,7 +79,7 @@ class Dask(PoolEngine):
                 replies = self._client.run(ask, self._name, request, on_error="ignore")
                 if replies:
                     return list(replies.values())
-        raise UsageError(
+        raise CannotRunJob(
             f"No worker of the Dask scheduler at {self._address} responded. Check their logs."
         )
 
@@ -117,7 +115,7 @@ class Dask(PoolEngine):
     def _translate_errors(self) -> Iterator[None]:
         try:
             yield
-        except (AppError, UsageError):
+        except (AppError, CannotRunJob):
             raise
         except KilledWorker as error:
             raise AppError(
@@ -126,11 +124,11 @@ class Dask(PoolEngine):
             ) from None
         except Exception as error:
             if isinstance(error, OSError | CancelledError) or self._client.status != "running":
-                raise UsageError(
+                raise CannotRunJob(
                     f"The Dask scheduler at {self._address} disconnected or cancelled the job. "
                     "Check that it is running, and run the job again."
                 ) from None
-            raise UsageError(
+            raise CannotRunJob(
                 f"The Dask cluster at {self._address} failed with {error!r}. "
                 "Check its logs, and that it has the same version of Dask as this machine."
             ) from None
@@ -148,8 +146,8 @@ def start(address: str, job: MapReduceJob) -> Iterator[Dask]:
             client = import_module("distributed").Client(**options)
         except Exception as error:
             if not address:
-                raise UsageError(f"Cannot start a local Dask cluster: {error}") from None
-            raise UsageError(
+                raise CannotRunJob(f"Cannot start a local Dask cluster: {error}") from None
+            raise CannotRunJob(
                 f"Cannot connect to the Dask scheduler at {address}: {str(error).rstrip('.')}. "
                 "Check that it is running, and that --address has the form tcp://HOST:PORT."
             ) from None

@@ -73,7 +73,7 @@ class Child:
 class Pool:
     """Starts a task process for each concurrent call, and reuses it for later calls.
 
-    - ``code``: the directory that contains `wc` or, on a remote worker, an archive (shipping.py).
+    - ``code``: the directory that contains `wc`, or a remote worker's archive (remote_code.py).
     - ``directory``: where to unpack the archive. Several pools can share it.
     - ``worker``: the worker's name, for use in messages.
     - ``attempts``: how many times to try a failing task, in case the cause is temporary.

@@ -15,9 +15,9 @@ from typing import Any
 
 from wc.mapreduce.engines.base import PoolEngine
 from wc.mapreduce.engines.pool import Reply, Request
-from wc.mapreduce.engines.shipping import ROOT, Remote, archive
-from wc.mapreduce.errors import AppError
+from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.job_errors import AppError
 
 
 class Ray(PoolEngine):

@@ -12,13 +12,11 @@ from importlib import import_module
 from typing import Any
 
 from wc.mapreduce.engines import spark_driver
-from wc.mapreduce.engines.base import PoolEngine, UnusableWorker
+from wc.mapreduce.engines.base import PoolEngine, UnusableWorker, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request
-from wc.mapreduce.engines.quiet import quiet
-from wc.mapreduce.engines.shipping import ROOT, Remote, archive
-from wc.mapreduce.engines.waiting import WorkerWatch
-from wc.mapreduce.errors import AppError, UsageError
+from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 #: Spark starts executors for each application, so even a healthy cluster has none at first.
 STARTUP_SECONDS = 10
@@ -27,7 +25,7 @@ VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 PYTHON_FAILURES = ("Cannot run program", "has different version", "pyspark.daemon")
 
 
-class UnusablePython(UsageError):
+class UnusablePython(CannotRunJob):
     """Spark cannot start the chosen Python on an executor."""
 
 
@@ -101,7 +99,7 @@ class Spark(PoolEngine):
     def _translate_errors(self) -> Iterator[None]:
         try:
             yield
-        except (AppError, UsageError):
+        except (AppError, CannotRunJob):
             raise
         except Exception as error:
             text, reason = str(error), spark_driver.reason(error)
@@ -110,7 +108,7 @@ class Spark(PoolEngine):
                     f"Spark's workers cannot use `{self._context.pythonExec}`: {reason} "
                     f"Set PYSPARK_PYTHON to the path of Python {VERSION} on the workers."
                 ) from None
-            kind = AppError if "stage failure" in text else UsageError
+            kind = AppError if "stage failure" in text else CannotRunJob
             raise kind(
                 f"The Spark job on {self._context.master} failed: {reason} "
                 "Check the cluster's logs, and run the job again."

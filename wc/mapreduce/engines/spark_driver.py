@@ -15,7 +15,7 @@ from importlib import import_module
 from threading import Thread
 from typing import Any
 
-from wc.mapreduce.errors import UsageError
+from wc.mapreduce.job_errors import CannotRunJob
 
 CONNECT_SECONDS = STOP_SECONDS = 30
 #: Separates the startup log from the app's output, which is shown to the user.
@@ -59,7 +59,7 @@ class Output(Thread):
 
 @contextmanager
 def connect(master: str) -> Iterator[Any]:
-    """Yield a SparkContext. Raises UsageError if Java is missing or the master is unreachable."""
+    """Yield a SparkContext. Raises CannotRunJob if Java is missing or the master is unreachable."""
     pyspark = import_module("pyspark")
     _require_reachable(master)
     conf = pyspark.SparkConf().setAll(list(SETTINGS.items())).setMaster(master)
@@ -72,7 +72,7 @@ def connect(master: str) -> Iterator[Any]:
             context = pyspark.SparkContext(conf=conf, gateway=gateway)
             context.setLogLevel("OFF")
         except Exception as error:
-            raise UsageError(
+            raise CannotRunJob(
                 f"Cannot start a Spark application on {master}: {reason(error)} "
                 "Check --address, and that the cluster has the same version of Spark as "
                 f"this machine ({pyspark.__version__})."
@@ -93,7 +93,7 @@ def _require_reachable(master: str) -> None:
         with suppress(OSError, ValueError, OverflowError):
             socket.create_connection((host.strip("[]"), int(port)), CONNECT_SECONDS).close()
             return
-    raise UsageError(
+    raise CannotRunJob(
         f"Cannot connect to the Spark master at {master}. "
         "Check that it is running, and that --address has the form spark://HOST:PORT."
     )
@@ -111,11 +111,11 @@ def _launch(conf: Any) -> tuple[Any, Output]:
         output.join(STOP_SECONDS)
         home = os.environ.get("JAVA_HOME")
         if not shutil.which(java := f"{home}/bin/java" if home else "java"):
-            raise UsageError(
+            raise CannotRunJob(
                 f"--engine spark requires Java, but `{java}` was not found. "
                 "Install Java, or set JAVA_HOME to the directory where it is installed."
             ) from None
-        raise UsageError(
+        raise CannotRunJob(
             f"Cannot start Spark for {conf.get('spark.master')}: {reason(output.hidden or error)} "
             "Check --address and your installations of Spark and Java."
         ) from None

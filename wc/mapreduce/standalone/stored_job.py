@@ -21,9 +21,9 @@ from typing import Any, cast
 from cgroups.common.wording import sentence
 from wc.inputs import storage
 from wc.inputs.storage import s3, writing
-from wc.mapreduce import runs
+from wc.mapreduce import sorted_runs
+from wc.mapreduce.formats.output_directory import PART
 from wc.mapreduce.job import Counters, MapReduceJob
-from wc.mapreduce.output import PART
 
 #: How many files to download at once.
 CONNECTIONS = 8
@@ -100,11 +100,11 @@ class StoredJob(MapReduceJob):
 
         If that fails, the reduce task notices the damaged file and reruns the map task.
         """
-        with suppress(*runs.READ_ERRORS), (directory / task).open("wb") as target:
+        with suppress(*sorted_runs.READ_ERRORS), (directory / task).open("wb") as target:
             remote = cast(io.BufferedReader, storage.open_file(f"{self.url}/{task}"))
             # Use a small buffer, to avoid downloading the shares of other reduce tasks.
             with io.BufferedReader(remote.detach()) as source:
-                runs.copy_part(source, target, number)
+                sorted_runs.copy_part(source, target, number)
 
 
 def _settings(job: MapReduceJob) -> dict[str, Any]:

@@ -3,8 +3,8 @@
     python client.py SETTINGS
 
 It supports submissions for both the current and the older version of the course. SETTINGS is a JSON
-object built by sandbox/submission.py. If a call into the submission fails, the error is written to
-the file named in SETTINGS["REPORT"], or in SETTINGS["TOP_REPORT"] if the call was to top().
+object built by sandbox/installation.py. If a call into the submission fails, the error is written
+to the file named in SETTINGS["REPORT"], or in SETTINGS["TOP_REPORT"] if the call was to top().
 """
 
 import glob

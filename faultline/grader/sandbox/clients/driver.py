@@ -1,7 +1,7 @@
 """The grader's driver for lab 5, which calls a submission on one host.
 
 Its standard input is a socket, on which it receives requests and sends replies as lines of JSON
-(see sandbox/replicated/driver.py).
+(see sandbox/replicated/driver_process.py).
 """
 
 import json
@@ -90,7 +90,7 @@ class Traffic:
 
 
 class Stepping:
-    """Makes redis-py wait at the grader's gate (see sandbox/replicated/gate.py) before it sends."""
+    """Makes redis-py wait at the grader's `Gate` before it sends a command."""
 
     is_on = False
     turn = threading.RLock()

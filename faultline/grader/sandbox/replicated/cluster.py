@@ -13,13 +13,13 @@ import psutil
 
 from cgroups.common.wording import plural
 from faultline.faults.network.topology import Cuts, isolate
-from faultline.grader.sandbox import library, submission
-from faultline.grader.sandbox.activity import processes
+from faultline.grader.sandbox import installation
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.redis_service import STREAM, Entries, RedisService
-from faultline.grader.sandbox.replicated.driver import Driver, Reply
+from faultline.grader.sandbox.replicated.driver_process import Driver, Reply
 from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
-from faultline.grader.sandbox.task import TIMED_OUT, Task
+from faultline.grader.sandbox.sandbox_messages import TIMED_OUT, Task
+from faultline.grader.sandbox.user_processes import descendants, is_alive, processes, select
 from provision.reporting.formats import format_list
 
 HOSTS = tuple(ADDRESSES)
@@ -53,12 +53,9 @@ class Host:
     reader: Driver
 
     def workers(self) -> list[psutil.Process]:
-        found = []
         with suppress(psutil.Error):
-            for child in psutil.Process(self.driver.process.pid).children(recursive=True):
-                with suppress(psutil.Error):
-                    found += [child] if child.status() != psutil.STATUS_ZOMBIE else []
-        return found
+            return select(descendants(self.driver.process.pid), is_alive)
+        return []
 
 
 class Cluster:
@@ -69,7 +66,7 @@ class Cluster:
     """
 
     def __init__(self, task: Task, python: str, server: str) -> None:
-        submission.install(task)
+        installation.install(task)
         self.task = task
         self.limits = Limits(task)
         self.network = Network()
@@ -82,7 +79,7 @@ class Cluster:
                 with self.network.inside(name):
                     programs = [Driver(self.limits, python, output.fileno()) for _ in range(2)]
                     redis.start()
-                self.library_error = library.load(redis.client, submission.HOME)
+                self.library_error = installation.load_library(redis.client)
                 self.hosts[name] = Host(name, redis, *programs)
         self.began = self._checked = time.monotonic()
         self.unused = deque(task.markers)
@@ -120,19 +117,20 @@ class Cluster:
             time.sleep(POLL_SECONDS)
         return True
 
+    def await_reply(self, driver: Driver, seconds: float = PATIENCE_SECONDS) -> Reply | None:
+        """Return the reply to the call that a process is making, or None if it takes too long."""
+        is_up = self.timer(seconds)
+        while not (reply := driver.reply()) and not is_up():
+            time.sleep(POLL_SECONDS)
+        return reply
+
     def reply(self, host: str, driver: Driver, *, may_fail: bool = False) -> Reply:
-        """Wait for the call that a driver or reader is making."""
-        replies: list[Reply] = []
-
-        def is_running() -> bool:
-            replies.extend(filter(None, [driver.reply()]))
-            return not replies
-
-        if not self.wait(is_running):
+        """Wait for the call that a driver or reader is making, and check that it succeeded."""
+        if not (reply := self.await_reply(driver)):
             raise Failed(f"{driver.call}() on {host} did not return within {PATIENCE_SECONDS:g} s.")
-        if replies[0].error and not may_fail:
-            raise Failed(f"On {host}, {replies[0].error}")
-        return replies[0]
+        if reply.error and not may_fail:
+            raise Failed(f"On {host}, {reply.error}")
+        return reply
 
     def call(self, host: str, name: str, *arguments: object) -> Reply:
         self.hosts[host].driver.send(name, *arguments)
@@ -158,7 +156,7 @@ class Cluster:
         files = [self.unused.popleft() for _ in range(min(each * len(hosts), len(self.unused)))]
         self.added += files
         for place, host in enumerate(hosts):
-            paths = [str(submission.DATA / name) for name in files[place :: len(hosts)]]
+            paths = [str(installation.DATA / name) for name in files[place :: len(hosts)]]
             self.call(host, "add_file", *paths)
 
     def finish(self, hosts: Sequence[str] = HOSTS) -> None:

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 import psutil
 
 from faultline.faults.network.topology import Cuts
-from provision.agent.commands import run
 from provision.agent.faults import iptables
+from provision.agent.system_commands import run
 
 ADDRESSES = {"h1": "198.18.0.1", "h2": "198.18.0.2", "h3": "198.18.0.3"}
 #: The grader's address. No partition affects its traffic.

@@ -7,7 +7,7 @@ from typing import Any
 
 from faultline.faults.network.topology import isolate
 from faultline.grader.sandbox.replicated.cluster import HOSTS, Cluster, Failed
-from faultline.grader.sandbox.replicated.driver import Reply
+from faultline.grader.sandbox.replicated.driver_process import Reply
 from faultline.grader.sandbox.replicated.network import ADDRESSES
 
 #: How long the counts may take to appear on a server, in case they are written in the background.
@@ -49,6 +49,9 @@ class Replicas:
     def _are_equal(self) -> bool:
         return all(counts == self.counts["h1"] for counts in self.counts.values())
 
+    def _differ(self) -> bool:
+        return not (all(map(all, self._read())) and self._are_equal())
+
     def observe(self, stage: str, *, is_counted: bool = True) -> int:
         """Check that no file was added twice, and return how many copies of files are missing.
 
@@ -68,15 +71,11 @@ class Replicas:
 
     def have_converged(self) -> bool:
         """Return whether all replicas are equal and contain every file."""
-
-        def differs() -> bool:
-            return not (all(map(all, self._read())) and self._are_equal())
-
-        if not self._cluster.wait(differs, SETTLE_SECONDS):
+        if not self._cluster.wait(self._differ, SETTLE_SECONDS):
             return False
         # Isolate the hosts, so that a reader cannot fill in gaps from another server.
         self._cluster.cut(isolate(HOSTS, HOSTS), is_noted=False)
-        result = not differs()
+        result = not self._differ()
         self._cluster.heal()
         return result
 
@@ -98,7 +97,7 @@ class Replicas:
                 return ""
             for host in (*(name for name in HOSTS if name != repaired), repaired):
                 self._cluster.call(host, "get_top_words", TOP, True)
-            if all(map(all, self._read())) and self._are_equal():
+            if not self._differ():
                 return (
                     "The replicas converged only after read repair had run on every host, so it "
                     "probably copies counts in one direction only. A single call must update all "

@@ -18,8 +18,8 @@ import psutil
 from redis.exceptions import RedisError
 
 from faultline.faults.network.topology import Cuts, at_random, isolate
-from faultline.grader.sandbox.activity import kill_all, processes
-from faultline.grader.sandbox.output import Output, explain_missing
+from faultline.grader.sandbox.captured_output import Output, explain_missing
+from faultline.grader.sandbox.paused_writes import GET_ENTRY, commit_commands
 from faultline.grader.sandbox.replicated.cluster import (
     BATCH,
     HOSTS,
@@ -29,10 +29,24 @@ from faultline.grader.sandbox.replicated.cluster import (
     Failed,
     TimedOut,
 )
-from faultline.grader.sandbox.replicated.gate import Gate, Step
+from faultline.grader.sandbox.replicated.driver_process import Gate, HeldCommand
 from faultline.grader.sandbox.replicated.replicas import TOP, Replicas, WrongCounts
-from faultline.grader.sandbox.task import MISSED_WRITE, NO_DIVERGENCE, NO_FAULTS, Outcome, Task
-from faultline.grader.sandbox.writes import GET_ENTRY, commit_commands, resume, suspend
+from faultline.grader.sandbox.sandbox_messages import (
+    MISSED_WRITE,
+    NO_DIVERGENCE,
+    NO_FAULTS,
+    Outcome,
+    Task,
+)
+from faultline.grader.sandbox.user_processes import (
+    is_alive,
+    kill,
+    kill_all,
+    processes,
+    resume,
+    select,
+    suspend,
+)
 from provision.reporting.formats import format_list
 
 #: How long to wait for something that a paused or interrupted repair may legitimately block.
@@ -40,9 +54,9 @@ BLOCKED_SECONDS = 3.0
 #: After this long, the timed job is no longer repeated.
 COMPARISON_SECONDS = 5.0
 MAX_INTERRUPTIONS = 10
-OUTPUT_SECONDS = 5.0
+Commands = list[HeldCommand]
 #: When to kill a worker, given the writes that it has sent for a file and its next command.
-KILL_POINTS: tuple[Callable[[list[Step], Step], bool], ...] = (
+KILL_POINTS: tuple[Callable[[Commands, HeldCommand], bool], ...] = (
     lambda writes, _: len(writes) == 1,
     lambda writes, _: len(writes) == 2,
     lambda writes, _: len(writes) == 3,
@@ -122,7 +136,7 @@ def repairs(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     cluster.start_workers()
     cluster.count()
 
-    def is_due(writes: list[Step]) -> bool:
+    def is_due(writes: Commands) -> bool:
         # Some designs begin with a lock or a script that only reads, so vary the point.
         return len(writes) > (cluster.task.seed - 1) % 3
 
@@ -130,7 +144,7 @@ def repairs(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     with _paused_repair(cluster, first, is_due):
         cluster.note(f"concurrent read repair on {second}")
         (other := cluster.hosts[second].driver).send("get_top_words", TOP, True)
-        cluster.wait(lambda: not other.reply(), BLOCKED_SECONDS)
+        cluster.await_reply(other, BLOCKED_SECONDS)
     cluster.reply(first, cluster.hosts[first].driver)
     cluster.reply(second, other)
     replicas.repair(third, f"After concurrent repairs on {first} and {second}")
@@ -156,8 +170,8 @@ def _interrupt_repairs(cluster: Cluster, host: str) -> None:
     driver = cluster.hosts[host].driver
     tried: set[tuple[str, ...]] = set()
 
-    def is_due(writes: list[Step]) -> bool:
-        pair = tuple(step.command for step in writes[-2:]) if tried else ()
+    def is_due(writes: Commands) -> bool:
+        pair = tuple(step.name for step in writes[-2:]) if tried else ()
         if writes[-1].server == host or pair in tried or len(pair) == 1:
             return False
         tried.add(pair)
@@ -172,14 +186,14 @@ def _interrupt_repairs(cluster: Cluster, host: str) -> None:
         if not is_paused:
             cluster.reply(host, driver)
             break
-        cluster.wait(lambda: not driver.reply(), BLOCKED_SECONDS)
+        cluster.await_reply(driver, BLOCKED_SECONDS)
         cluster.heal()
         cluster.reply(host, driver, may_fail=True)
 
 
 @contextmanager
 def _paused_repair(
-    cluster: Cluster, host: str, is_due: Callable[[list[Step]], bool], *, interrupt: bool = False
+    cluster: Cluster, host: str, is_due: Callable[[Commands], bool], *, interrupt: bool = False
 ) -> Iterator[bool]:
     """Heal any partition, start a repair, and pause it before one of its writes.
 
@@ -192,16 +206,16 @@ def _paused_repair(
     # Keep other processes from repairing in the background, which would leave nothing to write.
     others = [one for one in processes(cluster.task.user) if one.pid != driver.process.pid]
     has_work, is_paused = bool(cluster.network.cuts), False
-    writes: list[Step] = []
+    writes: Commands = []
     with Gate(host) as gate:
         suspend(others)
         cluster.heal()
         driver.send("get_top_words", TOP, True, stepped=True, quiet=interrupt)
         for step in gate.steps(lambda: is_up() or bool(driver.reply())):
-            if step.command.lower() in commands:
+            if step.name.lower() in commands:
                 writes.append(step)
                 if is_paused := is_due(writes):
-                    cluster.note(f"repair on {host} paused before {step.command} to {step.server}")
+                    cluster.note(f"repair on {host} paused before {step.name} to {step.server}")
                     break
         resume(others)
         if has_work and not is_paused:
@@ -223,25 +237,25 @@ def killed(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
 
 
 def _kill_during_write(
-    cluster: Cluster, name: str, is_due: Callable[[list[Step], Step], bool]
+    cluster: Cluster, name: str, is_due: Callable[[Commands, HeldCommand], bool]
 ) -> None:
     """Give a new file to a host's only worker, and kill the worker once ``is_due`` is true."""
     host = cluster.hosts[name]
     commands = commit_commands(host.redis)
     cluster.add([name], 1)
-    writes: list[Step] = []
+    writes: Commands = []
     is_up = cluster.timer(PATIENCE_SECONDS)
     with Gate(name) as gate:
         host.driver.send("create_and_run", 1, stepped=True)
         for step in gate.steps(lambda: is_up() or bool(host.driver.reply() and not host.workers())):
             if not writes and host.redis.entries().unread:
                 continue
-            if writes and (step.command.lower() in GET_ENTRY or is_due(writes, step)):
+            if writes and (step.name.lower() in GET_ENTRY or is_due(writes, step)):
                 break
-            writes += [step] if step.command.lower() in commands else []
+            writes += [step] if step.name.lower() in commands else []
         _kill(host.workers())
     cluster.reply(name, host.driver)
-    if sent := format_list(dict.fromkeys(f"{step.command} to {step.server}" for step in writes)):
+    if sent := format_list(dict.fromkeys(f"{step.name} to {step.server}" for step in writes)):
         cluster.note(f"worker on {name} killed during {cluster.added[-1]}, after sending {sent}")
     else:
         _note_missed_write(cluster)
@@ -293,13 +307,9 @@ def _note_missed_write(cluster: Cluster) -> None:
 
 
 def _kill(workers: list[psutil.Process]) -> None:
-    for worker in workers:
-        with suppress(psutil.NoSuchProcess):
-            worker.kill()
-    for worker in workers:
-        with suppress(psutil.NoSuchProcess):
-            while worker.status() != psutil.STATUS_ZOMBIE:
-                time.sleep(POLL_SECONDS)
+    kill(workers)
+    while select(workers, is_alive):
+        time.sleep(POLL_SECONDS)
 
 
 TESTS = {test.__name__: test for test in (healthy, partition, repeated, repairs, killed, rollback)}
@@ -324,7 +334,7 @@ def run(task: Task, python: str, server: str) -> Outcome:
         failure = Failed(f"A Redis server stopped responding to the grader: {error}")
     seconds = time.monotonic() - cluster.began
     kill_all(task.user)
-    output.wait(OUTPUT_SECONDS)
+    output.wait()
     refused = set()
     for host in HOSTS:
         with cluster.network.inside(host):

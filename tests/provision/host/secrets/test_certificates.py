@@ -16,10 +16,11 @@ from pathlib import Path
 import pytest
 
 from provision.host.actions import PreconditionError, WriteFile
-from provision.host.gathering.facts import Facts, PathFact
-from provision.host.secrets import certificates, files, tls
-from provision.host.secrets.survey import Survey, sha256
-from provision.inventory.model import Host, InventoryError, load
+from provision.host.facts import Facts, PathFact
+from provision.host.secrets import certificates, host_tls
+from provision.host.secrets.secret_files import Reader, Survey, sha256
+from provision.inventory.inventory_file import InventoryError, load
+from provision.inventory.schema import Host
 
 ALL = ("h1", "h2", "h3")
 CA, HOST = "tls/ca.crt", "tls/host.crt"
@@ -65,9 +66,9 @@ class Cluster:
         facts = {host: self.facts(host.name) for host in self.inventory.hosts if host.name != down}
         hosts = [host for host in facts if host.name in (limit or ALL)]
         written: list[tuple[str, str]] = []
-        planned = tls.plan(Survey(self.inventory, facts, self.read), hosts, self.notes.append)
+        planned = host_tls.plan(Survey(self.inventory, facts, self.read), hosts, self.notes.append)
         for host, identity in planned.items():
-            for action in files.tls(facts[host], self.inventory, host, identity, files.Reader()):
+            for action in host_tls.install(facts[host], self.inventory, host, identity, Reader()):
                 if len(written) == stop_after:
                     return written
                 if isinstance(action, WriteFile):

@@ -10,10 +10,10 @@ import pytest
 from tests.wc.support.cluster import eventually
 from tests.wc.support.sentinel_cluster import DOWN_AFTER, IMPATIENT, SERVICE, SentinelCluster
 from tests.wc.support.texts import write_files
-from wc.backends.api import Commit, Rejected, Unavailable
+from wc.backends.backend_types import Commit, Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
-from wc.backends.sentinel import candidates, result_store
-from wc.backends.sentinel.setup import Setup
+from wc.backends.sentinel import candidates, sentinel_replica
+from wc.backends.sentinel.sentinel_setup import Setup
 from wc.counts import delta
 
 pytestmark = pytest.mark.cluster
@@ -27,7 +27,7 @@ def shared_cluster(tmp_path_factory):
 
 @pytest.fixture
 def cluster(shared_cluster, monkeypatch):
-    monkeypatch.setattr(result_store, "WAIT_SECONDS", 50.0)  # the machine may be busy
+    monkeypatch.setattr(sentinel_replica, "WAIT_SECONDS", 50.0)  # the machine may be busy
     yield shared_cluster
     for process in shared_cluster.node("h1").processes:
         process.kill()
@@ -75,7 +75,7 @@ def test_a_commit_is_rejected_until_it_reaches_the_write_quorum(cluster, monkeyp
             for node in replicas:
                 node.server.send_signal(signal.SIGSTOP)
             with monkeypatch.context() as patch:
-                patch.setattr(result_store, "WAIT_SECONDS", 0.05)
+                patch.setattr(sentinel_replica, "WAIT_SECONDS", 0.05)
                 with pytest.raises(Rejected, match=r"1 of 3 servers .* 0.05 s.* quorum is 2"):
                     commit(first, "quorum", 2)
                 # A duplicate commit must wait for the quorum, even on a new connection.

@@ -10,7 +10,7 @@ import pytest
 
 from tests.wc.support.disk import record_syncs
 from wc.core.files import atomic_file
-from wc.jobs.folder import JobFolder
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec

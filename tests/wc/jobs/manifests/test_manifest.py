@@ -11,8 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wc.jobs.manifests import manifest_file
-from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError, files_of
-from wc.jobs.manifests.small_files import SHARED_BYTES, group_small_files
+from wc.jobs.manifests.manifest import (
+    SHARED_BYTES,
+    Entry,
+    InputFile,
+    Manifest,
+    ManifestError,
+    files_of,
+    group_small_files,
+)
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, split_from_json
 
 #: A strategy for lists of files. Each file is a pair: its size, and whether it must be read whole.

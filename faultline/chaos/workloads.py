@@ -1,0 +1,250 @@
+"""Chaos workloads, which start and update jobs during a run and verify them afterwards."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from cgroups.common.waiting import wait_until
+from faultline.chaos.aftermath import even_if_failed
+from faultline.chaos.checkers import SHRINKS
+from faultline.chaos.scenario import NONE, Scenario
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.experiments import generated_text
+from faultline.history.operation import FAIL, UNKNOWN
+from faultline.history.recording import History
+from faultline.runs import recorded
+from faultline.tasks.command import Error
+from faultline.wc_client.job_hosts import Answer, JobHosts
+from provision.build.cache import DATA
+from provision.inventory.schema import Inventory
+
+#: The amount of text to generate for each workload, as (megabytes, files).
+TEXT = {"job": (20, 60), "stream": (0.2, 200), "map-reduce": (5, 30), "slow-job": (8, 60)}
+#: How long a job may take to finish after healing. This is generous because the machine may be
+#: busy.
+END_SECONDS = 180.0
+#: Bytes to append to a file that changes.
+GROWTH = 10_000
+#: The combined CPU limit for a slow job's workers, as a percentage of one core.
+SLOW_PERCENT = 6
+APP = DATA / "apps/wordcount.py"
+
+
+@dataclass(frozen=True)
+class Files:
+    """A workload's input files.
+
+    ``inputs`` is a glob for the user's files, which are never modified. Generated files are written
+    to ``folder``.
+    """
+
+    folder: Path
+    inputs: str | None
+
+    def pattern(self, workload: str) -> str:
+        if self.inputs or workload not in TEXT:
+            return self.inputs or ""
+        megabytes, files = TEXT[workload]
+        return generated_text.make(self.folder / workload, megabytes, (1,) * files)
+
+
+class Work:
+    """The workload for one chaos run.
+
+    ``jobs`` lists every job started so far, and ``latest`` holds the jobs that clients should read.
+    """
+
+    def __init__(
+        self, inventory: Inventory, history: History, name: str, scenario: Scenario, files: Files
+    ) -> None:
+        self._cluster, self._inventory = CoreCluster(inventory.path), inventory
+        self._history, self._name, self._files = history, name, files
+        self._workload, self._pattern = scenario.workload, files.pattern(scenario.workload)
+        self._rng = Random(scenario.dump())  # noqa: S311 - a replay makes the same choices
+        self._outdated: set[str] = set()
+        self._not_begun: dict[str, str] = {}
+        self._before = 0
+        self.jobs: list[str] = []
+        self.latest: tuple[str, ...] = ()
+
+    def parts(self, job: str) -> tuple[str, ...]:
+        """Return the job's names in Redis. A map-reduce job has one name per phase."""
+        return (f"{job}-map", job) if self._workload == "map-reduce" else (job,)
+
+    def prepare(self) -> str:
+        """Start the "slow-job" workload, wait until a split is counted, and return the job name.
+
+        For other workloads, do nothing and return "".
+        """
+        if self._workload != "slow-job":
+            return ""
+        cpu = max(1, SLOW_PERCENT / self._inventory.workers.per_host / len(self._inventory.hosts))
+        self._cluster.slow_worker(all=True, cpu=cpu, for_="10m", unmeasured=True)
+        job = self._start(self._pattern, split_size="16KB")
+        count = partial(self._cluster.count, job=job, words="a")
+        self._before = wait_until(lambda: count()["applied"], END_SECONDS, every=0)
+        return job
+
+    def until(self, end: float) -> None:
+        """Run the workload until the history's clock reaches ``end``."""
+        work: dict[str, Callable[[float], None]] = {
+            "job": self._count, "stream": self._stream, "map-reduce": self._map_reduce,
+            "mixed": self._mix, "slow-job": time.sleep, NONE: self._idle,
+        }  # fmt: skip
+        work[self._workload](max(0.0, end - self._history.now()))  # always run at least once
+        while (seconds := end - self._history.now()) > 0:
+            work[self._workload](seconds)
+
+    def _begin(self, command: Callable[..., object], **options: Any) -> str:
+        """Start a job, tell the clients to read its results, and return the job name.
+
+        `map-reduce` blocks until its job has finished, so in that case the clients are notified
+        before the job starts.
+        """
+        name = f"{self._name}-{len(self.jobs) + 1}"
+        if self._workload == "map-reduce":
+            self.latest = self.parts(name)
+        with self._history.operation("work", "start", name) as outcome:
+            try:
+                command(name=name, **options)
+            except Error as error:
+                outcome.result, outcome.value = UNKNOWN, str(error)
+                self._not_begun[name] = str(error)
+        self.latest = self.parts(name)
+        self.jobs.append(name)
+        return name
+
+    def _start(self, pattern: str, **options: Any) -> str:
+        return self._begin(self._cluster.start_job, input=pattern, no_wait=True, **options)
+
+    def _follow(self, job: str, seconds: float, *more: str) -> Answer:
+        words = ("start-job", "--name", job, "--top", "0", *more)
+        return self._cluster.run(*words, codes=(0, 1), timeout=max(1.0, seconds))
+
+    def _folder(self, number: int) -> Path:
+        return self._files.folder / f"{self._name}-{number}"
+
+    def _count(self, seconds: float) -> None:
+        """Count all files, then modify one file and recount it."""
+        until, folder = self._history.now() + seconds, self._folder(len(self.jobs) + 1)
+        if not self._files.inputs:
+            shutil.copytree(os.path.dirname(self._pattern), folder, copy_function=os.link)
+        job = self._start(self._files.inputs or f"{folder}/*.txt", split_size="64KB")
+        with suppress(Error):  # the job can still finish after the faults are healed
+            self._follow(job, seconds)
+            if not self._files.inputs:
+                self._outdated.add(job)
+                with self._history.operation("work", "revise", job):
+                    content = (file := min(folder.iterdir())).read_bytes()
+                    file.unlink()  # other jobs have hard links to it
+                    file.write_bytes(content + content[:GROWTH])
+                    self._follow(job, until - self._history.now(), "--update")
+
+    def _mix(self, seconds: float) -> None:
+        """Start a job with random files and options, and update an earlier job.
+
+        This does not wait for either job to finish.
+        """
+        rng, folder = self._rng, self._folder(len(self.jobs) + 1)
+        generated_text.add_random(folder, rng, rng.randint(3, 25))
+        self._start(
+            self._files.inputs or f"{folder}/**/*.txt",
+            split_size=rng.choice((4096, 65536, 1 << 20)),
+            tokenizer=rng.choice((None, None, "letters")),
+            write_quorum=rng.choice((None, None, 2 if len(self._inventory.replicas) > 1 else None)),
+            publish=rng.choice((None, None, "all", 100)),
+        )
+        time.sleep(min(seconds, rng.uniform(2, 4)))
+        # Never modify the first job, so that its reads can be compared with its final counts.
+        if len(self.jobs) == 1 or self._files.inputs:
+            return
+        number = rng.randint(2, len(self.jobs))
+        job, folder = self.jobs[number - 1], self._folder(number)
+        file = rng.choice(sorted(folder.rglob("*.txt")))
+        try:
+            with self._history.operation("work", "revise", job, SHRINKS):
+                if rng.random() < 0.4 and file.name != "0.txt":
+                    file.unlink()
+                    self._cluster.retract(job=job, input=str(file), no_wait=True)
+                else:
+                    with file.open(rng.choice("aw"), encoding="utf-8") as changed:
+                        changed.write(generated_text.random_words(rng))
+                    generated_text.add_random(folder, rng, rng.randint(0, 3))
+                    self._cluster.start_job(name=job, update=True, no_wait=True)
+        except Error:  # a fault prevented the update
+            self._outdated.add(job)
+
+    def _stream(self, seconds: float) -> None:
+        stream = partial(self._cluster.stream, input=self._pattern, loop=True, rate=50, top=0)
+        self._begin(stream, duration=max(1, int(seconds)), no_wait=True)
+        time.sleep(seconds)
+
+    def _map_reduce(self, _: float) -> None:
+        command = partial(self._cluster.map_reduce, engine="cluster", app=APP, reduces=3)
+        self._begin(command, input=self._pattern, output=self._folder(len(self.jobs) + 1))
+
+    def _idle(self, seconds: float) -> None:
+        """Wait without starting any jobs, because the user's clients generate the load."""
+        with self._history.operation("work", NONE, ""):
+            time.sleep(seconds)
+
+    def prove(self, job: str) -> None:
+        """Wait for a job to finish if it is still running, then verify every count."""
+        with self._history.operation("work", "end", job) as outcome:
+            try:
+                if self._workload != "map-reduce":
+                    outcome.value = self._finish(job)
+                elif job in self._not_begun:
+                    raise Error(self._not_begun[job])
+            except Error as error:
+                outcome.result, outcome.value = FAIL, str(error)
+                if job in self._not_begun:  # a job that never started cannot be expected to finish
+                    outcome.result, outcome.value = UNKNOWN, self._not_begun[job]
+        with self._history.operation("work", "verify", job) as verified:
+            try:
+                verified.value = self._cluster.verify(job=job)
+            except Error as error:
+                verified.value = {"verdict": UNKNOWN, **error.answer}
+        if verified.value["verdict"] == UNKNOWN:  # this can mean that the replicas do not converge
+            with suppress(Error):
+                repair = even_if_failed(partial(self._cluster.read_repair, job=job))
+                if not repair["converged"] and not repair.get("silent"):
+                    with self._history.operation("work", "end", job) as outcome:
+                        outcome.result, outcome.value = FAIL, "replicas differ after a read repair"
+
+    def _finish(self, job: str) -> dict[str, float] | None:
+        """Wait for a job to complete. Raises Error if it does not.
+
+        For the "slow-job" workload, also return the job's statistics. ``before`` is the number of
+        splits counted before the scenario started. ``after`` is the number of splits that the hosts
+        still had to count when the network was partitioned.
+        """
+        options = ["--update"] if job in self._outdated else []
+        end = self._follow(job, END_SECONDS, *options)
+        if not end["complete"]:  # repeated faults can exhaust a split's retries
+            self._cluster.retry_dead(job=job)
+            if not (end := self._follow(job, END_SECONDS))["complete"]:
+                raise Error("The job is still incomplete after `fab retry-dead`.")
+        if self._workload != "slow-job":
+            return None
+        with JobHosts(self._inventory) as cluster:
+            now = time.time()
+            events = recorded.ask(cluster, job, now - self._history.now()).events(now)
+        cuts = [event for event in events if event["kind"] == "partition"]
+        return {
+            "splits": end["splits"],
+            "before": self._before,
+            "after": min((event["left"] for event in cuts), default=0),
+            "cut_seconds": round(max((cut["until"] - cut["at"] for cut in cuts), default=0), 1),
+            "takeovers": end["stats"].get("takeovers", 0),
+            "adoptions": sum(row["action"] == "adopted" for row in end["repairs"]),
+        }

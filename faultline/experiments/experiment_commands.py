@@ -1,0 +1,195 @@
+"""The `experiments`, `experiment` and `report` commands."""
+
+from __future__ import annotations
+
+import difflib
+import secrets
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+from typing import Any, TypedDict
+
+from cgroups.common.wording import sentence
+from faultline.dispatch.temporary_cluster import enter_place_of_hosts
+from faultline.experiments import report_pages
+from faultline.experiments.background_load import mark_this_process
+from faultline.experiments.conclusions import answer
+from faultline.experiments.experiment_result import Result
+from faultline.experiments.experiment_runner import answers, as_dict, run, stored
+from faultline.experiments.lab import LabCluster
+from faultline.experiments.model import Experiment, all_experiments, errors_of, load_custom
+from faultline.experiments.old_results import RENAMED
+from faultline.experiments.theory import explanation
+from provision.reporting.exit_codes import CommandError, UsageError, handle_hangup
+from provision.reporting.result import Listener, reasons
+from provision.reporting.result import Result as Outcome
+from provision.system_programs import is_linux
+
+
+class Questions(TypedDict):
+    """The available experiments, each with the keys "name", "lab" and "question"."""
+
+    experiments: list[dict[str, str]]
+
+
+class Report(TypedDict):
+    """The path of the HTML report, and each experiment's result (see `as_dict`)."""
+
+    page: str
+    results: list[dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Options for running an experiment.
+
+    ``runs`` is the number of times to measure each arm. ``seed`` determines the order in which the
+    arms run. If the user chose either of them, stored results must satisfy that choice.
+    """
+
+    folder: Path
+    quick: bool
+    runs: int
+    seed: int
+    chose_runs: bool = False
+    chose_seed: bool = False
+
+    def accepts(self, result: Result) -> bool:
+        """Return whether a stored result was measured at least as thoroughly as requested."""
+        return not (
+            (result.quick and not self.quick)
+            or (self.chose_runs and result.runs < self.runs)
+            or (self.chose_seed and result.seed != self.seed)
+        )
+
+
+def experiments() -> Outcome[Questions]:
+    declared, lines = all_experiments().values(), []
+    for lab, of_lab in groupby(declared, key=lambda item: item.lab):
+        lines += [lab, *(f"  {item.name:17} {item.question}" for item in of_lab)]
+    lines.append(
+        "\nUse `fab experiment NAME --quick` to run one experiment."
+        "\nUse `fab report --quick` to run them all."
+    )
+    rows = [{"name": item.name, "lab": item.lab, "question": item.question} for item in declared]
+    return Outcome(Questions(experiments=rows), lines)
+
+
+def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, Any]]:
+    selected = _select(name)
+    results, failed = _run([selected], plan, listener, again=True)
+    for error in failed.values():
+        raise error
+    _write_page(plan.folder)
+    files = (
+        f"Wrote {plan.folder}/report.html and report.md, along with {selected.name}.png, .svg and "
+        ".json."
+    )
+    lines = [*_summary(results[0]), files]
+    return Outcome(as_dict(results[0]), lines, " ".join(map(sentence, results[0].wrong)))
+
+
+def _summary(result: Result) -> list[str]:
+    return [*filter(None, (result.question, answer(result), explanation(result)))]
+
+
+def _select(name: str) -> Experiment:
+    """Look up a built-in experiment, or load one from a .py file.
+
+    Raises CommandError if the name is unknown, the file cannot be loaded, or the loaded experiment
+    has the same name as a built-in one.
+    """
+    declared = all_experiments()
+    if name.endswith(".py"):
+        experiment = load_custom(name)
+        if experiment.name in declared:
+            raise UsageError(
+                f"{name}: A built-in experiment is already named {experiment.name}. Rename your "
+                "function."
+            )
+        return experiment
+    name = RENAMED.get(name, name)
+    if name not in declared:
+        similar = difflib.get_close_matches(name, declared, 2)
+        hint = "Run `fab experiments` to see the full list."
+        if similar:
+            hint = f"Did you mean {' or '.join(similar)}?"
+        raise UsageError(f"There is no experiment named {name!r}. {hint}")
+    return declared[name]
+
+
+def report(plan: Plan, listener: Listener) -> Outcome[Report]:
+    results, failed = _run(list(all_experiments().values()), plan, listener, again=False)
+    _write_page(plan.folder)
+    for name, error in failed.items():
+        listener.warn(f"The {name} experiment failed: {error}")
+    if failed:
+        listener.warn("Run the same command again to retry the failed experiments.")
+    page = f"{plan.folder}/report.html"
+    lines = ["\n  ".join(_summary(result)) for result in results]
+    lines.append(f"Wrote the report to {page} and {plan.folder}/report.md.")
+    facts = Report(page=page, results=[as_dict(result) for result in results])
+    wrong = " ".join(sentence(reason) for result in results for reason in result.wrong)
+    return Outcome(facts, lines, wrong, reasons(failed))
+
+
+def _run(
+    selected: Sequence[Experiment], plan: Plan, listener: Listener, *, again: bool
+) -> tuple[list[Result], dict[str, CommandError]]:
+    """Run the selected experiments and return (results, errors).
+
+    The errors are keyed by experiment name. If an experiment has already been completed, its saved
+    result is reused unless ``again`` is true.
+    """
+    if is_linux():
+        mark_this_process()
+    enter_place_of_hosts()
+    handle_hangup()  # the hosts would survive a logout
+    plan.folder.mkdir(parents=True, exist_ok=True)
+    results, failed = [], {}
+    with _lab(quick=plan.quick) as lab, listener.activity() as show:
+        for position, item in enumerate(selected, 1):
+            result = stored(plan.folder, item.name)
+            if again or not result or not _is_reusable(result, item, plan):
+                place = f"{position}/{len(selected)} " if len(selected) > 1 else ""
+                progress = partial(_show, show, place)
+                try:
+                    with errors_of(item.file):
+                        result = run(item, lab, plan.folder, plan.runs, plan.seed, progress)
+                except CommandError as error:
+                    failed[item.name] = error
+                    lab.reset()
+                    continue
+                finally:
+                    lab.delete_text()
+            results.append(result)
+    return results, failed
+
+
+def _is_reusable(result: Result, item: Experiment, plan: Plan) -> bool:
+    is_final = result.complete and not result.is_withheld
+    return is_final and answers(result, item) and plan.accepts(result)
+
+
+def _write_page(folder: Path) -> None:
+    """Write a report of all completed experiments, with the built-in ones first."""
+    names = all_experiments()
+    others = sorted(path.stem for path in folder.glob("*.json") if path.stem not in names)
+    results = [stored(folder, name) for name in (*names, *others)]
+    report_pages.write(folder, [result for result in results if result and result.complete])
+
+
+def _show(show: Callable[[str], None], place: str, text: str) -> None:
+    show(place + text)
+
+
+@contextmanager
+def _lab(*, quick: bool) -> Iterator[LabCluster]:
+    with tempfile.TemporaryDirectory(prefix="faultline-lab-", dir="/var/tmp") as folder:
+        Path(folder).chmod(0o755)
+        with LabCluster(Path(folder), f"lab-{secrets.token_hex(3)}", quick=quick) as lab:
+            yield lab

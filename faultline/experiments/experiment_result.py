@@ -1,0 +1,198 @@
+"""The stored result of an experiment, and the display names of its arms and units.
+
+Arm labels and units appear in --json output and in stored results, so they cannot change. ARMS and
+UNITS map those of the built-in experiments to the wording used in answers, tables and charts.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, fields
+from typing import Any, Literal, Self, TypedDict
+
+from faultline.experiments.divergence import Divergence
+
+Yes = Literal["higher", "lower", "right"]
+#: A run is "disturbed" if other programs use more than this fraction of the CPU (docs/labs.md).
+BUSY = 0.1
+#: For each experiment, regular expressions that match whole arm labels, and their replacements.
+ARMS = {
+    "commits": {
+        "ZINCRBY a word": "one ZINCRBY per word",
+        "a pipeline of ZINCRBY": "pipelined ZINCRBY",
+        "ZINCRBY in one step": "ZINCRBY in a Lua function",
+        "a delta a split": "packed counts per split",
+    },
+    "skew": {
+        "one ten times larger": "one large file",
+        "the same, no file cut": "one large file, not split",
+    },
+    "half-speed": {"one at 100 %": "no straggler", r"one at (\d+) %": r"one worker at \1%"},
+    "leases": {r"(\d+ s)": r"\1 lease", r"(\d+ s), two killed": r"\1 lease, two workers killed"},
+    "speculation": {
+        "without such copies": "without speculation",
+        "with copies of its splits": "with speculation",
+    },
+    "duplicate-commits": {"one stands still .*": "one worker paused"},
+    "failed-workers": {
+        "none dies": "no crash",
+        "one dies": "one worker crashes",
+        "all die": "all workers crash",
+    },
+    "slow-workers": {
+        "none": "no straggler",
+        "one at 5 % of a core": "one worker at 5% of a core",
+        "one stands still": "one worker paused",
+    },
+    "backpressure": {"no flood": "no overload"},
+    "redis-crash": {"many files, a crash at once": "many files, early crash"},
+    "before-reading": {"a crash": "one crash"},
+    "checkpoints": {"none": "no checkpoints", "a log of each write": "append-only file"},
+    "kills": {"(.+), every (.+)": r"\1, Redis killed every \2"},
+    "synchronous": {"(.+), three (.+)": r"\1, three servers \2"},
+    "servers-killed": {
+        "none": "no server killed",
+        "the primary": "primary killed",
+        "two": "two servers killed",
+        "one every 5 s": "one server killed every 5 s",
+    },
+    "rollback": {
+        "one Redis, emptied": "single server wiped",
+        "one of three emptied": "one of three replicas wiped",
+    },
+    "partitions": {r"(\d+) cut(s?)": r"\1 partition\2"},
+    "sides": {
+        "no cut": "no partition",
+        "one (?:host )?cut off (.+)": r"one host isolated \1",
+    },
+    "retries": {
+        "none dies": "no worker killed",
+        "one is killed": "one worker killed",
+        "all are killed": "all workers killed",
+    },
+    "backup-tasks": {
+        "one, without": "without backup tasks",
+        "one, with backup tasks": "with backup tasks",
+    },
+}
+UNITS = {
+    "MB a second": "MB/s",
+    "splits counted twice, and added once": "duplicate commits ignored",
+    "latency of 99 % of the files, ms": "99th percentile latency in ms",
+    "latency of the slowest file, ms": "maximum latency in ms",
+    "time of a commit, ms": "commit time in ms",
+    "splits counted again": "splits recounted",
+    "seconds of the repair": "repair time in seconds",
+    "counted words": "words counted",
+}
+
+
+class Expected(TypedDict):
+    """The prediction for one arm of an experiment.
+
+    A "ratio" prediction gives a range relative to the baseline, and a "figure" prediction gives an
+    absolute range. The "higher" and "lower" predictions give only a direction.
+    """
+
+    kind: Literal["ratio", "figure", "higher", "lower"]
+    low: float | None
+    high: float | None
+
+
+@dataclass
+class Result:
+    """The stored result of an experiment.
+
+    - ``figures``: each arm's measurements, one per run.
+    - ``base``: the baseline arm that each arm is compared with.
+    - ``effects``: how the faults affected each run.
+    - ``wrong``: one explanation per invalid run, prefixed with the arm's label.
+    - ``timelines``: the file name of the timeline chart for each arm's last run.
+    - ``conditions``: descriptions of the input, the cluster and its limits.
+    - ``scale``: how much the workload was scaled up so that the faults would affect it.
+    - ``file``: the source file of a custom experiment.
+    - ``compared``: whether the counts were checked against a serial count.
+    - ``others``: the background CPU load during each run, or None if it was not measured.
+    - ``estimated``: whether that load was only estimated from idle time.
+    - ``repeated``: how many runs were repeated because of background load.
+    - ``why``, ``expected``: the theory, and its prediction for each arm.
+    - ``divergence``: how the replicas drifted apart in the last run that recorded it, for each arm.
+    """
+
+    name: str
+    lab: str
+    question: str
+    unit: str
+    quick: bool
+    seed: int
+    runs: int
+    machine: str
+    figures: dict[str, list[float]] = field(default_factory=dict)
+    wrong: list[str] = field(default_factory=list)
+    timelines: dict[str, str] = field(default_factory=dict)
+    yes: Yes | Literal[""] = ""
+    speed_up: bool = False
+    base: dict[str, str] = field(default_factory=dict)
+    effects: dict[str, list[list[str]]] = field(default_factory=dict)
+    conditions: list[str] = field(default_factory=list)
+    scale: int = 1
+    file: str = ""
+    compared: bool = True
+    others: dict[str, list[float | None]] = field(default_factory=dict)
+    repeated: int = 0
+    why: str = ""
+    expected: dict[str, Expected] = field(default_factory=dict)
+    estimated: bool = False
+    divergence: dict[str, Divergence] = field(default_factory=dict)
+
+    @property
+    def complete(self) -> bool:
+        return self.done == self.runs * len(self.figures)
+
+    @property
+    def done(self) -> int:
+        return sum(map(len, self.figures.values()))
+
+    @property
+    def shares(self) -> list[float]:
+        """The background CPU load during each run, omitting runs with no measurement."""
+        return [share for shares in self.others.values() for share in shares if share is not None]
+
+    @property
+    def disturbed(self) -> list[tuple[int, str]]:
+        """The runs that had too much background load, as (round, arm label) pairs."""
+        return [
+            (number, label)
+            for label, shares in self.others.items()
+            for number, share in enumerate(shares)
+            if (share or 0) > BUSY
+        ]
+
+    @property
+    def is_withheld(self) -> bool:
+        """Whether the conclusion is withheld because the machine was too busy.
+
+        This only applies to performance experiments. Background load does not affect correctness.
+        """
+        return self.yes != "right" and bool(self.disturbed)
+
+    @property
+    def unit_name(self) -> str:
+        """The unit as it is displayed in reports."""
+        return UNITS.get(self.unit, self.unit)
+
+    def arm_name(self, label: str) -> str:
+        """Return the display name for an arm of the experiment."""
+        for pattern, replacement in ARMS.get(self.name, {}).items():
+            if match := re.fullmatch(pattern, label):
+                return match.expand(replacement)
+        return label
+
+    def counts(self, label: str) -> bool:
+        """Return True if all runs of the given experiment arm are valid."""
+        return not any(reason.startswith(f"{label}: ") for reason in self.wrong)
+
+    @classmethod
+    def of(cls, stored: dict[str, Any]) -> Self:
+        names = {item.name for item in fields(cls)}
+        return cls(**{name: value for name, value in stored.items() if name in names})

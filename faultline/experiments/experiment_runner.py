@@ -1,0 +1,270 @@
+"""Run an experiment's arms one at a time, in a different order each round.
+
+Each measurement is saved immediately, so that an interrupted experiment can be resumed. Runs with
+too much background load are repeated at the end, when the load has had time to subside.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import random
+import re
+import statistics
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from cgroups.common.waiting import attempts
+from cgroups.common.wording import sentence
+from faultline.experiments.background_load import Meter
+from faultline.experiments.conclusions import answer, format_share
+from faultline.experiments.experiment_result import BUSY, Result
+from faultline.experiments.lab import FaultMissed, LabCluster
+from faultline.experiments.model import Experiment, Measure, groups
+from faultline.experiments.old_results import is_older_wording
+from faultline.experiments.theory import agrees, explanation
+from provision import user_files
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_duration, format_size
+
+#: The maximum number of times that one command repeats a run because of background load.
+REPEATS = 2
+#: How long to wait for the load to drop before repeating a run, as a fraction of the time spent
+#: measuring and as an upper limit in seconds.
+PATIENCE, PATIENCE_SECONDS = 0.25, 60.0
+#: How long the load must stay low for the machine to be considered idle.
+QUIET_SECONDS = 1.0
+
+
+def stored(folder: Path, name: str) -> Result | None:
+    """Return the stored result of an experiment, if there is one."""
+    with suppress(FileNotFoundError):
+        return Result.of(json.loads((folder / f"{name}.json").read_text()))
+    return None
+
+
+def answers(result: Result, experiment: Experiment) -> bool:
+    """Return whether a stored result answers the experiment's current question."""
+    return result.yes == experiment.yes and (
+        result.question == experiment.question or is_older_wording(result.name, result.question)
+    )
+
+
+def run(
+    experiment: Experiment,
+    lab: LabCluster,
+    folder: Path,
+    runs: int,
+    seed: int,
+    show: Callable[[str], None],
+) -> Result:
+    """Run an experiment, measuring each arm ``runs`` times.
+
+    ``show`` is called with progress messages. If a job finishes before a fault can affect it, the
+    whole experiment restarts with twice the workload.
+
+    Raises CommandError if the experiment is invalid or a run fails.
+    """
+    result = stored(folder, experiment.name)
+    if (
+        not result
+        or (result.complete and not _is_worth_repeating(result))
+        or not answers(result, experiment)
+        or (result.quick, result.seed, result.runs) != (lab.quick, seed, runs)
+    ):
+        result = _new(experiment, lab.quick, seed, runs)
+    while True:
+        lab.scale = result.scale
+        lab.conditions.clear()
+        lab.explain("")
+        compared = groups(experiment.arms(lab))
+        arms = {label: measure for group in compared for label, measure in group.items()}
+        if len(arms) < 2:
+            raise UsageError(
+                f"The {experiment.name} experiment needs at least two arms to compare, but it has "
+                f"{len(arms)}."
+            )
+        result.base = {label: next(iter(group)) for group in compared for label in group}
+        result.figures = {label: result.figures.get(label, []) for label in arms}
+        result.others = {
+            label: result.others.get(label) or [None] * len(values)
+            for label, values in result.figures.items()
+        }
+        try:
+            _measure_until_quiet(result, arms, lab, folder, show)
+        except FaultMissed as missed:
+            show(f"{experiment.name}: {missed} Retrying with more input.")
+            result = _new(experiment, lab.quick, seed, runs, scale=2 * result.scale)
+        else:
+            return result
+
+
+def _new(experiment: Experiment, quick: bool, seed: int, runs: int, scale: int = 1) -> Result:
+    return Result(
+        experiment.name, experiment.lab, experiment.question, experiment.unit, quick, seed, runs,
+        machine(), yes=experiment.yes, speed_up=experiment.speed_up, file=experiment.file,
+        scale=scale, compared=False,
+    )  # fmt: skip
+
+
+def _measure_until_quiet(
+    result: Result,
+    arms: Mapping[str, Measure],
+    lab: LabCluster,
+    folder: Path,
+    show: Callable[[str], None],
+) -> None:
+    """Take all measurements, then repeat any that were skewed by background load.
+
+    This waits for the load to drop before repeating them.
+
+    Raises CommandError if the experiment is invalid or a run fails.
+    """
+    began = time.monotonic()
+    _measure(result, arms, lab, folder, show)
+    patience = min(PATIENCE_SECONDS, PATIENCE * (time.monotonic() - began))
+    if len(result.disturbed) == result.done:  # the load is constant, so waiting will not help
+        patience = 0
+    for _ in range(REPEATS):
+        if not _is_worth_repeating(result):
+            return
+        show(f"{result.name}: waiting for background load to drop before repeating a run")
+        if not _becomes_quiet(lab.meter, patience):
+            return
+        _measure(result, arms, lab, folder, show)
+
+
+def _is_worth_repeating(result: Result) -> bool:
+    """Return whether to repeat the runs that were skewed by background load.
+
+    Nothing is repeated if any run was invalid, because overwriting that run could hide a wrong
+    count.
+    """
+    return result.is_withheld and not result.wrong
+
+
+def _becomes_quiet(meter: Meter, seconds: float) -> bool:
+    for _ in attempts(seconds, every=0):
+        with meter.measuring():
+            time.sleep(QUIET_SECONDS)
+        if meter.share <= BUSY:
+            return True
+    return False
+
+
+def _measure(
+    result: Result,
+    arms: Mapping[str, Measure],
+    lab: LabCluster,
+    folder: Path,
+    show: Callable[[str], None],
+) -> None:
+    """Take an experiment's remaining measurements.
+
+    If the experiment is already complete, repeat the runs that were skewed by background load.
+
+    Raises CommandError if the experiment is invalid or a run fails.
+    """
+    began, again = time.monotonic(), result.disturbed if result.complete else []
+    order = [
+        (number, label)
+        for number in range(result.runs)
+        for label in _round_order(arms, result.seed, number)
+        if number >= len(result.figures[label]) or (number, label) in again
+    ]
+    for done, (number, label) in enumerate(order):
+        action = "repeating run" if again else "run"
+        text = f"{result.name}: {action} {number + 1} of {result.runs} ({result.arm_name(label)})"
+        if done:
+            seconds_each = (time.monotonic() - began) / done
+            text += f", about {format_duration(seconds_each * (len(order) - done))} left"
+            if lab.meter.share > BUSY:
+                text += f", {format_share(lab.meter.share)} background load"
+        show(text)
+        lab.effects.clear()
+        lab.compared = False
+        with lab.meter.measuring():
+            figure = float(arms[label]())
+        place = slice(number, number + 1)
+        result.figures[label][place] = [figure]
+        result.others[label][place] = [lab.meter.share]
+        result.effects.setdefault(label, [])[place] = [[*lab.effects]]
+        if again:
+            result.repeated += 1
+        result.compared |= lab.compared
+        result.estimated |= lab.meter.estimates
+        result.conditions += (text for text in lab.conditions if text not in result.conditions)
+        if lab.wrong:
+            result.wrong.append(f"{label}: {' '.join(map(sentence, lab.wrong))}")
+            lab.wrong.clear()
+        if lab.timeline:
+            picture = f"{result.name}-{list(arms).index(label) + 1}.png"
+            (folder / picture).write_bytes(lab.timeline)
+            result.timelines[label] = picture
+            lab.timeline = b""
+        if lab.divergence:
+            result.divergence[label] = lab.divergence
+            lab.divergence = None
+        if result.complete:
+            _add_theory(result, lab)
+        save(folder, result)
+
+
+def _add_theory(result: Result, lab: LabCluster) -> None:
+    """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
+    medians = {label: statistics.median(values) for label, values in result.figures.items()}
+    expected = lab.expected(medians) if callable(lab.expected) else lab.expected
+    if unknown := expected.keys() - medians.keys():
+        raise UsageError(
+            f"{result.name}: explain() refers to an unknown arm, {min(unknown)!r}. The arms are "
+            f"{', '.join(medians)}."
+        )
+    result.why, result.expected = lab.why, dict(expected)
+
+
+def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
+    """Return the order in which to run an experiment's arms in one round.
+
+    The list is randomly rotated and possibly reversed, rather than shuffled. Adjacent arms often
+    use the same cluster settings, so keeping them together avoids slow reprovisioning.
+    """
+    rng = random.Random(f"{seed} {number}")  # noqa: S311
+    labels = list(arms)
+    start = rng.randrange(len(labels))
+    return [*labels[start:], *labels[:start]][:: rng.choice((1, -1))]
+
+
+def as_dict(result: Result) -> dict[str, Any]:
+    """Convert a result to a dict for JSON, including derived fields such as the answer."""
+    return {
+        **asdict(result),
+        "answer": answer(result),
+        "explanation": explanation(result),
+        "agrees": agrees(result),
+        "disturbed": len(result.disturbed),
+    }
+
+
+def save(folder: Path, result: Result) -> None:
+    text = json.dumps(as_dict(result), indent=1) + "\n"
+    user_files.write(folder / f"{result.name}.json", text.encode())
+
+
+def machine() -> str:
+    """Describe this machine for a report."""
+    model = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())
+    kernel = platform.release().partition("-")[0]
+    return (
+        f"{date.today()} with {os.cpu_count()} cores "
+        f"({model[1] if model else platform.machine()}), "
+        f"{format_size(psutil.virtual_memory().total)} of memory, Linux {kernel}, "
+        f"Python {platform.python_version()}"
+    )

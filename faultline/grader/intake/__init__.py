@@ -1,1 +1,0 @@
-"""Find and unpack submissions in common layouts and formats. Runs on the controller."""

@@ -1,0 +1,278 @@
+"""What the user asks of a job: its validated options, and whether an existing job matches them.
+
+The options are declared in wc/jobs/job_options.py.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Unpack
+
+from msgspec import structs
+
+from faultline.jobs import input_patterns
+from faultline.jobs.job_lookup import JobError
+from faultline.jobs.option_values import PUBLISH, SPLIT_SIZE, parse_options
+from provision.connect.factory import capabilities
+from provision.inventory.schema import Inventory
+from provision.inventory.units import count
+from provision.reporting.exit_codes import UsageError
+from wc.jobs.job_options import DEFAULT_PUBLISHED_WORDS, JOB_OPTIONS, JobOptions, Reading
+from wc.jobs.spec import NAME, JobSpec, Stream
+from wc.jobs.tasks import Tasks
+from wc.requests.input_requests import Row
+
+#: The version of the tokenizer rules used for new jobs (see wc/text/tokenizers.py).
+#: Version 4 only affects CSV files, so other jobs can still run on hosts that do not have it.
+WORD_RULES, CSV_RULES = 3, 4
+#: The options whose defaults come from [job] in the inventory.
+INVENTORY_OPTIONS = ("tokenizer", "encoding_errors", "split_size")
+#: The options that decide which words a file contains.
+READING_OPTIONS = ("tokenizer", "encoding_errors", "encoding", "column")
+
+
+@dataclass(frozen=True)
+class JobRequest:
+    """A job to start. `request["tokenizer"]` returns an option's value, whether given or default.
+
+    - ``input``: newline-separated globs (see input_patterns.py). May be empty.
+    - ``name``: the job name, or an empty string to generate one.
+    - ``given``: the parsed values of the options that the user specified.
+    - ``defaults``: the defaults that come from the inventory.
+    - ``stream``: the stream options, if the job is a stream.
+    - ``records``: the number of tweets per input, or 0 to use whole files.
+    - ``tasks`` and ``rows``: the tasks and inputs of a map-reduce job.
+    - ``is_new``: True if the name is known to be unused.
+    - ``utf16``: True if planning found UTF-16 or UTF-32 files.
+    - ``usual_quorum`` and ``all_workers``: what --write-quorum and --workers are if not given.
+    """
+
+    input: str
+    name: str
+    given: dict[str, Any] = field(default_factory=dict)
+    defaults: dict[str, Any] = field(default_factory=dict)
+    stream: Stream | None = None
+    records: int = 0
+    tasks: Tasks | None = None
+    rows: Sequence[Row] | None = None
+    is_new: bool = False
+    utf16: bool = False
+    usual_quorum: int = 0
+    all_workers: int = 0
+
+    @property
+    def options(self) -> dict[str, Any]:
+        return JOB_OPTIONS.defaults | self.defaults | self.given
+
+    def __getitem__(self, option: str) -> Any:
+        return self.options[option]
+
+    @property
+    def shared(self) -> bool:
+        """True if all hosts see the same files, and divide them among themselves."""
+        return not self["local"]
+
+    @property
+    def rules(self) -> int:
+        return CSV_RULES if self["tokenizer"] == "tweets-csv" else WORD_RULES
+
+    @property
+    def reading(self) -> Reading:
+        rule = f"{self['tokenizer']}-{self.rules}"
+        return Reading(rule, self["encoding_errors"], self["encoding"], self["column"])
+
+
+def job_request(
+    inventory: Inventory,
+    inputs: list[str],
+    *,
+    name: str | None = None,
+    update: bool = False,
+    **options: Unpack[JobOptions],
+) -> JobRequest:
+    """Build a job request from command options.
+
+    Raises UsageError if an option is missing or invalid, or conflicts with another option or the
+    inventory.
+    """
+    if update and not name:
+        raise UsageError("--update requires --name. Specify the job whose files have changed.")
+    for option in ("publish", "repair", "commit"):
+        if update and options.get(option) is not None:
+            raise UsageError(
+                f"--{option} cannot be used with --update. You can only set --{option} for a new "
+                "job."
+            )
+    if not inputs and not name:
+        raise UsageError(
+            "--input is required. Specify the files to count, for example --input '/path/*.txt'."
+        )
+    _require_supported(inventory, options)
+    all_workers = inventory.workers.per_host * len(inventory.hosts)
+    typed: dict[str, Any] = {**options}
+    for option in ("tokenizer", "encoding_errors"):  # an empty value selects the default
+        typed[option] = typed.get(option) or None
+    defaults = {o: getattr(inventory.job, o) for o in INVENTORY_OPTIONS if typed.get(o) is None}
+    defaults = parse_options(JOB_OPTIONS, defaults, split_size=SPLIT_SIZE)
+    given = parse_options(
+        JOB_OPTIONS,
+        typed,
+        split_size=SPLIT_SIZE,
+        publish=PUBLISH,
+        write_quorum=count(1, len(inventory.replicas)),
+        workers=count(1, all_workers),
+    )
+    if len(inventory.replicas) == 1:  # one replica needs no repair
+        given.pop("repair", None)
+    request = JobRequest(
+        input_patterns.joined(inputs),
+        name or "",
+        given,
+        defaults | {"local": not inventory.job.shared_files},
+        usual_quorum=inventory.workers.write_quorum,
+        all_workers=all_workers,
+    )
+    if not request["column"].strip():
+        raise UsageError(f"--column must be the name of a column, got {request['column']!r}.")
+    if "column" in given and inputs and not update and not request.reading.is_csv:
+        raise UsageError("--column only applies to CSV files. Add --tokenizer tweets-csv.")
+    if request["commit"] != "delta":
+        _require_sorted_set_commits(inventory, request["commit"], options.get("publish"))
+    return request
+
+
+def _require_supported(inventory: Inventory, options: Mapping[str, object]) -> None:
+    """Raise UsageError if an option makes no sense on this cluster."""
+    local = options.get("local")
+    if local and capabilities(inventory).is_local:
+        raise UsageError(
+            "--local cannot be used on this cluster, because all hosts run on one machine and see "
+            "the same files."
+        )
+    if options.get("workers") is not None and (local or not inventory.job.shared_files):
+        raise UsageError(
+            "--workers cannot be used when each host counts its own files, because every host "
+            "needs workers."
+        )
+    if options.get("write_quorum") is not None and inventory.redis.replication == "wait":
+        raise UsageError(
+            '--write-quorum cannot be used with replication = "wait". In this mode, all jobs use '
+            f"[workers] write_quorum from the inventory ({inventory.workers.write_quorum})."
+        )
+
+
+def _require_sorted_set_commits(inventory: Inventory, variant: str, publish: object) -> None:
+    """Raise UsageError unless workers can add their counts directly to the sorted set of results.
+
+    That is what a naive program would do, and --commit offers it for comparison (docs/labs.md).
+    """
+    if (mode := inventory.redis.replication) != "single":
+        raise UsageError(
+            f'--commit {variant} requires replication = "single", but {inventory.path} uses '
+            f'"{mode}". Counts committed this way cannot be merged between replicas.'
+        )
+    if publish is not None:
+        raise UsageError(
+            f"--publish {publish} cannot be used with --commit {variant}, which always publishes "
+            "every word."
+        )
+
+
+def require_valid_name(name: str) -> None:
+    """Raise JobError if a job name is invalid. An empty name is allowed."""
+    if name and not NAME.fullmatch(name):
+        raise JobError(
+            f"Invalid job name {name!r}. Use 1 to 64 letters, digits, '.', '_' or '-', starting "
+            "with a letter or digit."
+        )
+
+
+def reading_options(spec: JobSpec) -> dict[str, Any]:
+    """Return the values that an existing job has for the READING_OPTIONS."""
+    return {name: getattr(spec, JOB_OPTIONS[name].field) for name in READING_OPTIONS}
+
+
+def _conflicts(request: JobRequest, spec: JobSpec) -> list[str]:
+    """Return an existing job's settings that contradict the options given in the request."""
+    stored = {
+        **reading_options(spec),
+        "publish": spec.publish,
+        "commit": spec.commit,
+        "repair": "manual" if spec.manual_repair else "auto",
+        "write_quorum": spec.write_quorum or request.usual_quorum,
+        **spec.options,
+    }
+    words: dict[tuple[str, object], str] = {
+        ("encoding", ""): "utf-8",
+        ("publish", 0): "all",
+        ("publish", DEFAULT_PUBLISHED_WORDS): "auto",
+    }
+    conflicts = [
+        f"--{name.replace('_', '-')} {shlex.quote(words.get((name, value), str(value)))}"
+        for name, value in stored.items()
+        if request.given.get(name, value) != value
+    ]
+    if request.given.get("local") and spec.shared:
+        conflicts.append("shared files instead of --local")
+    return conflicts
+
+
+def _has_other_workers(request: JobRequest, spec: JobSpec) -> bool:
+    return request["workers"] not in (0, len(spec.workers) or request.all_workers)
+
+
+def require_same_options(request: JobRequest, spec: JobSpec) -> None:
+    """Raise JobError if the request tries to change how an existing job counts or stores words."""
+    conflicts = _conflicts(request, spec)
+    if not conflicts and "column" in request.given and not spec.reading.is_csv:
+        conflicts = [f"--tokenizer {spec.tokenizer} and no --column"]
+    if conflicts:
+        raise JobError(
+            f"Job {spec.name!r} uses {' and '.join(conflicts)}, which cannot be changed. To "
+            "recount from scratch with other options, use --replace with --name and --input."
+        )
+
+
+def warn_of_ignored(request: JobRequest, spec: JobSpec, warn: Callable[[str], None]) -> None:
+    """Warn about the options that an existing job does not follow, but that only affect speed."""
+    size = request.given.get("split_size", "auto")
+    for option, differs in (
+        ("--split-size", size not in ("auto", spec.split_bytes)),
+        ("--no-speculation", spec.speculate and request["no_speculation"]),
+        ("--workers", _has_other_workers(request, spec)),
+    ):
+        if differs:
+            warn(
+                f"warning: {option} is ignored, because job {spec.name} keeps the settings that "
+                "it started with."
+            )
+
+
+def require_same(request: JobRequest, spec: JobSpec) -> None:
+    """Raise JobError if an existing job's settings conflict with the request."""
+    if not request.input:
+        require_same_options(request, spec)
+        return
+    differences = []
+    if not input_patterns.is_same(spec.input, request.input):
+        differences.append(f"input {input_patterns.format_globs(spec.input)!r}")
+    # With --input, the request describes a whole job, so the defaults for reading apply too.
+    reading = {name: request[name] for name in READING_OPTIONS}
+    differences += _conflicts(replace(request, given=request.given | reading), spec)
+    if _has_other_workers(request, spec):
+        differences.append(f"--workers {len(spec.workers) or 'all'}")
+    # A reduce request may be checked before the name of its map job is known.
+    if request.tasks and not (
+        spec.tasks
+        and spec.tasks == structs.replace(request.tasks, maps=request.tasks.maps or spec.tasks.maps)
+    ):
+        differences.append("the app, its files or its map-reduce options")
+    if differences:
+        name = spec.name
+        remedy = f"run `fab delete-job --job {name}` first" if request.tasks else "add --replace"
+        raise JobError(
+            f"Job {name!r} already exists with different settings ({', '.join(differences)}). "
+            f"Choose another --name, or {remedy}."
+        )

@@ -1,0 +1,301 @@
+"""Run map-reduce on the cluster as a map job followed by a reduce job.
+
+Both are ordinary jobs whose splits are tasks, so leases, takeovers and speculative copies work as
+usual. To resume after an interruption, run the same command with the job's name.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import chain
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from cgroups.common.wording import sentence
+from faultline.jobs import job_lookup, old_jobs
+from faultline.jobs.job_lookup import JobError
+from faultline.jobs.job_request import require_same
+from faultline.jobs.mapreduce import app_shipping, job_output
+from faultline.jobs.mapreduce.cluster_request import MapReduceRequest
+from faultline.jobs.plan_files import plan, size_of
+from faultline.jobs.progress import progress_bar, workers
+from faultline.jobs.progress.job_progress import Progress, follow
+from faultline.jobs.progress.job_results import figures, summary_lines
+from faultline.jobs.progress.run_recording import try_to_record
+from faultline.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
+from faultline.runs import recorded
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from provision.connect.contract import ConnectorError
+from provision.reporting.exit_codes import FAILED, CommandError
+from provision.reporting.result import Listener
+from wc.core.files.redaction import printable
+from wc.jobs.findings import Findings
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import InputFile
+from wc.jobs.spec import JobSpec
+from wc.jobs.tasks import Tasks
+from wc.mapreduce.apps.combiner_check import evenly
+from wc.mapreduce.job_errors import AppError
+from wc.mapreduce.job_summary import maps_warning, require_usable_records
+from wc.requests.input_requests import ListFiles, Row
+from wc.requests.map_reduce_requests import CheckCombiner, ClearTasks, EndTasks, OpenTasks
+from wc.requests.word_requests import ReadTop
+
+#: The index of the "do not split this file" flag in a row returned by `plan`.
+WHOLE = 4
+
+
+class IncompleteJobError(CommandError):
+    """The job produced no output because the app is wrong or some tasks failed permanently."""
+
+    kind = "job"
+    code = FAILED
+
+
+def run(  # noqa: PLR0915
+    cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: Callable[[], None]
+) -> Answer:
+    """Run a map-reduce job and return its summary (see wc/mapreduce/job_summary.py).
+
+    ``begun`` is called just before the workers are allowed to start.
+
+    Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
+    started or its output cannot be written. A failed request to a host raises HostError, and other
+    local I/O failures raise OSError.
+    """
+    start = time.monotonic()
+    origins = cluster.inventory.origins
+    if is_local := job_output.is_output_local(cluster.inventory, request.tasks.output):
+        job_output.require_available(Path(request.tasks.output))
+    hosts, version = app_shipping.platforms(cluster)
+    if existing := _latest_phase(cluster, request):
+        tasks, warnings = _tasks_to_resume(request, existing)
+    else:
+        tasks, warnings = old_jobs.tasks_for_hosts(request.tasks, version)
+        request = dataclasses.replace(request, tasks=tasks)
+    warnings = [*request.warnings, *warnings]
+    globs = request.input.split("\n")
+    opened = cluster.call_first(
+        origins, OpenTasks(tasks=tasks, publishes=not is_local, inputs=globs)
+    )
+    with _cleanup_on_error(cluster, request, resumed=opened["known"]) as keep:
+        if existing and not opened["known"]:
+            raise _files_gone(existing.name)
+        if tasks.shipped and not existing:
+            app_shipping.ship(cluster, request, hosts, listener)
+        app = app_shipping.check(cluster, tasks, hosts)
+        tasks = replace(tasks, reader=app["reader"])
+        rows, findings = _inputs(cluster, opened["inputs"], tasks, listener)
+        files = [
+            InputFile._make([*row[:WHOLE], row[WHOLE] or not app["splittable"], False])
+            for row in rows
+        ]
+        wanted_maps = request.options["maps"]
+        warnings += maps_warning(wanted_maps, files)
+        if tasks.version >= 3 and app["combines"]:
+            warnings += _check_combiner(cluster, next(iter(hosts)), tasks, files)
+
+        def follow_tasks(
+            name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
+        ) -> SubmittedJob:
+            def began(_: str) -> None:
+                keep()
+                begun()
+
+            phase = request.phase(name, tasks, rows, split)
+            job = submit(cluster, dataclasses.replace(phase, utf16=findings.utf16), began)
+            if job.attached and not opened["known"]:
+                raise _files_gone(job.name)
+            listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
+            with listener.live(progress_bar.reporter) as report:
+                progress = follow(cluster, job.spec, report, is_new=not job.attached)
+            _report_and_record(cluster, job, progress, listener)
+            return job
+
+        total = sum(map(size_of, rows))
+        split = total // wanted_maps + 1 if wanted_maps else "auto"
+        if not app["splittable"]:
+            least = split if isinstance(split, int) else SMALLEST_SPLIT
+            for row in rows:  # smaller files are never split anyway, and can share a task
+                row[WHOLE] |= size_of(row) > least
+        maps = follow_tasks(f"{request.name}-map", tasks, rows, split)
+        if maps.attached:
+            warnings += _ignored_changes(cluster, request, maps.spec, rows, split)
+        sizes = _map_counters(cluster, maps.name)
+        parts = [f"part-{number:05}" for number in range(tasks.reduces)]
+        rows = [[f"{tasks.folder}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts]
+        tasks = replace(tasks, kind="reduce", maps=maps.name)
+        reduces = follow_tasks(request.name, tasks, rows, "auto")
+        if tasks.shipped:
+            app_shipping.save(cluster, reduces.spec, tasks, listener)
+        summary = _collect(cluster, tasks, reduces.name, request.name, app["escapes"])
+        cluster.call_first(origins, ClearTasks(tasks=tasks))
+    return {
+        "job": reduces.name,
+        "output": request.tasks.output,
+        "maps": summary.pop("maps"),
+        "reduces": tasks.reduces,
+        "seconds": round(time.monotonic() - start, 3),
+        **summary,
+        "warnings": [*summary["warnings"], *warnings],
+    }
+
+
+def _check_combiner(
+    cluster: JobHosts, host: str, tasks: Tasks, files: list[InputFile]
+) -> list[str]:
+    """Return any warning about the combine function. Raises IncompleteJobError if it is wrong."""
+    chosen = cluster.inventory.host(host)
+    try:
+        answer = cluster.call(chosen, CheckCombiner(tasks=tasks, files=evenly(files)))
+    except HostError as error:  # If the app hangs or crashes, its tasks will explain why.
+        return [f"Cannot check the app's combine function. {error}"]
+    if "error" in answer:
+        raise IncompleteJobError(answer["error"])
+    return list(answer.get("warnings", ()))
+
+
+def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes: bool) -> Answer:
+    """Write a finished job's output and return its statistics.
+
+    Raises ConnectorError if a host cannot write it, or JobError if the controller cannot.
+    """
+    folder = Path(tasks.folder) / "output"
+    is_local = job_output.is_output_local(cluster.inventory, tasks.output)
+    try:
+        request = EndTasks(tasks=tasks, publishes=not is_local, job=job, escapes=escapes)
+        summary = cluster.call_first(cluster.inventory.origins, request)
+        if is_local:
+            recorded_escapes = escapes if tasks.version >= 3 else None
+            job_output.fetch(folder, Path(tasks.output), tasks.reduces, recorded_escapes)
+    except (HostError, OSError) as error:
+        failure = ConnectorError if isinstance(error, HostError) else JobError
+        raise failure(
+            f"All tasks finished, but --output {tasks.output} could not be written: "
+            f"{sentence(error)} The output is kept in {folder}. Fix the problem, then run the same "
+            f"command with --name {typed_name} to collect it."
+        ) from error
+    return summary
+
+
+@contextmanager
+def _cleanup_on_error(
+    cluster: JobHosts, request: MapReduceRequest, *, resumed: bool
+) -> Iterator[Callable[[], None]]:
+    """Delete the intermediate files after an error, unless workers might still need them.
+
+    This context manager yields a callback, which must be called just before the workers start. From
+    then on, the files are only deleted if tasks fail permanently.
+    """
+    keeps = resumed
+
+    def keep() -> None:
+        nonlocal keeps
+        keeps = True
+
+    try:
+        yield keep
+    except BaseException as error:
+        if not keeps or isinstance(error, IncompleteJobError):
+            try:
+                cluster.call_first(cluster.inventory.origins, ClearTasks(tasks=request.tasks))
+            except HostError as problem:
+                error.add_note(f"Could not remove {request.tasks.folder}: {problem}")
+        raise
+
+
+def _inputs(
+    cluster: JobHosts, globs: list[str], tasks: Tasks, listener: Listener
+) -> tuple[list[Row], Findings]:
+    errors = "replace" if tasks.most_bad else tasks.errors  # The tasks can skip invalid lines.
+    reading, findings = Reading(errors=errors, encoding=tasks.encoding), Findings()
+    listings = plan(cluster, "\n".join(globs), reading, True, findings, report=listener.say)
+    return [row for listing in listings.values() for row in listing], findings
+
+
+def _report_and_record(
+    cluster: JobHosts, job: SubmittedJob, progress: Progress, listener: Listener
+) -> None:
+    """Summarize the job's tasks and record the run. Raises IncompleteJobError if tasks failed."""
+    data = recorded.ask(cluster, job.name, job.spec.created)
+    table = workers.lines(workers.of_run(cluster, job.name, data), listener.out)
+    for line in (*table, *summary_lines(job.spec, progress)):
+        listener.say(line)
+    results = {"complete": progress.complete, **figures(job.spec, progress)}
+    try_to_record(cluster, job.spec, results, listener, recorded_data=data)
+    if not progress.complete:
+        raise IncompleteJobError(
+            f"Job {job.name} produced no output because some tasks failed. Run "
+            f"`fab logs --job {job.name}` to see what the app printed."
+        )
+
+
+def _map_counters(cluster: JobHosts, job: str) -> Counter[str]:
+    """Return a map job's counters. Raises IncompleteJobError if it skipped all of its input."""
+    answer = cluster.call_first(cluster.inventory.replicas, ReadTop(job=job, limit=0))
+    counted = Counter(dict(answer["words"]))
+    try:
+        require_usable_records(counted)
+    except AppError as error:
+        raise IncompleteJobError(str(error)) from None
+    return counted
+
+
+def _latest_phase(cluster: JobHosts, request: MapReduceRequest) -> JobSpec | None:
+    """Return the latest phase of the job with the requested name, or None if there is none."""
+    if request.is_new:
+        return None
+    return job_lookup.find(cluster, request.name) or job_lookup.find(cluster, f"{request.name}-map")
+
+
+def _tasks_to_resume(request: MapReduceRequest, existing: JobSpec) -> tuple[Tasks, list[str]]:
+    """Return the options that continue ``existing`` in its working directory, and any warning.
+
+    Raises JobError if the request describes a different job.
+    """
+    tasks = compared = request.tasks
+    warnings: list[str] = []
+    if stored := existing.tasks:
+        tasks = replace(tasks, workspace=stored.workspace)
+        tasks, warnings = old_jobs.tasks_for_resuming(request.name, tasks, stored)
+        # The app's default reader is not known yet. It is compared when each phase is submitted.
+        compared = replace(tasks, kind=stored.kind, reader=tasks.reader or stored.reader)
+    require_same(request.phase(existing.name, compared, [], "auto"), existing)
+    return tasks, warnings
+
+
+def _files_gone(job: str) -> JobError:
+    return JobError(
+        f"Job {job} already exists, but its intermediate files are gone. Choose another --name, or "
+        f"run `fab delete-job --job {job}` first."
+    )
+
+
+def _ignored_changes(
+    cluster: JobHosts,
+    request: MapReduceRequest,
+    spec: JobSpec,
+    rows: Sequence[Row],
+    split: int | str,
+) -> Iterator[str]:
+    """Describe the options and input files that have changed since the map job ``spec`` started."""
+    remedy = "To start again, repeat the command with a new --name and --output."
+    if split not in ("auto", spec.split_bytes):
+        yield f"--maps was ignored, because job {request.name} has already started. {remedy}"
+    if request.options["no_speculation"] == spec.speculate:
+        started = "without" if spec.speculate else "with"
+        yield f"Job {request.name} was started {started} --no-speculation, which cannot be changed."
+    answers = cluster.call_each(cluster.origins(spec), ListFiles(job=spec.name)).values()
+    lists = [answer["files"] for answer in answers if not isinstance(answer, HostError)]
+    if len(lists) < len(spec.origins):
+        yield "Cannot check whether the input has changed, because a host is down."
+    elif changed := {(*row[:3],) for row in chain(*lists)} ^ {(*row[:3],) for row in rows}:
+        yield (
+            f"The output does not reflect the current input, because {printable(min(changed)[0])} "
+            f"was added, changed or removed after job {request.name} started. {remedy}"
+        )

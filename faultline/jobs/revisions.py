@@ -1,0 +1,314 @@
+"""Revise a job by retracting files or recounting changed files.
+
+Each host receives a new revision of its manifest, the list of files that it counts. Like a new job,
+the revision is first prepared on all hosts and then activated.
+
+A changed file stays on the same host, so a single manifest both retracts its old splits and adds
+its new ones. Even after an interruption, each file's counts are therefore entirely old or entirely
+new. Rerunning the command completes the revision.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from cgroups.common.wording import plural
+from faultline.jobs import input_patterns, old_jobs
+from faultline.jobs.input_patterns import format_globs
+from faultline.jobs.job_lookup import JobError, all_origins, require
+from faultline.jobs.job_request import (
+    JobRequest,
+    reading_options,
+    require_same_options,
+    warn_of_ignored,
+)
+from faultline.jobs.plan_files import SIZE, assign_files, files_per_split, plan
+from faultline.wc_client.job_hosts import JobHosts
+from provision.connect.hosts import results_or_raise
+from provision.inventory.schema import Host
+from provision.reporting.formats import format_inputs
+from wc.core.files.redaction import without_secrets
+from wc.jobs.findings import Findings
+from wc.jobs.job_options import JOB_OPTIONS
+from wc.jobs.spec import JobSpec
+from wc.requests.input_requests import FilesReply, ListFiles, Row
+from wc.requests.job_requests import ActivateJob, FindUnretractable, PrepareRevision, ReviseReply
+
+#: The number of leading row fields that identify a file version (path, size, mtime, compression).
+VERSION = 4
+
+
+@dataclass(frozen=True)
+class Revision:
+    """How many files and splits a revision affects.
+
+    ``counted`` and ``retracted_splits`` refer to splits, and the other fields refer to files.
+    ``maybe_changed`` counts the files that have a new inode but the same size and mtime.
+    """
+
+    new: int = 0
+    changed: int = 0
+    deleted: int = 0
+    retracted: int = 0
+    counted: int = 0
+    retracted_splits: int = 0
+    maybe_changed: int = 0
+
+    @property
+    def is_certain(self) -> bool:
+        """True if at least one file has definitely changed."""
+        return self != Revision(maybe_changed=self.maybe_changed)
+
+
+def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revision, Findings]:
+    """Retract the counts of all matching files.
+
+    Raises JobError if the job does not exist, no files match, or the counts cannot be retracted.
+    Raises HostError if a request to a host fails.
+    """
+    spec = require(cluster, name)
+    _require_revisable(spec)
+    counted = _files(cluster, spec, pattern)
+    paths = {row[0] for answer in counted.values() for row in answer["files"]}
+    # The name of a deleted file, such as `a[1].txt`, must not be treated as a glob.
+    if (exact := input_patterns.escape_literals(pattern, paths)) != pattern:
+        counted = _files(cluster, spec, exact)
+    retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
+    # If the origins' revisions differ, an earlier attempt was interrupted and must be completed.
+    if not any(retracted.values()) and len(_revisions(counted)) == 1:
+        raise JobError(f"No file in job {spec.name} matches {format_globs(pattern)}.")
+    changes = Revision(retracted=_sum(retracted))
+    return spec, _revise(cluster, spec, counted, retracted, {}, changes), Findings()
+
+
+def update(
+    cluster: JobHosts, request: JobRequest, warn: Callable[[str], None]
+) -> tuple[JobSpec, Revision, Findings]:
+    """Bring a job's counts up to date with new, changed and deleted files.
+
+    No revision is created if nothing has changed.
+
+    Raises JobError if the job does not exist or cannot be updated, or HostError if a request to a
+    host fails.
+    """
+    spec = require(cluster, request.name)
+    _require_revisable(spec)
+    if request.input and not input_patterns.is_same(request.input, spec.input):
+        raise JobError(
+            f"The input for job {spec.name} is {format_globs(spec.input)}, not "
+            f"{format_globs(request.input)}. To update the job, run the command without --input."
+        )
+    require_same_options(request, spec)
+    warn_of_ignored(request, spec, warn)
+    findings = Findings()
+    counted, retracted, added, changes = _compare(cluster, spec, findings)
+    if findings.utf16:
+        old_jobs.require_utf16_support(spec, counted)
+    findings = findings.about({row[0] for rows in added.values() for row in rows})
+    return spec, _revise(cluster, spec, counted, retracted, added, changes), findings
+
+
+def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
+    """Count the files added, changed or deleted since the job ran.
+
+    Raises HostError if a request to a host fails.
+    """
+    *_, changes = _compare(cluster, spec, Findings())
+    return changes
+
+
+def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
+    """List the job's files that may have changed despite having the same size and mtime.
+
+    Raises HostError if a host cannot be queried.
+    """
+    answers = _files(cluster, spec).values()
+    return sorted({path for answer in answers for path in answer.get("replaced", ())})
+
+
+def _compare(
+    cluster: JobHosts, spec: JobSpec, findings: Findings
+) -> tuple[dict[str, FilesReply], dict[str, list[str]], dict[str, list[Row]], Revision]:
+    """Compare the files that a job counted with the files now on disk.
+
+    Returns (counted files, files to retract, files to add, summary of changes). The first three are
+    keyed by origin.
+
+    Raises HostError if a request to a host fails.
+    """
+    counted = _files(cluster, spec)
+    if spec.stream:
+        old_jobs.require_stream_updates(spec, counted)
+    # Hosts that were added later, or that did not watch the directory, cannot add their own files.
+    hosts = cluster.origins(spec)[: 1 if _watches(spec) and not spec.shared else None]
+    on_disk = plan(
+        cluster, spec.input, spec.reading, spec.shared, findings, none_ok=True, origins=hosts
+    )
+    on_disk = _without_ignored(spec, counted, on_disk)
+    # With shared files, a single listing covers all origins.
+    shared = spec.shared
+    owner = {
+        row[0] if shared else (origin, row[0]): (origin, row)
+        for origin, answer in counted.items()
+        for row in answer["files"]
+    }
+    replaced = {(o, path) for o, answer in counted.items() for path in answer.get("replaced", ())}
+    retracted: dict[str, list[str]] = {origin: [] for origin in counted}
+    added: dict[str, list[Row]] = {origin: [] for origin in counted}
+    new_shared: list[Row] = []
+    present: set[tuple[str, str]] = set()
+    changed = maybe_changed = 0
+    for origin, rows in on_disk.items():
+        for row in rows:
+            holder, before = owner.get(row[0] if shared else (origin, row[0]), (origin, None))
+            if before is None:
+                (new_shared if shared else added[origin]).append(row)
+                continue
+            present.add((holder, row[0]))
+            is_changed = before[:VERSION] != row[:VERSION]
+            if is_changed or (holder, row[0]) in replaced:
+                changed += is_changed
+                maybe_changed += not is_changed
+                retracted[holder].append(row[0])
+                added[holder].append(row)
+    deleted = 0
+    for origin, answer in counted.items():
+        for row in answer["files"]:
+            if (origin, row[0]) not in present:
+                deleted += 1
+                retracted[origin].append(row[0])
+    new = len(new_shared) + _sum(added) - changed - maybe_changed
+    # Give new files to the host that watched the directory, because it reports them as skipped
+    # until it has counted them.
+    counting = spec.origins[:1] if _watches(spec) else sorted(counted)
+    for origin, rows in _assign(new_shared, counting).items():
+        added[origin] += rows
+    changes = Revision(new=new, changed=changed, deleted=deleted, maybe_changed=maybe_changed)
+    return counted, retracted, added, changes
+
+
+def _watches(spec: JobSpec) -> bool:
+    return bool(spec.stream and spec.stream.watch)
+
+
+def _without_ignored(
+    spec: JobSpec, counted: dict[str, FilesReply], on_disk: dict[str, list[Row]]
+) -> dict[str, list[Row]]:
+    """Filter out the files that a --watch stream ignores."""
+    if not _watches(spec):
+        return on_disk
+    ignored = {path for answer in counted.values() for path in answer.get("ignored", ())}
+    return {
+        origin: [row for row in rows if row[0] not in ignored] for origin, rows in on_disk.items()
+    }
+
+
+def _assign(rows: list[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
+    return assign_files(sorted(rows, key=lambda row: (-row[SIZE], row[0])), origins)
+
+
+def _sum(lists: dict[str, list[Any]]) -> int:
+    return sum(map(len, lists.values()))
+
+
+def _revisions(counted: dict[str, FilesReply]) -> set[int]:
+    return {answer["revision"] for answer in counted.values()}
+
+
+def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, FilesReply]:
+    """Return the files that the job counted on each host, optionally filtered by globs.
+
+    Raises HostError if a request to a host fails.
+    """
+    request = ListFiles(job=spec.name, input=without_secrets(globs))
+    return results_or_raise(cluster.call_each(all_origins(cluster, spec), request))
+
+
+def _require_revisable(spec: JobSpec) -> None:
+    if spec.tasks:
+        raise JobError(
+            f"Job {spec.name} is part of a map-reduce job, so its output cannot be updated. Run "
+            "`fab map-reduce` again if the input files have changed."
+        )
+
+
+def _revise(
+    cluster: JobHosts,
+    spec: JobSpec,
+    counted: dict[str, FilesReply],
+    retracted: dict[str, list[str]],
+    added: dict[str, list[Row]],
+    changes: Revision,
+) -> Revision:
+    revisions = _revisions(counted)
+    if not _sum(retracted) and not _sum(added) and len(revisions) == 1:
+        return changes
+    _require_deltas(spec, _sum(retracted))
+    revision = max(revisions) + 1
+
+    def prepare(host: Host) -> ReviseReply:
+        rows = added.get(host.name, [])
+        request = PrepareRevision(
+            job=spec.name,
+            revision=revision,
+            retracted=retracted.get(host.name, []),
+            files=rows,
+            share=files_per_split(rows, spec.reading),
+        )
+        return cluster.call(host, request)
+
+    hosts = all_origins(cluster, spec)
+    prepared = results_or_raise(cluster.on_all(prepare, hosts))
+    retracts = {origin: answer["retracts"] for origin, answer in prepared.items()}
+    _require_counts(cluster, spec, retracts)
+    results_or_raise(cluster.call_each(hosts, ActivateJob(job=spec.name, revision=revision)))
+    return replace(
+        changes,
+        counted=sum(answer["counted"] for answer in prepared.values()),
+        retracted_splits=_sum(retracts),
+    )
+
+
+def _require_deltas(spec: JobSpec, files: int) -> None:
+    """Raise JobError if there are files to retract but the job keeps no per-split counts."""
+    if files and not spec.has_deltas:
+        raise JobError(
+            f"Cannot retract {plural(files, 'file')} from job {spec.name}, because "
+            f"--commit {spec.commit} does not keep per-split counts. The job was not changed. "
+            f"To recount from scratch, run `{_recount_command(spec)} --commit {spec.commit}`."
+        )
+
+
+def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[int]]) -> None:
+    """Raise JobError if a split cannot be retracted because its counts have been lost.
+
+    Compaction merges the counts of many splits into one total. A split can only be subtracted from
+    that total if some host still stores the split's individual counts.
+    """
+    if not _sum(retracts):
+        return
+    request = FindUnretractable(job=spec.name, splits=retracts)
+    lacking = results_or_raise(cluster.call_each(cluster.inventory.hosts, request))
+    lost = sum(
+        len(set.intersection(*(set(answer[origin]) for answer in lacking.values())))
+        for origin in retracts
+    )
+    if lost:
+        raise JobError(
+            f"Cannot retract {plural(lost, 'compacted split')} from job {spec.name}, because "
+            "every host that archived the per-split counts has since been replaced. The job was "
+            f"not changed. To recount from scratch, run `{_recount_command(spec)}`."
+        )
+
+
+def _recount_command(spec: JobSpec) -> str:
+    """Return the command that recounts a job from scratch."""
+    inputs = format_inputs(without_secrets(spec.input))
+    command = f"fab start-job --replace --name {spec.name} {inputs}"
+    for name, value in reading_options(spec).items():
+        if value != JOB_OPTIONS[name].default:
+            command += f" --{name.replace('_', '-')} {shlex.quote(value)}"
+    return command

@@ -1,1 +1,0 @@
-"""Start a stream, show its progress and summarize it. Runs on the controller."""

@@ -1,1 +1,0 @@
-"""Combine the hosts' snapshots into the cluster's status. Runs on the controller."""

@@ -1,0 +1,293 @@
+"""Write, list, read and delete run directories, which are named `runs/NAME-YYYYMMDD-HHMMSS/`.
+
+`run.json` is written last, so its presence means that the run is complete. Directories without it
+are never deleted. `runs/latest` is a symlink to the most recently started run. Several processes
+can share one `runs/` directory.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from cgroups.common import file_locks
+from provision.inventory.fields import nearest
+from provision.inventory.schema import Inventory
+from provision.reporting.exit_codes import CommandError
+from provision.user_files import acting_as_owner
+
+RUN, SHED, VERDICT, HISTORY = "run.json", "shed.csv", "verdict.json", "history.jsonl"
+LATEST = "latest"
+NO_RUNS_HINT = (
+    "Runs are recorded by `fab start-job` and `fab record-history`. To plot a job that ran in the "
+    "background, run `fab timeline --job NAME`."
+)
+
+
+@dataclass(frozen=True)
+class Run:
+    """A run's directory and its parsed run.json.
+
+    To read the run's other files, use the `RunFolders.as_owner` context manager.
+    """
+
+    path: Path
+    facts: dict[str, Any]
+
+    @classmethod
+    def load(cls, path: Path) -> Run | None:
+        """Return the run in a directory, or None if it does not contain a complete run."""
+        facts = _json(path / RUN)
+        return cls(path, facts) if "faultline" in facts.get("versions", {}) else None
+
+    @property
+    def name(self) -> str:
+        return self.path.name
+
+    @property
+    def verdict(self) -> str:
+        """The verdict ("valid", "invalid" or "unknown"), or an empty string if not verified."""
+        return str(_json(self.path / VERDICT).get("verdict", ""))
+
+    @property
+    def reason(self) -> str:
+        """The reason for the verdict, or an empty string."""
+        return str(_json(self.path / VERDICT).get("reason", ""))
+
+    @property
+    def unseen(self) -> list[str]:
+        """Warnings that the run is incomplete or that part of it was not verified.
+
+        This list does not include warnings about missing measurements.
+        """
+        texts = []
+        if not self.facts.get("ended", True):
+            texts.append("recorded while still running")
+        elif not self.facts.get("figures", {}).get("complete", True):
+            texts.append("not all splits were counted")
+        verdict = _json(self.path / VERDICT)
+        if caveat := verdict.get("caveat"):
+            texts.append(caveat)
+        without = verdict.get("without")
+        return texts + ([f"{', '.join(without)} not verified"] if without else [])
+
+    def is_of(self, created: float) -> bool:
+        """Return True if this is a run of the job that was created at the given time.
+
+        The name is not enough, because a job can be replaced by another with the same name.
+        """
+        return bool(self.facts.get("options", {}).get("created") == created)
+
+    def has_revision(self, revision: int) -> bool:
+        """Return True if the given revision was the job's latest when the run was recorded."""
+        figures = self.facts.get("figures", {})
+        # Older versions only recorded whether the job had been revised.
+        return bool(figures.get("revision", revision if figures.get("revised") else 0) == revision)
+
+    @property
+    def size(self) -> int:
+        """The total size of the run's files, in bytes."""
+        size = 0
+        with suppress(FileNotFoundError):  # another process may be rewriting or pruning the run
+            for file in self.path.iterdir():
+                size += file.stat().st_size
+        return size
+
+
+def _json(path: Path) -> dict[str, Any]:
+    """Read a JSON object from a file. Return {} if the file is missing or malformed."""
+    try:
+        content = json.loads(path.read_text())
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return {}
+    return content if isinstance(content, dict) else {}
+
+
+class RunError(CommandError):
+    """A run could not be found, written or deleted."""
+
+    kind = "run"
+
+
+def folder_name(name: str, start: float) -> str:
+    return f"{name}-{time.strftime('%Y%m%d-%H%M%S', time.localtime(start))}"
+
+
+class RunFolders:
+    """Manages the runs stored in a directory. Methods raise RunError on failure."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    @contextmanager
+    def as_owner(self) -> Iterator[None]:
+        """Temporarily act as the directory's owner, in order to read or write runs."""
+        try:
+            with acting_as_owner(self.path):
+                yield
+        except OSError as error:
+            where = error.filename or self.path
+            raise RunError(f"{where}: {error.strerror or error}") from error
+
+    def all(self) -> list[Run]:
+        """Return all runs, newest first."""
+        with self.as_owner():
+            paths = [path for path in self.path.glob("*") if not path.is_symlink()]
+            # Another process's temporary link can disappear and reappear while we look at it.
+            paths = [path for path in paths if not path.name.startswith(f".{LATEST}.")]
+            runs = [run for path in paths if (run := Run.load(path))]
+        return sorted(runs, key=lambda run: float(run.facts["start"]), reverse=True)
+
+    def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
+        """Return the cluster's latest run whose job name satisfies the predicate ``jobs``."""
+        of_cluster = (run for run in self.all() if run.facts["cluster"] == cluster)
+        return next((run for run in of_cluster if jobs(run.facts["name"])), None)
+
+    def find(self, name: str) -> Run:
+        """Find a run in this directory. "latest" selects the most recently started run."""
+        runs, folder_name = self.all(), os.path.basename(os.path.normpath(name))
+        if not runs:
+            raise RunError(f"There are no runs in {self.path.absolute()} yet. {NO_RUNS_HINT}")
+        for run in runs:
+            if folder_name in (run.name, LATEST):
+                return run
+        hint = nearest(folder_name, (run.name for run in runs))
+        raise RunError(f"There is no run {name!r}. {hint}")
+
+    def write(self, name: str, files: Mapping[str, str | bytes]) -> Path:
+        """Write files to a run's directory, in the given order."""
+        path = self.path / name
+        with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+        # The run's directory may have a different owner. The lock keeps it from being pruned.
+        with self._lock(), RunFolders(path).as_owner():
+            if RUN in files:  # otherwise, this could recreate part of a pruned run
+                path.mkdir(exist_ok=True)
+            for file, content in files.items():
+                unfinished = path / f".{file}.{os.getpid()}"
+                unfinished.write_bytes(content.encode() if isinstance(content, str) else content)
+                unfinished.replace(path / file)
+        return path
+
+    def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:
+        """Write a new run, prune old runs, and return the new run's path."""
+        name = folder_name(facts["name"], facts["start"])
+        # A revision can begin in the same second as the run before it.
+        if facts["kind"] == "history" or facts.get("figures", {}).get("revised"):
+            name = self._claim(name, facts["start"])
+        path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
+        self.prune(path, keep)
+        return path
+
+    def _claim(self, name: str, start: float) -> str:
+        """Reserve a directory, numbering its name if another run started in the same second."""
+        with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+            for number in count(1):
+                path = self.path / (name if number == 1 else f"{name}-{number}")
+                with suppress(FileExistsError):
+                    path.mkdir()
+                    break
+                if (run := Run.load(path)) and run.facts["start"] == start:
+                    break  # the same history is being recorded again
+        return path.name
+
+    def remove(self, run: Run) -> None:
+        with self._lock(), self.as_owner():
+            shutil.rmtree(run.path)
+            link = self.path / LATEST
+            if link.is_symlink() and os.readlink(link) == run.name:
+                self._link_latest()
+
+    @contextmanager
+    def holding(self, keep: int) -> Iterator[None]:
+        """Prune old runs, then block pruning by any process until the context exits.
+
+        This ensures that the runs recorded by a command still exist when it finishes.
+        """
+        with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+        self.prune(keep=keep)
+        with self._lock():
+            yield
+
+    @contextmanager
+    def _lock(self, *, exclusive: bool = False) -> Iterator[bool]:
+        """Lock the directory. An exclusive lock does not wait, but yields False if it is busy.
+
+        On file systems that do not support locking, this always yields True.
+        """
+        with self.as_owner():
+            folder = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            is_free = True
+            with suppress(OSError):
+                if exclusive:
+                    is_free = file_locks.try_lock(folder)
+                else:
+                    file_locks.lock(folder, shared=True)
+            yield is_free
+        finally:
+            os.close(folder)
+
+    def prune(self, written: Path | None = None, keep: int = 0) -> None:
+        """Delete all but the newest ``keep`` runs, and update the `latest` symlink.
+
+        The newly recorded run (``written``) is always kept, as are runs with an invalid verdict.
+        Nothing is deleted if ``keep`` is 0 or if another command is using the directory.
+        """
+        with self._lock(exclusive=True) as is_free, self.as_owner():
+            if keep and is_free:
+                for run in [run for run in self.all() if run.path != written][keep - 1 :]:
+                    if run.verdict != "invalid":
+                        shutil.rmtree(run.path)
+            self._link_latest()
+
+    def _link_latest(self) -> None:
+        """Point `latest` at the newest run, repeating if another process changes the runs."""
+        link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
+        if link.exists() and not link.is_symlink():
+            return  # do not overwrite a user's file
+        linked = None
+        while (newest := next((run.name for run in self.all()), "")) != linked:
+            if newest:
+                new_link.symlink_to(newest)
+                new_link.replace(link)
+            else:
+                link.unlink(missing_ok=True)
+            linked = newest
+
+
+def find_run(name: str, open_inventory: Callable[[], Inventory]) -> Run:
+    """Return the run with the given name or path. Raises RunError if there is none.
+
+    A path does not need an inventory. A plain name is looked up in the inventory's runs first, and
+    then in the current directory.
+    """
+    if "/" in name.rstrip("/") or name.rstrip("/") == ".":
+        if run := _run_at(name):
+            return run
+        raise RunError(
+            f"{name} is not a run directory. Specify a directory that contains a run.json file,"
+            " or a name from `fab runs`."
+        )
+    try:
+        return RunFolders(open_inventory().runs.folder).find(name)
+    except RunError:
+        if run := _run_at(name):
+            return run
+        raise
+
+
+def _run_at(name: str) -> Run | None:
+    path = Path(os.path.expanduser(name))
+    with RunFolders(path).as_owner():
+        return Run.load(Path(os.path.realpath(path)))

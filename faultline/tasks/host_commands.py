@@ -1,0 +1,263 @@
+"""Commands for managing and inspecting hosts."""
+
+from typing import TYPE_CHECKING, Annotated
+
+from faultline.jobs import option_values as allowed
+from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.option_types import Duration, Hosts, Job, Limit, Number, Text
+from provision.inventory import units
+from provision.named_inventory import named_host, named_hosts
+from provision.own_namespaces import NoNamespaces
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
+
+if TYPE_CHECKING:
+    from faultline.observe.cluster_status import Status
+    from faultline.observe.logs import Log
+    from faultline.replicas.checkpoint import Checkpoints
+    from faultline.replicas.connect import Place
+    from provision.doctor import Findings
+    from provision.restart import Readiness
+    from provision.shell import Ran
+    from provision.step_reporter import Recap
+
+
+class HostCommands(Commands):
+    """Hosts"""
+
+    @own_process
+    @command
+    def provision(
+        self,
+        *,
+        limit: Limit = None,
+        check: Annotated[bool, "Show what would change without changing anything."] = False,
+        diff: Annotated[bool, "Show a diff for each changed file."] = False,
+    ) -> "Result[Recap]":
+        """Create or update the hosts. Safe to run repeatedly.
+
+        Example: fab provision --check --diff --limit h1,h2
+        """
+        from provision import provisioning
+
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--limit", limit)
+        return provisioning.run(inventory, hosts, self._listener, check=check, diff=diff)
+
+    @own_process
+    @command
+    def destroy(
+        self,
+        *,
+        limit: Limit = None,
+        yes: Annotated[bool, "Do not ask for confirmation."] = False,
+        orphans: Annotated[bool, "Remove only hosts that are no longer in the inventory."] = False,
+    ) -> "Result[Recap]":
+        """Remove the hosts and files created by `provision`.
+
+        Installed Debian packages are not removed.
+
+        Example: fab destroy --yes
+        """
+        from provision import destroy
+
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--limit", limit)
+        if orphans and limit is not None:
+            raise UsageError("--orphans and --limit cannot be used together.")
+        return destroy.run(inventory, [] if orphans else hosts, self._listener, yes=yes)
+
+    @own_process
+    @command
+    def doctor(self) -> "Result[Findings]":
+        """Check this machine's setup and look for leftover resources.
+
+        Example: fab doctor --json
+        """
+        from provision import doctor
+
+        try:
+            inventory = self._open()
+        except NoNamespaces:  # doctor reports this along with its other findings
+            inventory = self._open(reaches_hosts=False)
+        return doctor.run(inventory)
+
+    @command
+    def status(
+        self,
+        *,
+        job: Job = None,
+        watch: Annotated[bool, "Keep refreshing until you press Ctrl-C."] = False,
+        every: Annotated[
+            Duration, "Refresh interval for --watch, such as 500ms or 1m (default: 2s)."
+        ] = None,
+        all: Annotated[bool, "Also list every process, checkpoints and recent errors."] = False,
+    ) -> "Result[Status]":
+        """Show the latest job, faults, replicas, workers and processes.
+
+        Exits with code 1 if a host or replica is unreachable.
+
+        Example: fab status --watch
+        """
+        from faultline.observe.show_status import status
+
+        inventory, pause = self._open(), allowed.EVERY.optional("--every", every, 2.0)
+        if not watch:
+            self._warn_ignored("without --watch", every=every)
+        return status(
+            inventory, job or "", self._listener, every=pause if watch else None, everything=all
+        )
+
+    @command
+    def wait_ready(
+        self,
+        *,
+        timeout: Annotated[
+            Duration,
+            "Maximum time to wait, such as 90s or 20m (default: the inventory's ready_seconds).",
+        ] = None,
+    ) -> "Result[Readiness]":
+        """Wait until all processes are up and your programs are ready.
+
+        Exits with code 1 if the timeout expires first.
+
+        Example: fab wait-ready --timeout 20
+        """
+        from provision.restart import wait_ready
+
+        seconds = units.duration(0).optional("--timeout", timeout, None)
+        return wait_ready(self._open(), seconds, self._listener)
+
+    @command
+    def restart(
+        self,
+        *,
+        process: Annotated[Text, "Restart only this program (default: all your programs)."] = None,
+        host: Annotated[Hosts, "Restart only on these hosts (default: all)."] = None,
+        empty: Annotated[
+            bool, "Delete the programs' logs and empty their directories first."
+        ] = False,
+    ) -> "Result[Readiness]":
+        """Restart your programs and wait until they are ready.
+
+        Exits with code 1 if a program is not ready within the inventory's ready_seconds (60 s).
+
+        Example: fab restart --empty
+        """
+        from provision.restart import restart
+
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--host", host)
+        return restart(inventory, hosts, process, self._listener, empty=empty)
+
+    @command
+    def logs(
+        self,
+        *,
+        host: Annotated[Hosts, "Host name. With --job, you can list several hosts."] = None,
+        process: Annotated[Text, "Process name as shown by `fab status`, or 'supervisord'."] = None,
+        job: Annotated[
+            Text, "Show the app's output for this map-reduce job instead of a process log."
+        ] = None,
+        follow: Annotated[bool, "Keep printing new lines until you press Ctrl-C."] = False,
+        lines: Annotated[
+            Number, "Number of lines to show from the end of the log (default: 100)."
+        ] = 100,
+    ) -> "Result[Log]":
+        """Show a program's log on a host.
+
+        Example: fab logs --host h1 --process worker-0 --follow
+        """
+        from faultline.observe import logs
+
+        if follow and not self._listener.is_person:
+            raise UsageError(
+                "--follow never returns, so it cannot be used with --json or from Python."
+            )
+        inventory, count = self._open(), units.count(0, 999_999).option("--lines", lines)
+        if job is not None:
+            if process or follow:
+                raise UsageError("--job cannot be used with --process or --follow.")
+            hosts = named_hosts(inventory, "--host", host)
+            return logs.of_tasks(inventory, hosts, job, count, self._listener)
+        if process is None and len(inventory.programs) == 1:
+            process = inventory.programs[0].name
+        if process is None or (host is None and len(inventory.hosts) > 1):
+            raise UsageError(
+                "Specify --host and --process, as in `fab logs --host h1 --process worker-0`."
+            )
+        one = named_host(inventory, "--host", host)
+        if follow:
+            return logs.follow(inventory, one, process, count, self._listener)
+        return logs.of_program(inventory, one, process, count)
+
+    @command
+    def connect(
+        self, *, host: Annotated[Text, "Host name (default: the first host)."] = None
+    ) -> "Result[Place]":
+        """Show how to connect to Redis from redis-cli or Python.
+
+        The connection uses the read-only Redis user `reader`.
+
+        Example: fab connect --host h1
+        """
+        from faultline.replicas.connect import connect
+
+        inventory = self._open_counting()
+        return connect(
+            inventory, named_host(inventory, "--host", host, inventory.redis_hosts), self._listener
+        )
+
+    @command
+    def checkpoint(
+        self, *, host: Annotated[Hosts, "Save only on these hosts (default: all)."] = None
+    ) -> "Result[Checkpoints]":
+        """Save a snapshot of every Redis server to disk.
+
+        Prints the duration and size of each checkpoint. Exits with code 1 if any checkpoint fails.
+
+        Example: fab checkpoint --host h2
+        """
+        from faultline.replicas.checkpoint import checkpoint
+
+        inventory = self._open_counting()
+        return checkpoint(inventory, named_hosts(inventory, "--host", host, inventory.redis_hosts))
+
+    @own_process
+    @command
+    def exec(
+        self,
+        command: Annotated[Text, "A program and its arguments, or a quoted command line."] = None,
+        *,
+        host: Annotated[Text, "Run the program in this host's network."] = None,
+    ) -> "Result[Ran]":
+        """Run a program as root inside the local cluster.
+
+        If you created the cluster as an ordinary user, its hosts run in private namespaces that
+        other programs cannot see. This command runs a program inside those namespaces and exits
+        with the program's exit code.
+
+        Example: fab exec --host h1 ip address
+        """
+        from provision import shell
+
+        inventory = self._open()
+        if command is None:
+            raise UsageError("Specify a program to run, as in `fab exec --host h1 ip address`.")
+        one = named_host(inventory, "--host", host) if host else None
+        return shell.run(inventory, one, command, self._listener)
+
+    @command
+    def shell(
+        self, *, host: Annotated[Text, "Open the shell in this host's network."] = None
+    ) -> "Result[Ran]":
+        """Open a shell inside the local cluster (see `exec`).
+
+        Example: fab shell
+        """
+        from provision import shell
+
+        inventory = self._open()
+        shell.shell(
+            inventory, named_host(inventory, "--host", host) if host else None, self._listener
+        )

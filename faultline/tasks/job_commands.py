@@ -1,0 +1,349 @@
+"""Commands that start, update and stop jobs."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Unpack
+
+from faultline.jobs import option_values as allowed
+from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.option_types import (
+    DryRun,
+    Duration,
+    File,
+    Globs,
+    Job,
+    Number,
+    Seed,
+    Several,
+    Text,
+    Value,
+)
+from provision.inventory.schema import Inventory
+from provision.inventory.units import listed
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
+from wc.jobs.job_options import MAP_REDUCE_OPTIONS, CountingOptions, JobOptions, MapReduceOptions
+
+if TYPE_CHECKING:
+    from faultline.jobs.list_and_delete import Deleted, Jobs
+    from faultline.jobs.revise_job import Retried
+    from faultline.jobs.run_map_reduce import Output
+    from faultline.jobs.run_stream import EndedStream, StreamResult
+    from faultline.jobs.start_job import JobResult
+
+Top = Annotated[
+    Number, "Number of words to show at the end, or 'all'. Use 0 to show none (default: 10)."
+]
+
+
+class StreamOptions(CountingOptions, total=False):
+    watch: Annotated[
+        File,
+        "Watch this directory instead of using --input, and send each new file once it is"
+        " complete.",
+    ]
+    rate: Annotated[Number, "Files per second. Use 'max' to measure the highest sustainable rate."]
+    ramp: Annotated[
+        Text,
+        "Use a linear ramp instead of a fixed --rate. For example, 20:200:60 goes from 20 to"
+        " 200 files per second over 60 s.",
+    ]
+    duration: Annotated[
+        Duration,
+        "How long to stream, such as 90s (default: until all files are sent, or 10m with --loop).",
+    ]
+    loop: Annotated[bool, "Send the files repeatedly."]
+    poisson: Annotated[bool, "Use Poisson arrivals, with --rate as the mean."]
+    seed: Seed
+    batch: Annotated[
+        Number,
+        "Number of files to send at a time, keeping the same average rate (default: 1). With"
+        " --tokenizer tweets-csv, this is the number of tweets to send at a time.",
+    ]
+    policy: Annotated[
+        Text,
+        "What to do at the --in-flight limit: 'block' (default) delays new files, 'shed'"
+        " drops them, and 'scale' delays them and adds workers.",
+    ]
+    in_flight: Annotated[
+        Number, "Maximum number of files sent but not yet counted (default: 5000)."
+    ]
+    window: Annotated[
+        Duration,
+        "Also track the most frequent words in time windows of this length, such as 10s or 1m.",
+    ]
+
+
+def _warn_of_unused(
+    call: Commands, inventory: Inventory, top: Number, no_wait: bool, repair: Text
+) -> None:
+    """Warn if a job's or stream's --top or --repair can have no effect."""
+    if no_wait and top is not None and allowed.WORDS.option("--top", top):
+        call._warn_ignored("with --no-wait, which returns before the words are counted", top=top)
+    if repair == "manual" and len(inventory.replicas) == 1:
+        call._warn_ignored("because this cluster has no replicas to reconcile", repair=repair)
+
+
+class JobCommands(Commands):
+    """Jobs"""
+
+    @command
+    def start_job(
+        self,
+        *,
+        input: Annotated[
+            Globs,
+            "Files to count, as a quoted glob. ** matches subdirectories, and {a,b} matches a or"
+            " b. Can be repeated.",
+        ] = (),
+        name: Annotated[
+            Text, "Job name (default: generated). If the job already exists, attach to it."
+        ] = None,
+        top: Top = None,
+        update: Annotated[
+            bool,
+            "Update the job given by --name. New and changed files are counted, and deleted files"
+            " are retracted.",
+        ] = False,
+        replace: Annotated[
+            bool, "Delete the finished job given by --name and count from scratch."
+        ] = False,
+        no_wait: Annotated[bool, "Return as soon as the job has started."] = False,
+        **options: Unpack[JobOptions],
+    ) -> "Result[JobResult]":
+        """Count the words in files and show the most frequent ones.
+
+        Without --input or --name, the files come from the [job] input setting in the inventory. If
+        that is not set either, the command starts a 150-second sample job, or attaches to the one
+        already running.
+
+        Press Ctrl-C to detach and leave the job running. Exits with code 1 if any splits failed, or
+        if you attach to an existing job whose files have changed.
+
+        Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
+        """
+        from faultline.jobs import input_patterns, revise_job, revisions, start_job
+        from faultline.jobs.job_request import job_request
+
+        inventory, listener, wait = self._open(), self._listener, not no_wait
+        words = allowed.WORDS.optional("--top", top, inventory.job.top)
+        inputs = listed(input, None)
+        _warn_of_unused(self, inventory, top, no_wait, options.get("repair"))
+        if input == [] and not name:
+            raise UsageError("`input` is an empty list. Specify the files to count.")
+        if not inputs and name is None and not (replace or update):
+            if inventory.job.input:
+                inputs = input_patterns.of_inventory(inventory)
+                named = input_patterns.format_globs("\n".join(inputs))
+                listener.say(f"Counting {named} (from [job] input in {inventory.path}).")
+                listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
+            elif not options.keys() & {"split_size", "local", "commit", "encoding", "column"}:
+                request = job_request(inventory, [], name="sample", **options)
+                result = start_job.start_sample(inventory, request, listener, top=words, wait=wait)
+                if wait and words and result.answer.get("sample"):
+                    self._warn_ignored("because the sample job runs in the background", top=top)
+                return result
+        request = job_request(inventory, inputs, name=name, update=update, **options)
+        if replace and (update or not name or not inputs):
+            raise UsageError(
+                "--replace requires --name and --input, and cannot be used with --update."
+            )
+        if update:
+            change = partial(revisions.update, request=request, warn=listener.warn)
+            return revise_job.revise(inventory, change, listener, top=words, wait=wait)
+        return start_job.start_job(
+            inventory, request, listener, top=words, wait=wait, from_scratch=replace
+        )
+
+    @command
+    def stream(
+        self,
+        *,
+        input: Annotated[Globs, "Files to send, as a quoted glob. Can be repeated."] = (),
+        name: Annotated[Text, "Stream name (default: generated)."] = None,
+        top: Top = None,
+        no_wait: Annotated[bool, "Return as soon as the stream has started."] = False,
+        **options: Unpack[StreamOptions],
+    ) -> "Result[StreamResult]":
+        """Send files at a given rate and measure their latency.
+
+        Latency is measured from the time each file was scheduled to be sent, so it includes every
+        delay. Press Ctrl-C to stop the stream.
+
+        Example: fab stream --input '/data/*.txt' --rate 50 --loop --duration 60
+        """
+        from faultline.jobs import run_stream
+        from faultline.jobs.stream_request import stream_request
+
+        inventory, is_search = self._open(), options.get("rate") == "max"
+        words = allowed.WORDS.optional("--top", top, inventory.job.top)
+        request = stream_request(inventory, listed(input, None), name, options)
+        _warn_of_unused(self, inventory, top, no_wait and not is_search, options.get("repair"))
+        if is_search:
+            self._warn_ignored(
+                "with --rate max, which runs temporary streams and reports only their rate",
+                name=name,
+                top=top if words else None,
+                no_wait=no_wait,
+                window=options.get("window"),
+            )
+            return run_stream.highest_rate(inventory, request, self._listener)
+        return run_stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
+
+    @command
+    def end_stream(self, *, job: Job = None) -> "Result[EndedStream]":
+        """Stop a stream and finish counting the files already sent.
+
+        Example: fab end-stream --job clicks
+        """
+        from faultline.jobs.run_stream import end_stream
+
+        return end_stream(self._open(), job or "")
+
+    @own_process
+    @command
+    def map_reduce(
+        self,
+        *,
+        app: Annotated[
+            File, "A Python file that defines map and reduce, or a built-in app such as wordcount."
+        ] = None,
+        input: Annotated[
+            Globs, "Input files, as a quoted glob or an output directory. Can be repeated."
+        ] = (),
+        output: Annotated[
+            File, "A new output directory, or a URL such as s3://bucket/words."
+        ] = None,
+        arg: Annotated[
+            Mapping[str, object] | Several,
+            Value(several=True, joint="="),
+            "Pass KEY=VALUE to the app. Can be repeated.",
+        ] = (),
+        engine: Annotated[
+            Text, "Engine to use: sequential (default), cluster, processes, dask, spark or ray."
+        ] = None,
+        **options: Unpack[MapReduceOptions],
+    ) -> "Result[Output]":
+        """Run your own map and reduce functions over files.
+
+        Example: fab map-reduce --app grep --arg pattern=ox --input 'in/*' --output out
+        """
+        from faultline.jobs import run_map_reduce
+
+        inputs, arguments = listed(input, None), listed(arg, None)
+        for name, value in (("app", app), ("input", inputs), ("output", output)):
+            if not value:
+                raise UsageError(f"--{name} is missing. Run `fab --help map-reduce` for usage.")
+        file = run_map_reduce.app_file(str(app))
+        for name in sorted(options):
+            flag, engines = f"--{name.replace('_', '-')}", MAP_REDUCE_OPTIONS[name].engines
+            if engines == "cluster" and engine != "cluster":
+                raise UsageError(f"{flag} requires --engine cluster.")
+            if engines == "local" and engine == "cluster" and options.get(name):
+                raise UsageError(f"{flag} cannot be used with --engine cluster.")
+        if engine != "cluster":
+            values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
+            return run_map_reduce.on_this_machine(values | {"engine": engine}, self._listener)
+        from faultline.jobs.mapreduce.cluster_request import cluster_request
+
+        inventory = self._open()
+        job = cluster_request(inventory, file, inputs, str(output), arguments, options)
+        return run_map_reduce.on_cluster(inventory, job, self._listener)
+
+    @command
+    def retract(
+        self,
+        *,
+        input: Annotated[
+            Globs,
+            "Files to retract, as a quoted glob. The files do not have to exist any more. Can be"
+            " repeated.",
+        ] = (),
+        job: Job = None,
+        no_wait: Annotated[bool, "Return as soon as the retraction has started."] = False,
+    ) -> "Result[JobResult]":
+        """Subtract the counts of some files from a job's result.
+
+        Example: fab retract --input '/data/books/draft-*.txt' --job books
+        """
+        from faultline.jobs import input_patterns, revisions
+        from faultline.jobs.revise_job import revise
+
+        inventory = self._open()
+        if not (inputs := listed(input, None)):
+            raise UsageError(
+                "--input is missing. Specify the files to retract, as in --input '/path/*.txt'."
+            )
+        change = partial(revisions.retract, name=job or "", pattern=input_patterns.joined(inputs))
+        return revise(inventory, change, self._listener, wait=not no_wait)
+
+    @command
+    def retry_dead(self, *, job: Job = None) -> "Result[Retried]":
+        """Retry a job's failed splits after you have fixed the cause.
+
+        Example: fab retry-dead --job books
+        """
+        from faultline.jobs.revise_job import retry_dead
+
+        return retry_dead(self._open(), job or "")
+
+    @command
+    def jobs(self) -> "Result[Jobs]":
+        """List all jobs with their state, size, age and memory usage.
+
+        Exits with code 1 if a host is unreachable.
+
+        Example: fab jobs --json
+        """
+        from faultline.jobs.list_and_delete import jobs
+
+        return jobs(self._open())
+
+    @command
+    def delete_job(
+        self,
+        *,
+        job: Annotated[Text, "Job name."] = None,
+        older_than: Annotated[
+            Duration,
+            "Delete finished jobs older than this, such as 7d or 12h. Age is measured from the"
+            " start of the job.",
+        ] = None,
+        all_but: Annotated[
+            Number, "Keep this many of the newest jobs and delete all other finished jobs."
+        ] = None,
+        dry_run: DryRun = False,
+    ) -> "Result[Deleted]":
+        """Delete finished jobs from all replicas and hosts.
+
+        An unreachable host deletes its copy of the jobs when it comes back online.
+
+        Example: fab delete-job --older-than 7d
+        """
+        from faultline.jobs.list_and_delete import delete_job, delete_old
+
+        inventory = self._open()
+        if [job, older_than, all_but].count(None) != 2 or job == "":
+            raise UsageError(
+                "Specify the jobs to delete with exactly one of --job, --older-than or --all-but."
+            )
+        if job:
+            return delete_job(inventory, job, dry_run=dry_run)
+        age = allowed.AGE.optional("--older-than", older_than, None)
+        kept = allowed.ROWS.optional("--all-but", all_but, None)
+        return delete_old(inventory, age, kept, dry_run=dry_run)
+
+    @command
+    def cancel_job(self, *, job: Annotated[Text, "Job name."] = None) -> "Result[Deleted]":
+        """Stop a running job and delete its counts.
+
+        Everything the job has counted so far is deleted from every replica.
+
+        Example: fab cancel-job --job books
+        """
+        from faultline.jobs.list_and_delete import delete_job
+
+        inventory = self._open()
+        if not job:
+            raise UsageError("--job is missing. Specify the job to cancel with --job NAME.")
+        return delete_job(inventory, job, running=True)

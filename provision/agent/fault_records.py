@@ -1,0 +1,189 @@
+"""Store a host's active faults in <data>/run/faults, which only root can read.
+
+Each fault has up to three files. ID.json contains everything needed to heal the fault, and ID.timer
+identifies its timer process. ID.seen exists while the fault is watched (see faults/engine.py),
+and its modification time is when the fault was last seen in place.
+"""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from cgroups import processes
+from cgroups.common.file_locks import try_lock
+from cgroups.common.waiting import wait_until
+from cgroups.processes import Process
+from provision.agent import durable_files, history
+
+# After this long, proceed without the lock. Healing is idempotent and must not be late.
+LOCK_SECONDS = 5.0
+POLL_SECONDS = 0.005
+
+
+class Record(NamedTuple):
+    """The stored record of an active fault.
+
+    - `fault`: the kind of fault.
+    - `started` and `deadline`: wall-clock times, used only for display.
+    - `until`: when the fault expires, in seconds since boot.
+    - `boot`: the kernel's boot ID, used to detect a reboot.
+    - `before`: the state that was saved before the fault was injected.
+    - `effect`: the encoded `Fault`, which is used for healing.
+    """
+
+    id: str
+    fault: str
+    target: str
+    text: str
+    started: float
+    deadline: float
+    boot: str
+    until: float
+    before: Any
+    effect: dict[str, Any]
+
+    @property
+    def predates_boot(self) -> bool:
+        """True if the machine has rebooted since the fault was injected."""
+        return self.boot != boot_id()
+
+    @property
+    def seconds_left(self) -> float:
+        """The number of seconds until the fault expires, or 0 after expiry or a reboot."""
+        return 0.0 if self.predates_boot else max(0.0, self.until - since_boot())
+
+
+class CorruptRecordError(OSError):
+    """A fault record is damaged and cannot be parsed."""
+
+
+class Records:
+    """The directory of fault records. Methods raise OSError, including CorruptRecordError."""
+
+    def __init__(self, data: str) -> None:
+        self.folder = Path(data, "run", "faults")
+
+    def write(self, record: Record) -> None:
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        content = record._asdict() | {"heal": ""}  # see legacy.py for why the key is needed
+        durable_files.replace(self.folder / f"{record.id}.json", json.dumps(content, indent=1))
+
+    def write_timer(self, record: Record, timer: Process) -> None:
+        """Record which process is acting as a fault's timer.
+
+        The file is not synced to disk, because the timer would not survive a power cut anyway.
+        """
+        content = {"pid": timer.pid, "start": timer.start, "boot": record.boot}
+        durable_files.replace(
+            self.folder / f"{record.id}.timer", json.dumps(content), durably=False
+        )
+
+    def all(self) -> list[Record]:
+        """Return all records, oldest first."""
+        records = filter(None, map(self._read, self.folder.glob("*.json")))
+        return sorted(records, key=lambda record: (record.started, record.id))
+
+    def timer(self, fault: str) -> Process | None:
+        """Return a fault's timer, or None if it is not running."""
+        with suppress(FileNotFoundError, ValueError):  # a power cut may leave the file empty
+            content = json.loads((self.folder / f"{fault}.timer").read_text())
+            timer = processes.find(content["pid"], content["start"])
+            if timer.is_alive and content["boot"] == boot_id():
+                return timer
+        return None
+
+    def exists(self, fault: str) -> bool:
+        return (self.folder / f"{fault}.json").exists()
+
+    def watch(self, record: Record) -> None:
+        with suppress(OSError):  # the disk may be full
+            self._seen(record).touch(0o600)
+        self.mark_seen(record, time.time())
+
+    def unwatch(self, record: Record) -> None:
+        self._seen(record).unlink(missing_ok=True)
+
+    def mark_seen(self, record: Record, at: float) -> None:
+        with suppress(OSError):  # the fault is not being watched
+            os.utime(self._seen(record), (at, at))
+
+    def last_seen(self, record: Record) -> float | None:
+        """Return the Unix time at which a fault was last seen, or None if it is not watched."""
+        with suppress(FileNotFoundError):
+            return self._seen(record).stat().st_mtime
+        return None
+
+    def _seen(self, record: Record) -> Path:
+        return self.folder / f"{record.id}.seen"
+
+    def note(self, record: Record, **fields: Any) -> None:
+        """Append an entry to the fault history log."""
+        names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
+        history.add(self.folder, names | {"began": record.started, "ended": None} | fields)
+
+    def close(self, record: Record, **fields: Any) -> None:
+        """Log the end of a fault, kill its timer, and remove its record."""
+        booted = max(record.started, time.time() - since_boot())
+        self.note(record, ended=booted if record.predates_boot else time.time(), **fields)
+        while (timer := self.timer(record.id)) and timer.pid != os.getpid():
+            timer.send(signal.SIGKILL)
+            time.sleep(POLL_SECONDS)
+        self.unwatch(record)
+        # Remove the record last, because a timer file without a record would never be found.
+        (self.folder / f"{record.id}.timer").unlink(missing_ok=True)
+        (self.folder / f"{record.id}.json").unlink(missing_ok=True)
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        """Hold a lock so that only one process at a time changes this host's faults.
+
+        If the lock is still unavailable after LOCK_SECONDS, proceed without it.
+        """
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        with durable_files.opened(self.folder) as descriptor:
+            wait_until(lambda: try_lock(descriptor), LOCK_SECONDS, POLL_SECONDS)
+            yield
+
+    def _read(self, path: Path) -> Record | None:
+        try:
+            content = json.loads(path.read_text())
+            if not _is_current(content):
+                from provision.agent import legacy  # noqa: PLC0415 - slow, and rarely needed
+
+                content |= legacy.upgrade_record(content)
+            # Ignore extra fields from newer versions. Every version writes the fields needed to
+            # heal.
+            return Record(*(content[name] for name in Record._fields))
+        except FileNotFoundError:  # the fault has just been healed
+            return None
+        except (ValueError, TypeError, KeyError, AttributeError) as error:
+            reason = f"{error} is missing" if isinstance(error, KeyError) else error
+            raise CorruptRecordError(
+                f"The fault record {path} is damaged. Undo the fault by hand, then remove the"
+                f" file. The error was: {reason}"
+            ) from None
+
+
+def _is_current(content: dict[str, Any]) -> bool:
+    """Return True if a stored record needs no conversion."""
+    if "effect" not in content:
+        return False
+    effect = content["effect"]
+    return effect["action"] != "Partition" or "shared_chains" in effect["arguments"]
+
+
+def boot_id() -> str:
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def since_boot() -> float:
+    """Return the number of seconds since boot, including any time spent suspended.
+
+    Changes to the system clock do not affect the result.
+    """
+    return time.clock_gettime(time.CLOCK_BOOTTIME)

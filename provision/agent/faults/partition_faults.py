@@ -1,0 +1,141 @@
+"""Apply a network partition on this host."""
+
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import ClassVar, TypedDict
+
+from cgroups import processes
+from provision.agent.fault_records import Record, Records
+from provision.agent.faults import iptables, nfqueue, tc
+from provision.agent.faults.fault import Fault
+from provision.agent.protocol import OUTDATED, Request, RequestError
+
+#: The rules and the NFQUEUE daemon expire this long after the deadline, even if nothing heals them.
+GRACE_SECONDS = 60.0
+
+
+class Hold(TypedDict):
+    """Settings for delaying incoming packets with NFQUEUE.
+
+    `seconds` is how long the fault lasts. `senders` maps the sending hosts' names to their
+    addresses.
+    """
+
+    senders: dict[str, str]
+    seconds: float
+    delay: float
+    jitter: float
+
+
+class Partition(Fault):
+    """A fault that drops or slows down network traffic.
+
+    By default, firewall rules drop the packets. To slow traffic down instead, set either `queues`
+    (for tc) or `hold` (for NFQUEUE). If the fault only affects certain ports, `ports` tells `fab
+    heal` which ones to test.
+
+    `shared_chains` must be set to False, which tells this format from the one in legacy.py.
+    """
+
+    cluster: str
+    rules: Sequence[iptables.Rule]
+    ports: Sequence[int] = ()
+    queues: Sequence[tc.Queue] = ()
+    hold: Hold | None = None
+    shared_chains: bool = True
+
+    def prepare(self, folder: str) -> list[int] | None:
+        """Start the NFQUEUE daemon if needed, and return its queue number, PID and start time."""
+        if self.shared_chains:
+            raise RequestError("outdated", OUTDATED)
+        if not self.hold:
+            return None
+        # A packet that leaves an NFQUEUE skips the rest of its table, so delays would not add up.
+        active = (other for other in Records(folder).all() if other.seconds_left)
+        holds = [other.effect["arguments"].get("hold") for other in active]
+        for name in self.hold["senders"]:
+            if any(hold and name in hold["senders"] for hold in holds):
+                raise OSError(
+                    f"Packets from {name} are already delayed, and a link can have only one --delay"
+                    " at a time. Run `fab heal` first."
+                )
+        seconds = self.hold["seconds"] + GRACE_SECONDS
+        return nfqueue.start(seconds, self.hold["delay"], self.hold["jitter"])
+
+    def inject(self, folder: str, record: Record) -> None:
+        for queue in self.queues:
+            tc.add(queue)
+        rules = [_with_queue(rule, record) for rule in self.rules]
+        iptables.add(self.cluster, record.id, rules, record.deadline + GRACE_SECONDS)
+
+    def heal(self, folder: str, record: Record) -> None:
+        with ExitStack() as steps:  # runs every step, from last to first, even if one fails
+            if self.queues:
+                steps.callback(tc.remove, self.queues)
+            steps.callback(iptables.remove, self.cluster, record.id, self.rules)
+            if record.before:
+                steps.callback(nfqueue.stop, *record.before[1:])
+
+    def clean_up_after_reboot(self, folder: str, record: Record) -> None:
+        # Normally nothing is left, but a firewall service may have saved and restored our rules.
+        self.heal(folder, record._replace(before=None))
+
+    def check(self, folder: str, record: Record) -> str:
+        if time.time() > record.deadline + GRACE_SECONDS:
+            return "the host's clock jumped past its deadline" if record.seconds_left else ""
+        if record.before and not processes.find(*record.before[1:]).is_alive:
+            return "the process that delayed its packets was killed"
+        if self.queues and not tc.exist(self.queues):
+            return "its tc queue was removed"
+        return iptables.check(self.cluster, record.id, self.rules)
+
+
+class RemoveRestoredRules(Request[list[str]]):
+    """Remove the rules of ended partitions that a saved ruleset brought back.
+
+    Return the names of their chains.
+    """
+
+    cluster: str
+
+    def run(self, folder: str) -> list[str]:
+        chains = iptables.chains(self.cluster)  # first, because a record precedes its chains
+        active = tuple(record.id.rpartition("-")[2] for record in Records(folder).all())
+        restored = [chain for chain in chains if not chain.name.endswith(active)]
+        for chain in restored:
+            chain.delete()
+        return sorted({chain.name for chain in restored})
+
+
+class StallClients(Fault):
+    """Simulate a partition on a host that has no firewall.
+
+    This fault creates the marker files listed in `files`. faultline's Redis clients stall while the
+    files exist.
+    """
+
+    survives_reboot: ClassVar[bool] = True
+
+    files: Sequence[str]
+
+    def inject(self, folder: str, record: Record) -> None:
+        for path in map(Path, self.files):
+            path.parent.mkdir(exist_ok=True)
+            path.parent.chmod(0o755)  # workers must be able to list it, regardless of umask
+            path.touch()
+
+    def heal(self, folder: str, record: Record) -> None:
+        for path in map(Path, self.files):
+            path.unlink(missing_ok=True)
+
+    def check(self, folder: str, record: Record) -> str:
+        return "" if all(map(Path.exists, map(Path, self.files))) else "its files were deleted"
+
+
+def _with_queue(rule: iptables.Rule, record: Record) -> iptables.Rule:
+    if not rule["text"].endswith("-j NFQUEUE"):
+        return rule
+    # With --queue-bypass, packets pass if the process that holds them has died.
+    return rule | {"text": f"{rule['text']} --queue-num {record.before[0]} --queue-bypass"}

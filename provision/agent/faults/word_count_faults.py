@@ -1,0 +1,75 @@
+"""Faults that are specific to the word count: crashing a worker and wiping Redis."""
+
+import json
+import signal
+from contextlib import suppress
+from pathlib import Path
+from typing import ClassVar
+
+from cgroups import processes
+from provision.agent import accounts, durable_files, system_commands
+from provision.agent.fault_records import Record
+from provision.agent.faults import program_faults
+from provision.agent.faults.fault import Fault
+from provision.agent.programs import process_tree, supervisord
+
+
+class ArmCrashPoint(Fault):
+    """Write a file that tells a worker to crash at a specific point in its code.
+
+    The file is written as the worker user, so that root cannot be tricked into following a symlink.
+    The crash points are defined in wc/worker/crash_points.py.
+    """
+
+    survives_reboot: ClassVar[bool] = True
+
+    worker: str
+    user: str
+    at: str
+    probability: float
+    once: bool
+
+    def inject(self, folder: str, record: Record) -> None:
+        order = {"at": self.at, "probability": self.probability, "once": self.once}
+        path = Path(folder, "crash", f"{self.worker}.json")
+        with accounts.acting_as(*accounts.ids(self.user)):
+            durable_files.replace(path, json.dumps(order), durably=False)
+        self._notify(folder)
+
+    def heal(self, folder: str, record: Record) -> None:
+        Path(folder, "crash", f"{self.worker}.json").unlink(missing_ok=True)
+        self._notify(folder)
+
+    def _notify(self, folder: str) -> None:
+        """Signal the worker to reread its crash point file.
+
+        A worker that is still starting is skipped, because SIGUSR1 would kill it. It will read the
+        file anyway once it has installed its signal handler.
+        """
+        with suppress(OSError):
+            worker = supervisord.main_process(folder, self.worker)
+            is_worker = "wc.worker" in processes.command_line(worker.pid)  # not supervisord's fork
+            if is_worker and processes.has_signal(worker.pid, "SigCgt", signal.SIGUSR1):
+                worker.send(signal.SIGUSR1)
+
+
+class WipeRedis(Fault):
+    """Delete the Redis data files, then kill Redis and any checkpoint process.
+
+    Both processes are paused first so that they cannot write new files. This guarantees that Redis
+    restarts empty.
+    """
+
+    user: str
+
+    def prepare(self, folder: str) -> list[int]:
+        return program_faults.identify(folder, "redis")
+
+    def inject(self, folder: str, record: Record) -> None:
+        process_tree.of(program_faults.target(record), with_children=True).pause()
+        system_commands.empty_folder(f"{folder}/redis/", *accounts.ids(self.user))
+        system_commands.run("sync", f"{folder}/redis/")
+        self.heal(folder, record)
+
+    def heal(self, folder: str, record: Record) -> None:
+        process_tree.kill_program(processes.find(*record.before), with_children=True)

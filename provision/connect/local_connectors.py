@@ -1,0 +1,181 @@
+"""Connectors for hosts on this machine, which are plain processes or network namespaces."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from cgroups import dispositions
+from provision import own_namespaces
+from provision.connect.contract import ConnectionFailed, Connector, RawResult, kill
+from provision.connect.unnamed_file import unnamed_file
+from provision.inventory.schema import Host
+from provision.reporting.output import sudo_command
+
+NAMESPACES = Path("/run/netns")
+LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
+#: Python code that joins the user's namespaces and then executes its arguments.
+JOIN = (
+    f"import os, sys; sys.path.append({str(Path(__file__).parents[2])!r});"
+    " from provision import own_namespaces; own_namespaces.enter();"
+    " os.execvp(sys.argv[1], sys.argv[1:])"
+)
+
+
+class LoopbackConnector(Connector):
+    """A connector for a host that runs as plain processes on a loopback address."""
+
+    is_local = True
+    has_firewall = False
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self._running: set[subprocess.Popen[bytes]] = set()
+        self._sockets: set[socket.socket] = set()
+
+    def enter(self) -> list[str]:
+        return []
+
+    def _start(
+        self, script: str, stdin: int, stderr: int, outside: bool
+    ) -> subprocess.Popen[bytes]:
+        process = subprocess.Popen(
+            [*([] if outside else self.enter()), "sh", "-c", script],
+            stdin=stdin,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            # Don't leak the controller's environment. The script exports ENVIRONMENT itself.
+            env={"HOME": os.path.expanduser("~") if os.geteuid() else "/root"},
+            cwd="/",
+            start_new_session=True,  # so that the whole process group can be killed
+            preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
+        )
+        self._running.add(process)
+        return process
+
+    def _execute(
+        self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
+    ) -> RawResult | None:
+        if stdin is None:
+            process = self._start(script, subprocess.DEVNULL, subprocess.PIPE, outside)
+        else:
+            with unnamed_file(stdin) as source:  # a pipe would transfer only 4 KB at a time
+                process = self._start(script, source.fileno(), subprocess.PIPE, outside)
+        try:
+            self._require_not_ended()  # another thread may have called `end`
+            stdout, stderr = process.communicate(timeout=timeout)
+        except subprocess.TimeoutExpired:
+            kill(process)
+            return None
+        except BaseException:
+            kill(process)
+            raise
+        finally:
+            self._running.discard(process)
+        return RawResult(process.returncode, stdout, stderr)
+
+    def _follow(self, script: str) -> Iterator[str | int]:
+        process = self._start(script, subprocess.DEVNULL, subprocess.STDOUT, outside=False)
+        assert process.stdout is not None  # noqa: S101 - narrows the type
+        try:
+            self._require_not_ended()
+            for line in process.stdout:
+                yield line.decode("utf-8", "replace").rstrip("\n")
+            yield process.wait()
+        finally:
+            kill(process)
+            self._running.discard(process)
+
+    @contextlib.contextmanager
+    def connected(self, server: socket.socket) -> Iterator[None]:
+        """Register a socket so that closing the connector also shuts the socket down.
+
+        The socket is closed when the block exits.
+        """
+        self._sockets.add(server)
+        try:
+            self._require_not_ended()  # another thread may have called `end`
+            yield
+        finally:
+            self._sockets.discard(server)
+            server.close()
+
+    def close(self) -> None:
+        for server in list(self._sockets):
+            with contextlib.suppress(OSError):
+                server.shutdown(socket.SHUT_RDWR)
+        for process in list(self._running):
+            if process.returncode is None:
+                # The thread that started the process is in communicate() and will reap it.
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+
+
+class NetnsConnector(LoopbackConnector):
+    """A connector for a host that is a network namespace.
+
+    Commands enter the namespace with `nsenter --net`. We avoid `ip netns exec` because it also
+    mounts a fresh /sys, which hides the cgroups.
+    """
+
+    has_firewall = has_namespace = True
+    network: Path
+
+    def __init__(self, host: Host, namespace: str) -> None:
+        if os.geteuid() != 0:  # `open_inventory` has not entered the user's own namespaces
+            raise ConnectionFailed(
+                f"You must be root to use hosts in network namespaces. Run:\n{sudo_command()}"
+            )
+        super().__init__(host)
+        self.network = NAMESPACES / namespace
+
+    def enter(self) -> list[str]:
+        if self.lacks_network:
+            cluster = self.network.name.removeprefix("fl-").rpartition("-")[0]
+            hint = (
+                " The root user has a cluster with this name. To use it, run"
+                " `sudo .venv/bin/fab` instead."
+            )
+            raise ConnectionFailed(
+                f"{self.host.name}: The namespace {self.network.name} does not exist. Run `fab"
+                f" provision`.{hint if own_namespaces.hides(f'faultline/{cluster}') else ''}"
+            )
+        return ["nsenter", f"--net={self.network}", "--"]
+
+
+class JoiningConnector(LoopbackConnector):
+    """A connector for hosts that were created by a non-root user.
+
+    Each command joins that user's namespaces before it runs.
+    """
+
+    has_firewall = has_namespace = True
+
+    def __init__(self, host: Host, namespace: str) -> None:
+        super().__init__(host)
+        self._namespace = NAMESPACES / namespace
+
+    def enter(self) -> list[str]:
+        data = f"XDG_DATA_HOME={os.path.abspath(own_namespaces.folder().parents[1])}"
+        join = ["env", data, sys.executable, "-ISc", JOIN]
+        return [*join, "nsenter", f"--net={self._namespace}", "--"]
+
+
+def enter(namespace: Path) -> None:
+    """Move this thread into the network namespace at the given path.
+
+    Raises OSError if the namespace cannot be opened or joined.
+    """
+    file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        if LIBC.setns(file, CLONE_NEWNET) != 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(namespace))
+    finally:
+        os.close(file)

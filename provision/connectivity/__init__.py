@@ -1,1 +1,0 @@
-"""The last step of provisioning, which tests the network. It runs on the controller."""

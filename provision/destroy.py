@@ -1,0 +1,302 @@
+"""`fab destroy`: remove what provisioning created, and nothing else.
+
+The command is idempotent and also works on partially provisioned hosts. On each host, it stops the
+processes and then removes the systemd unit, disk and data directory. Once a machine has no more
+hosts in the cluster, the cluster's Python environments and system users are removed from it too.
+System packages stay installed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from shlex import join, quote
+
+from cgroups.common.wording import sentence
+from provision import rosters
+from provision.agent.dedicated_disk import ManageDisk
+from provision.agent.faults.engine import EndFaults
+from provision.agent.system_commands import UNLOCK_DIRECTORIES
+from provision.connect.agent import with_own_copy
+from provision.connect.contract import OUTPUT_CHARACTERS
+from provision.connect.factory import capabilities
+from provision.connect.hosts import Hosts
+from provision.connect.placement import MARK
+from provision.exclusive import cluster_lock, exclusive_hosts
+from provision.host import disk_image, facts, namespaces, supervision
+from provision.host.facts import OURS
+from provision.host.layout import ROSTER, unit_name, unit_path, user_comment
+from provision.host.operations import MACHINE_LOCK
+from provision.host.server_commands import python
+from provision.inventory.schema import Host, Inventory
+from provision.reporting.exit_codes import CommandError
+from provision.reporting.result import Listener, Result
+from provision.step_reporter import Recap, Reporter, StepCounts
+
+#: Timeouts in seconds. Removing a host with thousands of jobs can take minutes on a busy machine.
+ROSTER_SECONDS, STEP_SECONDS = 60, 600
+#: How long to keep trying to remove a user that is still in use, in seconds.
+USER_SECONDS = 30
+
+# These scripts run on each host. Each one prints a line starting with CHANGED for every item it
+# removes. On failure, it prints the reason to stderr and exits with a nonzero code.
+CHANGED = "removed: "
+NOT_OURS = "was not created by faultline (it has no {mark} file), so it was left untouched."
+REQUIRE_OURS = """
+{ours}
+if [ -e {folder} ] && ! ours {folder}; then echo '{folder} {not_ours}' >&2; exit 1; fi
+"""
+# Heal faults and stop their timers first, because faults can change state outside the data
+# directory. The directory holds the records needed to undo them, so it must be kept until then.
+END_FAULTS = """
+records=$(ls {folder}/run/faults/*.json 2>/dev/null) || exit 0
+{end_faults} >/dev/null && exit 0
+echo "If this persists, undo the faults manually and delete their records:" $records >&2; exit 1
+"""
+# If the module is missing, the environment is incomplete and cannot have created any cgroups.
+GROUPS = """
+if {folder}/env/bin/python -I -c 'import cgroups' 2>/dev/null; then
+    groups=$({folder}/env/bin/python -I -m cgroups remove {cluster}/{host}) || exit 1
+    for group in $groups; do echo "{changed}$group"; done
+fi
+"""
+DISK = """
+[ -e {folder}/disk.img ] || [ -n "$(find {folder}/disk -maxdepth 0 -type d 2>/dev/null)" ] || exit 0
+{unmount} && echo '{changed}the disk'
+"""
+UNIT = """
+set -e
+unit={unit_path}
+if [ -e $unit ] && grep -qF {folder}/ $unit; then
+    systemctl disable --quiet {unit}
+    systemctl stop --no-block {unit}
+    systemctl kill --signal=KILL {unit} || : # or Redis would save its data first
+    systemctl stop {unit}
+    systemctl reset-failed {unit} 2>/dev/null || : # or systemd would keep listing it
+    rm -f $unit
+    systemctl daemon-reload
+    echo '{changed}{unit}'
+fi
+"""
+# Remove the marker file last, so that a partly deleted directory is still recognized as ours. A
+# file system that someone has mounted further down is not ours to empty.
+FOLDERS = """
+set -e
+{ours}
+empty() {{ find $1 -mindepth 1 -maxdepth 1 ! -name {mark} -exec rm -rf --one-file-system {{}} +; }}
+remove() {{
+    [ -e $1 ] || return 0
+    if ! ours $1; then echo "$1 {not_ours}" >&2; exit 1; fi
+    if ! empty $1 2>/dev/null; then
+        # Only root can delete from a read-only directory. Unlock the directories that we own.
+        find $1 ! -user $(id -u) -prune -o {unlock} 2>/dev/null || :
+        empty $1
+    fi
+    rm -f $1/{mark}
+    rmdir $1
+    echo "{changed}$1"
+}}
+# Skip zombies, and nested PID namespaces, where a sandbox may use the same ID for its own user.
+processes() {{
+    find /proc -maxdepth 1 -user $1 -printf '%p/status\\n' 2>/dev/null |
+        xargs -r grep -LsE '^State:[[:space:]]+Z|^NSpid:[[:space:]]+[0-9]+[[:space:]]+[0-9]'
+}}
+remove {folder}
+if [ -e {cluster_folder} ]; then
+    others=$(find {cluster_folder} -mindepth 1 -maxdepth 1 ! -name env ! -name {mark})
+    [ -z "$others" ] || exit 0
+fi
+remove {cluster_folder}
+for user in {users}; do
+    if getent passwd $user | cut -d: -f5 | grep -qxF {comment}; then
+        # userdel refuses while any process has the user's ID, even one that is about to exit.
+        # With setsid, it finishes even if this script is killed.
+        polls=0 force=
+        until errors=$(setsid userdel $force $user 2>&1); do
+            polls=$((polls + 1))
+            if [ $polls -gt {user_seconds} ]; then echo "$errors" >&2; exit 1; fi
+            if [ -n "$(processes $user)" ]; then sleep 1; else force=--force; fi
+        done
+        echo "{changed}user $user"
+    fi
+done
+# An interrupted package install leaves this file behind, and it keeps services from starting.
+if [ -w /usr/sbin ] && grep -qs faultline /usr/sbin/policy-rc.d; then
+    rm -f /usr/sbin/policy-rc.d
+    echo '{changed}/usr/sbin/policy-rc.d'
+fi
+# Remove the base directory only if it contains nothing but our marker file.
+if [ -e {base}/{mark} ] && [ "$(ls -A {base})" = {mark} ]; then
+    rm {base}/{mark}
+    rmdir {base}
+    echo '{changed}{base}'
+fi
+"""
+
+
+class NotRemoved(CommandError):
+    """Part of a host could not be removed."""
+
+    kind = "destroy"
+
+
+def run(
+    inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, yes: bool
+) -> Result[Recap]:
+    """Remove the given hosts, or the orphaned hosts if `hosts` is empty."""
+    names = [host.name for host in hosts]
+    if not yes:
+        targets = ", ".join(names) or "the orphaned hosts"
+        listener.confirm("destroy", f"Destroy {targets} in cluster {inventory.cluster.name}?")
+    with Reporter(names, listener.out) as reporter:
+        if hosts:
+            destroy(inventory, list(hosts), reporter)
+        else:
+            _destroy_orphans(inventory, reporter)
+    return reporter.recap()
+
+
+def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> None:
+    """Remove `hosts`, and report the changes and failures.
+
+    A failure on one host does not stop the others. If `hosts` covers the whole inventory, hosts
+    that were dropped from the inventory earlier are removed too, because there would be no way to
+    find them afterward. Raises ProvisionError if another `fab provision` or `fab destroy` is
+    running.
+    """
+    with cluster_lock(inventory.cluster.name):
+        orphans = _orphans(inventory) if len(hosts) == len(inventory.hosts) else []
+        _destroy(inventory, [*hosts, *orphans], reporter)
+
+
+def _destroy_orphans(inventory: Inventory, reporter: Reporter) -> None:
+    """Like `destroy`, but remove only the hosts that are no longer in the inventory."""
+    with cluster_lock(inventory.cluster.name):
+        orphans = _orphans(inventory)
+        if not orphans:
+            reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
+        _destroy(inventory, orphans, reporter)
+        remaining = [host for host in orphans if reporter.counts[host.name].failed]
+        _update_rosters(inventory, rosters.roster_file([*inventory.hosts, *remaining]))
+
+
+def _orphans(inventory: Inventory) -> list[Host]:
+    """Find hosts that still belong to the cluster but are no longer in the inventory.
+
+    This reads the list of cluster members stored on each reachable host.
+    """
+    with Hosts(inventory) as cluster:
+
+        def read(host: Host) -> str:
+            command = f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER} 2>/dev/null"
+            connector = cluster.connector(host)
+            done = connector.run(
+                command, check=False, outside=connector.lacks_network, timeout=ROSTER_SECONDS
+            )
+            return done.stdout
+
+        texts = cluster.each(read).values()
+    roster = facts.roster("".join(text for text in texts if isinstance(text, str)))
+    return rosters.orphans(inventory, roster)
+
+
+def _update_rosters(inventory: Inventory, names: bytes) -> None:
+    """Update the list of cluster members that is stored on each host.
+
+    Unreachable hosts are updated by the next `fab provision`.
+    """
+    with Hosts(inventory) as cluster:
+
+        def write(host: Host) -> None:
+            path = f"{inventory.folder(host)}/etc/{ROSTER}"
+            connector = cluster.connector(host)
+            if connector.run(f"[ -e {path} ]", check=False).exit_code == 0:
+                connector.put(names, path)
+
+        cluster.each(write)
+
+
+def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> None:
+    reporter.counts = {host.name: StepCounts() for host in hosts}  # including the orphans
+    listed = {host.name for host in inventory.hosts}
+    orphans = [host for host in hosts if host.name not in listed]
+    extended = replace(inventory, hosts=(*inventory.hosts, *orphans))
+    with Hosts(extended) as cluster, exclusive_hosts(cluster, hosts):
+        results = cluster.each(lambda host: _remove_host(cluster, host, reporter), hosts)
+        succeeded = reporter.successes(results)
+    if not capabilities(inventory).has_namespace:
+        return
+    done = [host for host in hosts if host.name in succeeded]
+    # With all hosts removed, also remove the cluster's namespaces that no roster lists.
+    removed = namespaces.remove(inventory, None if listed <= succeeded.keys() else done)
+    for host in done:
+        if inventory.namespace(host) in removed:
+            reporter.event(host.name, "changed", "remove the namespace")
+        else:
+            reporter.counts[host.name].ok += 1
+
+
+def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:
+    inventory, name, connector = cluster.inventory, host.name, cluster.connector(host)
+    outside = connector.lacks_network  # the data directory may still exist
+
+    def step(description: str, command: str, stdin: str | None = None) -> None:
+        reporter.event(name, "begin", description)
+        done = connector.run(
+            command, stdin=stdin, outside=outside, check=False, timeout=STEP_SECONDS
+        )
+        for line in done.stdout.splitlines():
+            if line.startswith(CHANGED):
+                reporter.event(name, "changed", f"remove {line.removeprefix(CHANGED)}")
+        if done.exit_code != 0:
+            reason = done.stderr.strip()[-OUTPUT_CHARACTERS:] or "no message"
+            raise NotRemoved(
+                f"{name}: Could not {description}: {sentence(reason)} Fix the problem and run"
+                " `fab destroy` again."
+            )
+
+    fill = script_values(inventory, host)
+    users = [inventory.worker_user, inventory.redis_user]
+    end = supervision.terminate(python(inventory), fill["folder"], users, now=True)
+    heal, source = with_own_copy(python(inventory), fill["folder"], EndFaults(wait=False))
+    step("verify the data directory", REQUIRE_OURS.format(**fill))
+    try:
+        step("heal active faults", END_FAULTS.format(end_faults=heal, **fill), source)
+    except NotRemoved:
+        # On local hosts, the remaining steps heal the faults anyway. Partitions disappear with the
+        # namespace or directory, and limits with the processes and cgroups.
+        if not connector.is_local:
+            raise
+    step("remove the systemd unit", UNIT.format(**fill))
+    step("stop all processes", end.command, end.stdin)
+    unmount = disk_image.command("unmount the disk", inventory, host, ManageDisk(step="remove"))
+    step(unmount.reason, DISK.format(unmount=unmount.command, **fill), unmount.stdin)
+    step("remove cgroups", GROUPS.format(**fill))
+    step("remove directories and users", f"{MACHINE_LOCK} sh -c {quote(FOLDERS.format(**fill))}")
+    if not reporter.counts[name].changed:
+        reporter.counts[name].ok += 1
+
+
+def script_values(inventory: Inventory, host: Host) -> dict[str, str]:
+    """Return the values that fill the placeholders in the removal scripts."""
+    cluster = inventory.cluster.name
+    users = [inventory.redis_user]
+    if not inventory.workers.user:
+        users.append(inventory.worker_user)
+    return {
+        "cluster": cluster,
+        "host": host.name,
+        "folder": inventory.folder(host),
+        "cluster_folder": inventory.cluster_folder(host),
+        "base": host.data,
+        "users": " ".join(users),
+        "user_seconds": str(USER_SECONDS),
+        "comment": quote(user_comment(cluster)),
+        "unit": unit_name(cluster),
+        "unit_path": unit_path(cluster),
+        "changed": CHANGED,
+        "mark": MARK,
+        "not_ours": NOT_OURS.format(mark=MARK),
+        "ours": OURS,
+        "unlock": join(UNLOCK_DIRECTORIES),
+    }

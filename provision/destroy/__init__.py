@@ -1,1 +1,0 @@
-"""`fab destroy`: remove what provisioning created. Runs on the controller."""

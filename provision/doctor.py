@@ -1,0 +1,424 @@
+"""`fab doctor`: check this machine and the hosts, and list leftovers from earlier runs.
+
+Each check yields findings, and every warning or problem comes with a suggested fix. Kernel features
+are tested in temporary namespaces rather than inferred from version numbers.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, replace
+from datetime import UTC, datetime, timedelta
+from typing import TypedDict
+
+from cgroups.detect import hierarchy
+from cgroups.hierarchy import GroupError
+from provision import own_namespaces
+from provision.agent.faults.engine import ActiveFault, ListFaults
+from provision.agent.logout import CheckLogout, LogoutRisks, killed_by
+from provision.build import extension
+from provision.connect import agent, placement
+from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
+from provision.connect.factory import capabilities
+from provision.connect.hosts import Hosts
+from provision.host import server_commands
+from provision.host.capability_checks import (
+    CGROUPS,
+    PARTITIONS,
+    CapabilityCheck,
+    inventory_checks,
+    namespace_checks,
+)
+from provision.host.facts import (
+    REDIS_AT_LEAST,
+    Facts,
+    dotted,
+    machine_facts,
+    needed_programs,
+    version,
+)
+from provision.host.layout import tls_files
+from provision.inventory.schema import Host, Inventory
+from provision.leftovers import leftovers
+from provision.reporting.output import sudo_command
+from provision.reporting.result import Result, reasons
+from provision.system_programs import CONDA_REDIS, is_linux, remedy
+
+PYTHON_AT_LEAST = (3, 11, 0)
+OK, WARNING, PROBLEM = "ok", "warning", "problem"
+FREE_BYTES = 2 << 30  # warn if there is less free space than this
+HOST_SECONDS = 60
+EXPIRY_NOTICE = timedelta(days=90)  # warn if a certificate expires sooner than this
+TRY_AGAIN = "Fix the problem and run `fab doctor` again."
+UNKNOWN = "cannot tell whether processes survive a logout"
+CHECK_LOGIND = "Check `systemctl status systemd-logind dbus`."
+NO_SCOPE = (
+    "systemd did not provide a separate scope. Set KillUserProcesses=no in"
+    " /etc/systemd/logind.conf and restart systemd-logind."
+)
+#: The maximum number of warnings to show per subject.
+SHOWN = 3
+#: Display names for subjects whose names in the JSON output are not self-explanatory.
+LABELS = {"packets by chance": "random packet loss", "packets of a user": "per-user packet rules"}
+
+#: Runs a shell command on a machine, and returns its exit code and output. The output is stdout if
+#: the command succeeded, and stderr if it failed.
+Run = Callable[[str], tuple[int, str]]
+
+
+@dataclass(frozen=True)
+class Finding:
+    """The result of one check. `level` is "ok", "warning" or "problem", and `fix` is a hint."""
+
+    level: str
+    subject: str
+    text: str
+    fix: str = ""
+
+
+class Findings(TypedDict):
+    """The result of `fab doctor`. Each entry is a serialized `Finding`."""
+
+    findings: list[dict[str, str]]
+
+
+def run(inventory: Inventory) -> Result[Findings]:
+    findings = list(examine(inventory))
+    problems = {one.subject: one.text for one in findings if one.level == PROBLEM}
+    answer = Findings(findings=[asdict(finding) for finding in findings])
+    return Result(answer, summary(findings), reasons(problems))
+
+
+def examine(inventory: Inventory) -> Iterator[Finding]:
+    """Check this machine and any remote hosts, and yield the findings."""
+    yield from _python(sys.version_info[:3])
+    yield from _compiled_kernel()
+    sees_faults = not capabilities(inventory).has_namespace or os.geteuid() == 0
+    faults: Iterable[Finding] = _faults(inventory) if sees_faults else ()
+    if capabilities(inventory).is_local:
+        with ThreadPoolExecutor(1) as pool:  # ask the agents while the other checks run
+            listing = pool.submit(list[Finding], faults)
+            yield from _this_machine(inventory)
+        faults = listing.result()
+    else:
+        yield from _ssh_hosts(inventory)
+    if is_linux():
+        yield from _leftovers(inventory)
+    yield from faults
+
+
+def _this_machine(inventory: Inventory) -> Iterator[Finding]:
+    """Check that this machine can run local hosts."""
+    has_namespace, data = capabilities(inventory).has_namespace, inventory.hosts[0].data
+    yield from _root() if has_namespace else _plain_processes(inventory)
+    yield from _any_machine(inventory, data, _run_here)
+    yield from _cgroups()
+    for host in inventory.hosts if inventory.redis.tls else ():
+        for finding in _certificates(inventory.folder(host), _run_here):
+            yield replace(finding, subject=f"{host.name} {finding.subject}")
+    yield from (Finding(WARNING, "logout", *risk) for risk in _local_logout_risks(inventory))
+    if has_namespace and os.geteuid() == 0:
+        trials, remove = namespace_checks(secrets.token_hex(3))
+        try:
+            yield from _try((*trials, *PARTITIONS), _run_here)
+        finally:
+            _run_here(remove)
+
+
+def _ssh_host(inventory: Inventory, connector: Connector) -> list[Finding]:
+    """Check an SSH host, and report any data directories that belong to other clusters."""
+    host = connector.host
+
+    def run(command: str) -> tuple[int, str]:
+        done = connector.run(command, check=False, timeout=HOST_SECONDS)
+        return done.exit_code, done.stdout if done.exit_code == 0 else done.stderr
+
+    findings = [Finding(OK, "ssh", "reachable, with root access")]
+    if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
+        findings += _python(python)
+    findings += _any_machine(inventory, host.data, run)
+    findings += _try((CGROUPS, *PARTITIONS), run)
+    findings += _certificates(inventory.folder(host), run)
+    if python >= PYTHON_AT_LEAST:
+        risks = _ssh_logout_risks(inventory, connector)
+        findings += [Finding(WARNING, "logout", *risk) for risk in risks]
+    marks = f"find {host.data} -mindepth 3 -maxdepth 3 -name {placement.MARK}"
+    _, folders = run(
+        f"{marks} ! -path '{inventory.cluster_folder(host)}/*' -printf '%h\\n' 2>/dev/null"
+    )
+    fix = "Destroy that cluster if it is no longer in use."
+    for folder in folders.split():
+        text = f"data directory {folder} belongs to another cluster"
+        findings.append(Finding(WARNING, "leftover", text, fix))
+    return findings
+
+
+def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
+    """Check all SSH hosts and yield the findings, prefixed with the host name.
+
+    An unreachable host is reported as a problem.
+    """
+    with Hosts(inventory) as hosts:
+        results = hosts.each(lambda host: _ssh_host(inventory, hosts.connector(host)))
+    for name, result in results.items():
+        if isinstance(result, ConnectorError):
+            text = str(result).removeprefix(f"{name} ").removeprefix(f"{name}: ")
+            yield Finding(PROBLEM, f"{name} ssh", text, TRY_AGAIN)
+        elif isinstance(result, Exception):
+            raise result
+        else:
+            for finding in result:
+                yield replace(finding, subject=f"{name} {finding.subject}")
+
+
+def _any_machine(inventory: Inventory, data: str, run: Run) -> Iterator[Finding]:
+    """Run the checks that are the same for this machine and for an SSH host."""
+    yield from _programs(inventory, run)
+    yield from _try(inventory_checks(inventory), run)
+    yield from _free_space(data, run)
+
+
+def _run_here(command: str) -> tuple[int, str]:
+    done = subprocess.run(
+        ["sh", "-c", command], capture_output=True, text=True, check=False, env=ENVIRONMENT
+    )
+    return done.returncode, done.stdout if done.returncode == 0 else done.stderr
+
+
+def _try(trials: Iterable[CapabilityCheck], run: Run) -> Iterator[Finding]:
+    for trial in trials:
+        code, output = run(trial.command)
+        reason = (output.strip().splitlines() or ["no message"])[0]
+        level = PROBLEM if trial.needed else WARNING
+        text = f"does not work: {reason}"
+        yield _finding(code == 0, trial.subject, "works", text, trial.fix, level)
+
+
+def _finding(
+    ok: bool, subject: str, text: str, problem: str, fix: str, level: str = PROBLEM
+) -> Finding:
+    return Finding(OK, subject, text) if ok else Finding(level, subject, problem, fix)
+
+
+def _root() -> Iterator[Finding]:
+    problem = "not running as root, and cannot create a user namespace"
+    fix = (
+        f'{own_namespaces.remedy()} Alternatively, set connection = "auto", or run'
+        f" `{sudo_command()}`."
+    )
+    text = "in a user namespace" if own_namespaces.is_only_user() else "running as root"
+    missing = placement.missing_capabilities()
+    if os.geteuid() == 0 and missing:
+        problem = f"missing capabilities ({', '.join(missing)})"
+        fix = "Start the container with the flags listed in docs/hosts.md."
+    yield _finding(os.geteuid() == 0 and not missing, "root", text, problem, fix)
+
+
+def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
+    reason = inventory.cluster.fallback or placement.namespace_problem()
+    text = f"plain processes on {inventory.cluster.subnet}"
+    problem = f"{text}, because namespaces are unavailable. {reason}"
+    fix = (
+        "These hosts have no firewall, so partitions affect only the built-in word count."
+        f" {placement.REMEDY}"
+    )
+    yield _finding(not reason, "hosts", text, problem, fix, WARNING)
+
+
+def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:
+    """Check that the required system programs are installed."""
+    gathered = {fact.name: fact.parse(run(fact.command)[1]) for fact in machine_facts(inventory)}
+    facts = Facts(**gathered)
+    if inventory.cluster.counting or facts.server_problems:
+        yield from _redis(facts)
+    for name in needed_programs(inventory):
+        if name in facts.missing and facts.may_install:
+            yield Finding(OK, name, "will be installed by `fab provision`")
+        elif name in facts.missing:
+            yield Finding(PROBLEM, name, "not installed", remedy(facts.package_manager, [name]))
+        elif name != "redis-server" and "python" not in name:
+            yield Finding(OK, name, "works")
+
+
+def _redis(facts: Facts) -> Iterator[Finding]:
+    if facts.server_problems:
+        text = " ".join(facts.server_problems)
+        subject = "python" if text.startswith("[cluster]") else "redis-server"
+        yield Finding(PROBLEM, subject, text, TRY_AGAIN)
+    elif "redis-server" not in facts.missing:
+        text = dotted(facts.redis)
+        old = f"{facts.server} is {text}, but 7.0 or later is required"
+        yield _finding(facts.redis >= REDIS_AT_LEAST, "redis-server", text, old, CONDA_REDIS)
+
+
+def _python(python: tuple[int, ...]) -> Iterator[Finding]:
+    text, fix = dotted(python), "Use Python 3.11 or later."
+    yield _finding(python >= PYTHON_AT_LEAST, "python", text, text, fix)
+
+
+def _compiled_kernel() -> Iterator[Finding]:
+    try:
+        extension.build()
+        yield Finding(OK, "counting", "C extension built for this platform")
+    except (extension.CannotBuild, OSError) as error:
+        text = f"Hosts will count words in pure Python, which is slower. {error}"
+        yield Finding(WARNING, "counting", text, extension.fix())
+
+
+def _free_space(folder: str, run: Run) -> Iterator[Finding]:
+    """Check the free disk space at `folder`, which does not have to exist yet."""
+    nearest_existing = f"p={folder}; until [ -e $p ]; do p=$(dirname $p); done"
+    free = int(run(f"{nearest_existing}; df --output=avail -B1 $p | tail -n 1")[1])
+    text = f"{free / (1 << 30):.1f} GiB free in {folder}"
+    fix = "Free up some space for Redis checkpoints and logs."
+    yield _finding(free >= FREE_BYTES, "disk", text, text, fix, WARNING)
+
+
+def _certificates(folder: str, run: Run) -> Iterator[Finding]:
+    """Check a host's certificates, if it has any. Its clients use the same one as its servers."""
+    paths = tls_files(folder)
+    if run(f"[ -e {paths['ca']} ] || [ -e {paths['certificate']} ]")[0] != 0:
+        return
+    from provision.host.secrets import certificates  # noqa: PLC0415 - slow to import
+
+    now = datetime.fromtimestamp(int(run("date +%s")[1]), UTC)  # the host goes by its own clock
+    pems = {name: run(f"cat {paths[name]}")[1].encode() for name in ("ca", "certificate")}
+    fix = "Run `fab provision` to renew it."
+    for name, subject in (("ca", "CA certificate"), ("certificate", "host certificate")):
+        if not (certificate := certificates.read(pems[name], pems["ca"])):
+            text = f"{paths[name]} is missing, damaged or not signed by the cluster's CA"
+            yield Finding(PROBLEM, subject, text, fix)
+        elif certificate.expires < now:
+            yield Finding(PROBLEM, subject, f"expired on {certificate.expires:%Y-%m-%d}", fix)
+        else:
+            text = f"expires on {certificate.expires:%Y-%m-%d}"
+            lasts = certificate.expires > now + EXPIRY_NOTICE
+            yield _finding(lasts, subject, text, text, fix, WARNING)
+
+
+def _cgroups() -> Iterator[Finding]:
+    try:
+        tree = hierarchy()
+        if os.geteuid() == 0:
+            tree.self_test(f"doctor-{secrets.token_hex(3)}")
+        without = "no writable cpu controller, so slow-worker uses signals"
+        text = f"v{tree.version}, with the cpu controller" if tree.version else without
+        yield Finding(OK, "cgroups", text)
+    except GroupError as error:
+        yield Finding(
+            WARNING, "cgroups", str(error), "`fab slow-worker` will not work until this is fixed."
+        )
+
+
+def _leftovers(inventory: Inventory) -> Iterator[Finding]:
+    """Report local resources that belong to other clusters or to this cluster's former hosts."""
+    running, found = leftovers(inventory)
+    if running:
+        text = f"{', '.join(running)}: running and possibly in use"
+        yield Finding(OK, "other clusters", text)
+    findings = [Finding(WARNING, "leftover", text, fix) for text, fix in found]
+    yield from findings or [Finding(OK, "leftovers", "none")]
+
+
+def _faults(inventory: Inventory) -> Iterator[Finding]:
+    """Report active faults, faults whose timer has died, and hosts that cannot be checked."""
+
+    def list_faults(host: Host) -> list[ActiveFault]:
+        # A reboot removes a host's namespace, but not its fault records.
+        with agent.ignore_unprovisioned():
+            return hosts.call(host, ListFaults(), outside=True)
+        return []
+
+    with Hosts(inventory) as hosts:
+        results = hosts.each(list_faults)
+    findings = []
+    for name, faults in results.items():
+        if isinstance(faults, ConnectorError):
+            text = f"cannot check {name}: {str(faults).removeprefix(f'{name}: ')}"
+            findings.append(Finding(WARNING, "faults", text, TRY_AGAIN))
+            continue
+        if isinstance(faults, Exception):
+            raise faults
+        for fault in faults:
+            text = f"{fault['target']} on {name}: {fault['text']}"
+            if fault["stale"]:
+                text = f"{text} (will not expire, because its timer is gone)"
+                fix = f"Run `fab provision` or `fab heal --only {fault['id']}` to heal it."
+                findings.append(Finding(PROBLEM, "fault", text, fix))
+            else:
+                text = f"{text}, {fault['seconds_left']:.0f} s left ({fault['id']})"
+                fix = f"It heals automatically. Run `fab heal --only {fault['id']}` to end it now."
+                findings.append(Finding(WARNING, "fault", text, fix))
+    yield from findings or [Finding(OK, "faults", "none active")]
+
+
+def _local_logout_risks(inventory: Inventory) -> Iterator[tuple[str, str]]:
+    """Yield a warning and its fix if a logout would kill the local hosts."""
+    is_rootless = own_namespaces.is_only_user()
+    try:
+        hosts = [CheckLogout().run(inventory.folder(host)) for host in inventory.hosts]
+        loses_holder = is_rootless and killed_by(1)
+    except OSError as error:
+        yield f"{UNKNOWN}: {error}", CHECK_LOGIND
+        return
+    if user := hosts[0]["user"]:
+        fix = _logout_remedy(hosts[0]) if is_rootless or os.geteuid() else NO_SCOPE
+        yield f"the cluster will be killed when {user} logs out", fix
+    elif loses_holder:
+        holder = (own_namespaces.folder() / "holder").read_text().strip()
+        yield (
+            "your clusters will be killed with the login session that started the first one",
+            f"Run `kill -KILL {holder}` to stop them all, and `fab provision` to restart each.",
+        )
+    elif pids := " ".join(str(host["supervisord"]) for host in hosts if host["supervisord"]):
+        yield (
+            "the cluster will be killed with the login session that started it",
+            f"Run `fab exec 'kill {pids}'` to stop it, and `fab provision` to restart it.",
+        )
+
+
+def _ssh_logout_risks(inventory: Inventory, connector: Connector) -> Iterator[tuple[str, str]]:
+    """Yield a warning and its fix if the end of an SSH session would kill a fault's timer."""
+    folder, python = inventory.folder(connector.host), server_commands.python(inventory)
+    try:
+        risks = agent.call(connector, folder, CheckLogout(), python=python)
+    except agent.AgentError as error:
+        yield f"{UNKNOWN}: {error.reason}", CHECK_LOGIND
+        return
+    if risks["user"]:
+        yield "faults may not expire, because their timers die with the SSH session", NO_SCOPE
+
+
+def _logout_remedy(risks: LogoutRisks) -> str:
+    if risks["lingers"]:
+        return f"{NO_SCOPE} On Debian and Ubuntu, a user's scopes require dbus-user-session."
+    return f"Run `sudo loginctl enable-linger {risks['user']}`, and then `fab doctor` again."
+
+
+def summary(findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield the lines to print: problems first, then warnings, then passed checks."""
+    for level in (PROBLEM, WARNING):
+        found = [finding for finding in findings if finding.level == level]
+        for subject in dict.fromkeys(finding.subject for finding in found):
+            of_subject = [finding for finding in found if finding.subject == subject]
+            shown = of_subject[:SHOWN] if level == WARNING else of_subject
+            for finding in shown:
+                yield f"{level:8} {_label(subject)}: {finding.text}"
+                yield f"{'':8}   -> {finding.fix}"
+            if more := len(of_subject) - len(shown):
+                yield f"{'':8} and {more} more (see `fab doctor --json`)"
+    good = [finding for finding in findings if finding.level == OK]
+    texts = (f" ({finding.text})" if finding.text != "works" else "" for finding in good)
+    names = (_label(finding.subject) for finding in good)
+    yield f"{OK:8} {', '.join(map(''.join, zip(names, texts, strict=True)))}"
+
+
+def _label(subject: str) -> str:
+    for name, label in LABELS.items():
+        subject = subject.replace(name, label)  # the subject may start with a host name
+    return subject

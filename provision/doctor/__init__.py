@@ -1,1 +1,0 @@
-"""`fab doctor`: check this machine and the hosts. Runs on the controller."""

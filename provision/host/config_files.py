@@ -1,0 +1,100 @@
+"""Generate the content of a host's configuration files."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from functools import cache
+from typing import Any
+
+import jinja2
+
+from provision.build.cache import DATA, version
+from provision.connect.factory import capabilities
+from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
+from provision.host.redis_users import PROGRAMS
+from provision.inventory.schema import Host, Inventory
+from wc.core.versions import FORMAT
+
+#: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".
+SOONEST_CHECKPOINT = 10
+#: Fail over when the primary is unresponsive for this long. Busy machines can stall for a second.
+DOWN_AFTER_SECONDS = 2.0
+
+
+@cache
+def _environment() -> jinja2.Environment:
+    return jinja2.Environment(  # noqa: S701 - configuration files, not HTML
+        loader=jinja2.FileSystemLoader(DATA / "supervisor"),
+        undefined=jinja2.StrictUndefined,
+        keep_trailing_newline=True,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+
+
+def render(name: str, values: dict[str, Any]) -> bytes:
+    """Render supervisor/`name`.j2. Raises jinja2.UndefinedError for a missing value."""
+    return _environment().get_template(f"{name}.j2").render(values).encode()
+
+
+def wc_json(inventory: Inventory, host: Host) -> bytes:
+    """Return the content of a host's wc.json (see wc/core/config.py). It contains no secrets."""
+    folder = inventory.folder(host)
+    redis, port = inventory.redis, inventory.redis.port
+    by_cost = redis.checkpoint_seconds == "auto"
+    seconds = SOONEST_CHECKPOINT if by_cost else redis.checkpoint_seconds
+    config = {
+        "format": FORMAT,
+        "version": version(),
+        "cluster": inventory.cluster.name,
+        "host": host.name,
+        "data": folder,
+        "jobs": f"{folder}/jobs",
+        "log": f"{folder}/log",
+        "replicas": _addresses(inventory.replicas, port),
+        "servers": _addresses(inventory.redis_hosts, port),
+        "origins": [origin.name for origin in inventory.origins],
+        "secrets": {user: secret_path(folder, user) for user in ("admin", *PROGRAMS)},
+        "credentials": secret_path(folder, CREDENTIALS),
+        "checkpoint_seconds": seconds if redis.durability == "checkpoint" else 0,
+        "checkpoint_by_cost": by_cost,
+        **asdict(inventory.host_settings),
+    }
+    if not capabilities(inventory).has_firewall:
+        config["cuts"] = cuts_folder(folder)
+    if inventory.cluster.counting and redis.replication == "wait":
+        config["sentinels"] = _addresses(inventory.redis_hosts, redis.sentinel_port)
+    if redis.tls:
+        config["tls"] = tls_files(folder)
+    return (json.dumps(config, indent=2) + "\n").encode()
+
+
+def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
+    """Return the configuration of the launcher for Redis and Sentinel in wait mode.
+
+    `program` is the path of the Redis server. The launcher is wc/backends/sentinel/start.py.
+    """
+    data, servers = inventory.folder(host), inventory.redis_hosts
+    setup = {
+        "service": inventory.cluster.name,
+        "host": host.name,
+        "program": program,
+        "etc": f"{data}/etc",
+        "work": f"{data}/sentinel",
+        "data": f"{data}/redis",
+        "secret": secret_path(data, "peer"),  # the Redis user for connections between servers
+        "quorum": len(servers) // 2 + 1,
+        "servers": _addresses(servers, inventory.redis.port),
+        "sentinels": _addresses(servers, inventory.redis.sentinel_port),
+        "down_after": DOWN_AFTER_SECONDS,
+    }
+    if inventory.redis.tls:
+        setup["tls"] = tls_files(data, SERVER_KEY)
+    return (json.dumps(setup, indent=2) + "\n").encode()
+
+
+def _addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
+    """Return each host's name, address and port, in the format of the JSON config files."""
+    return [{"host": host.name, "address": host.address, "port": port} for host in hosts]

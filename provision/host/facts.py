@@ -1,0 +1,425 @@
+"""Facts about a host, each defined by a shell command and a parser.
+
+To gather all facts in one round trip, the commands are joined into a script that prints a marker
+line before each output. Nothing here modifies the host. Facts about programs, ports and faults come
+from the agent (provision/agent/inspection.py).
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from provision import old_installations, system_programs
+from provision.agent.faults.engine import ActiveFault
+from provision.agent.shared_names import ON_DISK
+from provision.connect.contract import Connector
+from provision.connect.factory import capabilities
+from provision.connect.placement import MARK
+from provision.host import server_commands
+from provision.host.layout import ROSTER, tls_files
+from provision.host.server_commands import exposed_script
+from provision.inventory.schema import Host, Inventory
+
+MARKER = "=== faultline fact "
+REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
+GATHER_SECONDS = 300  # an emulated machine needs more than a minute
+#: Prints the machine's total memory and its cgroup limit (v2 or v1), in bytes.
+MEMORY = (
+    "while read -r key kib _; do [ $key = MemTotal: ] && echo $((kib * 1024)); done </proc/meminfo;"
+    " cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
+)
+# A directory is ours if root owns it and it is marked, empty or otherwise recognizable.
+OURS = f"""
+ours() {{
+    [ "$(stat -c %u "$1")" = "$(id -u)" ] || return 1
+    [ -e "$1/{MARK}" ] || [ -z "$(ls -A "$1")" ] \\
+        || {old_installations.IS_UNMARKED_FOLDER}
+}}
+"""
+# What Redis logs once it has loaded its saved data.
+LOADED = "Ready to accept connections"
+# What Redis logs when it exits because its saved data is unreadable.
+DAMAGED = (
+    "-e 'Wrong signature' -e 'RDB ERROR DETECTED' -e 'Internal error in RDB'"
+    " -e 'reading the append only file' -e 'Unable to obtain the AOF file'"
+    " -e 'AOF MANIFEST FILE ERROR'"
+)
+
+
+@dataclass(frozen=True)
+class PathFact:
+    """Metadata for an existing path.
+
+    `kind` is "file", "directory", "link" or "other", and `mode` is an octal string such as "640".
+    Links also have a `target`, and files have a `sha256` hex digest.
+    """
+
+    kind: str
+    mode: str
+    owner: str
+    group: str
+    target: str = ""
+    sha256: str = ""
+
+
+@dataclass(frozen=True)
+class UserFact:
+    """An existing user's primary group, passwd comment and UID."""
+
+    group: str
+    comment: str
+    uid: str = ""
+
+
+@dataclass(frozen=True)
+class Facts:
+    """The observed state of one host.
+
+    Versions are (major, minor, patch) tuples, or () if the program is missing.
+
+    - `is_root`: whether commands run as root and can change file ownership.
+    - `memory`: the memory available to processes in bytes, or 0 if unknown.
+    - `may_install`: whether provisioning can install packages.
+    - `package_manager`: a key of system_programs.INSTALL, or "".
+    - `missing`: required programs that are not installed.
+    - `server`, `redis`: the Redis server's path and version.
+    - `server_version`: its name and release, such as "Redis 7.0".
+    - `server_problems`: problems with the server, Raft module or Python set in the inventory.
+    - `environments`: fully installed Python environments.
+    - `unused_environments`: environments that no link or process refers to.
+    - `pending`: programs that still need a restart.
+    - `programs`: each program's state, or None if supervisord is not running in the host's network.
+    - `damaged`: whether Redis exited because it could not read its data.
+    - `library`: the output of `wc.cli.redis_admin check`.
+    - `faults`: the active faults.
+    - `not_ready`: user programs that are not ready.
+    - `foreign`: directories at our paths that provisioning did not create.
+    - `exposed`: which of the base directory and its parents non-root users can modify.
+    - `roster`: the cluster's hosts by name, as recorded by earlier runs.
+    - `append_only`: the `appendonly` value in redis.conf, or "" if the file is missing.
+    - `redis_users`: the users in users.acl.
+    - `config`: the contents of wc.json.
+    - `ca_certificate`, `host_certificate`: the contents of the TLS certificate files.
+    - `clock`: the host's time, in seconds since the epoch.
+    - `disk`: the keywords printed by `disk_script`.
+    - `stale`: whether the host has changed since these facts were gathered.
+    """
+
+    python: tuple[int, ...] = ()
+    python_path: str = "python3"
+    is_root: bool = True
+    machine: str = ""
+    memory: int = 0
+    may_install: bool = False
+    package_manager: str = ""
+    missing: tuple[str, ...] = ()
+    server: str = ""
+    server_version: str = ""
+    redis: tuple[int, ...] = ()
+    server_problems: tuple[str, ...] = ()
+    systemd: bool = False
+    users: dict[str, UserFact] = field(default_factory=dict)
+    paths: dict[str, PathFact] = field(default_factory=dict)
+    environments: frozenset[str] = frozenset()
+    unused_environments: frozenset[str] = frozenset()
+    pending: frozenset[str] = frozenset()
+    listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, directory
+    programs: dict[str, str] | None = None
+    damaged: bool = False
+    library: dict[str, Any] = field(default_factory=dict)
+    faults: Sequence[ActiveFault] = ()
+    not_ready: Sequence[str] = ()
+    foreign: frozenset[str] = frozenset()
+    exposed: frozenset[str] = frozenset()
+    roster: dict[str, dict[str, Any]] = field(default_factory=dict)
+    append_only: str = ""
+    redis_users: frozenset[str] = frozenset()
+    config: dict[str, Any] = field(default_factory=dict)
+    ca_certificate: bytes = b""
+    host_certificate: bytes = b""
+    clock: int = 0
+    disk: frozenset[str] = frozenset()
+    stale: bool = False
+
+
+@dataclass(frozen=True)
+class Fact:
+    """A shell command and a parser for its output. `name` is the Facts attribute to set."""
+
+    name: str
+    command: str
+    parse: Callable[[str], Any]
+
+
+def gather(connector: Connector, facts: Iterable[Fact], *, outside: bool = False) -> Facts:
+    """Gather facts from a host in one round trip.
+
+    Raises ConnectorError if the host is unreachable or does not respond in time.
+    """
+    facts = list(facts)
+    lines = []
+    for fact in facts:
+        lines.append(f"printf '\\n%s\\n' {shlex.quote(MARKER + fact.name)}")
+        lines.append(f"{{ {fact.command}\n}} 2>/dev/null </dev/null")
+    script = "\n".join([*lines, "true"])
+    answer = connector.run(script, outside=outside, timeout=GATHER_SECONDS).stdout
+    sections: dict[str, str] = {}
+    for section in answer.split(f"\n{MARKER}")[1:]:
+        name, _, body = section.partition("\n")
+        sections[name] = body
+    return Facts(**{fact.name: fact.parse(sections.get(fact.name, "")) for fact in facts})
+
+
+def needed_programs(inventory: Inventory) -> list[str]:
+    """Return the system programs that the cluster's hosts need."""
+    names = [*system_programs.EVERY]
+    names += system_programs.FIREWALL if capabilities(inventory).has_firewall else ()
+    names += system_programs.USERS if inventory.redis_user != "root" else ()
+    names += system_programs.DISKS if inventory.cluster.disk else ()
+    if not inventory.cluster.counting or server_commands.named_server(inventory):
+        names.remove("redis-server")
+    return names
+
+
+def machine_facts(inventory: Inventory) -> list[Fact]:
+    """Return the facts about installed software, which are the same for all hosts on a machine."""
+    python, server = server_commands.python(inventory), server_commands.server(inventory)
+    missing = system_programs.missing_script(needed_programs(inventory), python, server)
+    return [
+        # Single-user clusters do not have the privileges to install packages.
+        Fact("may_install", "command -v apt-get" if inventory.redis_user != "root" else ":", bool),
+        Fact("package_manager", system_programs.MANAGER, str.strip),
+        Fact("missing", missing, lines),
+        Fact("server", f"echo {server}", str.strip),
+        Fact("redis", server_commands.version_command(inventory), version),
+        Fact("server_problems", server_commands.problems_script(inventory), lines),
+        Fact("systemd", "[ -d /run/systemd/system ] && echo yes", is_yes),
+    ]
+
+
+def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list[Fact]:
+    """Return the facts to gather from a host. `managed` lists the paths to inspect."""
+    folder = inventory.folder(host)
+    quoted = " ".join(shlex.quote(path) for path in managed)
+    etc = f"{folder}/etc"
+    base = server_commands.python(inventory)
+    owners = "root|root" if inventory.cluster.one_user else "%u|%g"
+    return [
+        *machine_facts(inventory),
+        Fact("python_path", f"echo {base}", str.strip),
+        Fact("python", f"{base} -V", version),
+        Fact("server_version", server_commands.version_command(inventory), product),
+        Fact("is_root", "id -u", lambda text: text.strip() == "0"),
+        Fact("machine", "uname -m", str.strip),
+        Fact("memory", MEMORY, least),
+        Fact(
+            "users",
+            f"for u in {inventory.worker_user} {inventory.redis_user}; do e=$(getent passwd $u) &&"
+            ' echo "$u|$(id -gn $u)|$(id -u $u)|$(echo "$e" | cut -d: -f5)"; done',
+            users,
+        ),
+        Fact(
+            "paths",
+            f"find {quoted} -maxdepth 0 -printf '%p|%y|%m|{owners}|%l\\n';"
+            f" for f in {quoted}; do [ -f $f ] && echo $f; done | xargs -r sha256sum --",
+            paths,
+        ),
+        Fact(
+            "environments",
+            f"for e in {inventory.cluster_folder(host)}/env/*/.complete;"
+            ' do [ -e "$e" ] && basename "$(dirname "$e")"; done',
+            words,
+        ),
+        Fact("unused_environments", unused_script(inventory.cluster_folder(host)), words),
+        Fact("foreign", _foreign_script(inventory.cluster_folder(host), folder), words),
+        Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),
+        Fact("roster", f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER}", roster),
+        Fact("config", f"cat {etc}/wc.json", json_object),
+        Fact("ca_certificate", f"base64 {tls_files(folder)['ca']}", b64decode),
+        Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
+        Fact("clock", "date +%s", least),
+        Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
+        Fact(
+            "redis_users",
+            f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl",
+            words,
+        ),
+        Fact("disk", disk_script(folder), words),
+        Fact("pending", f"ls {folder}/run/pending", words),
+        Fact("damaged", f"{is_damaged(folder)} && echo yes", is_yes),
+        Fact("library", _library_command(inventory, host), json_object),
+    ]
+
+
+def _library_command(inventory: Inventory, host: Host) -> str:
+    """Return the command that checks a host's Redis. It is slow, so other hosts skip it."""
+    if host not in inventory.redis_hosts:
+        return ":"
+    command = server_commands.admin_command(inventory, host, "check")
+    if server_commands.is_raft(inventory):
+        return command
+    return f"{command} --redis-config {inventory.folder(host)}/etc/redis.conf"
+
+
+def disk_script(folder: str) -> str:
+    """Return a script that prints keywords describing the state of a host's disk.
+
+    - `loop`: the kernel supports loop devices.
+    - `image`, followed by its size: the disk image exists.
+    - `mounted`: the image is mounted.
+    - `linked`: all data has been moved to the image.
+    """
+    links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
+    return (
+        f"[ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
+        f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
+        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
+    )
+
+
+def _foreign_script(*folders: str) -> str:
+    """Return a script that prints each directory in `folders` not created by faultline.
+
+    Directories that do not exist are skipped.
+    """
+    return f"{OURS}\nfor f in {' '.join(folders)}; do [ ! -d $f ] || ours $f || echo $f; done"
+
+
+def is_damaged(folder: str) -> str:
+    """Return a shell command that tests whether Redis failed to start because of corrupt data.
+
+    It checks the last completed startup attempt, because supervisord may be in the middle of
+    another one. Data written by an incompatible server is not considered corrupt.
+    """
+    return (
+        f"! {is_foreign(folder)} && tail -n 50 {folder}/log/redis.log"
+        f" | grep -e '{LOADED}' {DAMAGED} | tail -n 1 | grep -q {DAMAGED}"
+    )
+
+
+def is_foreign(folder: str) -> str:
+    """Return a shell command that tests whether the data was saved by Valkey or a newer Redis.
+
+    This checks the file header too, because Redis reports Valkey's files as corrupt.
+    """
+    log = f"tail -n 50 {folder}/log/redis.log"
+    saved = f"{folder}/redis/dump.rdb {folder}/redis/appendonlydir/*.rdb"
+    return (
+        f"{{ {log} | grep -q 'handle RDB format version' || {{ {log} | grep -q 'Redis version='"
+        f" && head -qc 6 {saved} 2>/dev/null | grep -q VALKEY; }}; }}"
+    )
+
+
+def redis_failure(folder: str) -> str:
+    """Return a shell command that prints the tail of the Redis log and exits with an error.
+
+    If Redis cannot read its data, the command also suggests a fix.
+    """
+    return (
+        f"{{ tail -n 5 {folder}/log/redis.log >&2; {is_damaged(folder)} &&"
+        " echo 'The saved Redis data is damaged. Run `fab provision` again to move it aside.' >&2;"
+        f" {is_foreign(folder)} && echo 'This Redis cannot read data saved by a different server"
+        " version. Set [redis] server to that version, or destroy the cluster.' >&2; exit 1; }"
+    )
+
+
+def unused_script(cluster_folder: str) -> str:
+    """Return a script that lists the unused Python environments.
+
+    An environment is in use if a host has a symlink to it, or if its path appears in the command
+    line of a running process.
+    """
+    return (
+        f"for e in {cluster_folder}/env/*/.complete; do e=${{e%/.complete}}; [ -d $e ] || continue;"
+        f" readlink {cluster_folder}/*/env {cluster_folder}/*/etc/*.env | grep -qxF $e && continue;"
+        " echo $e/ | grep -lsFf - /proc/[0-9]*/cmdline | grep -q . || basename $e; done"
+    )
+
+
+def version(text: str) -> tuple[int, ...]:
+    match = re.search(r"(\d+)\.(\d+)\.(\d+)", text)
+    return tuple(int(part) for part in match.groups()) if match else ()
+
+
+def dotted(version: tuple[int, ...]) -> str:
+    """Format a version tuple for display."""
+    return ".".join(map(str, version)) or "an unknown version"
+
+
+def product(text: str) -> str:
+    """Extract the product name and version, such as "Valkey 8.1", from `--version` output.
+
+    Return "" if the output contains no version.
+    """
+    match = re.search(r"v=(\d+\.\d+)", text)
+    return f"{'Redis' if text.startswith('Redis') else 'Valkey'} {match[1]}" if match else ""
+
+
+def is_yes(text: str) -> bool:
+    return "yes" in text
+
+
+def lines(text: str) -> tuple[str, ...]:
+    return tuple(text.splitlines())
+
+
+def least(text: str) -> int:
+    """Return the smallest integer that appears on a line by itself, or 0 if there is none."""
+    return min((int(line) for line in text.splitlines() if line.isdigit()), default=0)
+
+
+def words(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+def users(text: str) -> dict[str, UserFact]:
+    """Parse lines in the format `name|group|uid|comment`."""
+    rows = [line.split("|", 3) for line in text.splitlines() if line]
+    return {name: UserFact(group, comment, uid) for name, group, uid, comment in rows}
+
+
+def paths(text: str) -> dict[str, PathFact]:
+    """Parse `find` output (`path|type|mode|owner|group|target`) followed by `sha256sum` output.
+
+    A symlink into the host's disk image is reported as the directory it points to.
+    """
+    kinds = {"f": "file", "d": "directory", "l": "link"}
+    facts: dict[str, PathFact] = {}
+    digests: dict[str, str] = {}
+    for line in text.splitlines():
+        if match := re.fullmatch(r"([0-9a-f]{64})  (.+)", line):
+            digests[match[2]] = match[1]
+        elif line.count("|") == 5:
+            path, kind, mode, owner, group, target = line.split("|")
+            facts[path] = PathFact(kinds.get(kind, "other"), mode, owner, group, target)
+    for path in [path for path, fact in facts.items() if fact.target.startswith("disk/")]:
+        if moved := facts.get(f"{path.rpartition('/')[0]}/{facts.pop(path).target}"):
+            facts[path] = moved
+    return {path: replace(fact, sha256=digests.get(path, "")) for path, fact in facts.items()}
+
+
+def json_object(text: str) -> dict[str, Any]:
+    """Parse a JSON object. Return {} if there is none, which is normal on a new host."""
+    try:
+        answer = json.loads(text)
+    except ValueError:
+        return {}
+    return answer if isinstance(answer, dict) else {}
+
+
+def roster(text: str) -> dict[str, dict[str, Any]]:
+    """Merge lists of cluster members into one dict, keyed by host name.
+
+    Each line of `text` holds one list, encoded as a JSON object. Invalid lines are skipped.
+    """
+    hosts: dict[str, dict[str, Any]] = {}
+    for line in text.splitlines():
+        entries = json_object(line).get("hosts", [])
+        hosts |= {entry["name"]: entry for entry in entries if "name" in entry}
+    return hosts

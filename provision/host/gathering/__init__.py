@@ -1,1 +1,0 @@
-"""Gather the facts about a host. Runs on the controller."""

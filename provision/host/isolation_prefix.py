@@ -1,0 +1,49 @@
+"""Command prefixes that isolate a process, as if each host were a separate machine.
+
+They set up the process's hostname, user and shared memory. The code that runs on the host is in
+provision/agent/programs/isolation.py.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from provision.agent.programs import isolation
+from provision.connect.factory import capabilities
+from provision.inventory.schema import Host, Inventory
+
+
+def for_programs(inventory: Inventory, host: Host) -> list[str]:
+    """Return the command prefix that isolates a user program. The prefix requires root."""
+    python = f"{inventory.folder(host)}/env/bin/python"
+    memory = [] if _mentions(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
+    settings = [*_settings(inventory, host), *memory, "user"]
+    return [python, "-I", "-m", isolation.__name__, *settings, "--"]
+
+
+def for_commands(inventory: Inventory, host: Host) -> list[str]:
+    """Return the command prefix that isolates an ad hoc command on a local host.
+
+    The prefix runs the controller's copy of the isolation script, because the host's copy may be
+    outdated.
+    """
+    if not capabilities(inventory).has_namespace:
+        return []
+    return [sys.executable, "-IS", isolation.__file__, *_settings(inventory, host), "--"]
+
+
+def _settings(inventory: Inventory, host: Host) -> list[str]:
+    settings = []
+    if capabilities(inventory).has_namespace:
+        settings += [f"name={host.name}", *(f"host={h.name}:{h.address}" for h in inventory.hosts)]
+    if inventory.programs_of(host) and not _mentions(inventory, host, "/run/postgresql"):
+        settings.append(f"sockets={inventory.folder(host)}/run/postgresql")
+    return settings
+
+
+def _mentions(inventory: Inventory, host: Host, folder: str) -> bool:
+    """Return True if the path `folder` appears in the host's settings.
+
+    If it does, the host's programs may need that directory, so isolation must not hide it.
+    """
+    return folder in repr((host.data, inventory.cluster.python, inventory.programs_of(host)))

@@ -1,0 +1,163 @@
+"""Start supervisord if it is down, and restart the programs whose files have changed.
+
+Each file's `notify` field lists the programs that read the file. Provisioning records their names
+in run/pending/ before changing the file, and clears each name once that program has restarted. If a
+run is interrupted in between, the next run performs the remaining restarts.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator
+
+from provision.agent.faults.engine import EndFaults
+from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
+from provision.agent.programs.terminate import TerminateAll
+from provision.agent.shared_names import EXTRA_WORKERS
+from provision.connect import agent
+from provision.host.actions import Action, Command, NoOp
+from provision.host.facts import Facts, redis_failure
+from provision.host.layout import SCALER
+
+RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf changed
+REDIS, DRIVER, REPAIR, WORKERS = "redis", "driver", "repair", "workers"
+SENTINEL = "sentinel"
+RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
+STOPPED = {"STOPPED", "EXITED", "FATAL"}
+START_SECONDS = 60  # Python takes seconds to start on an emulated machine
+
+
+def supervisorctl(folder: str) -> str:
+    """Return the supervisorctl command for a host. It must be run there as root."""
+    return f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf"
+
+
+def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
+    """Return a command that stops all processes of the host whose data directory is `folder`.
+
+    If `now` is set, the command uses SIGKILL, so Redis has no chance to save its data. `python` is
+    a shell expression for the interpreter.
+    """
+    command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
+    return Command(f"stop the processes in {folder}", command, stdin)
+
+
+def kill(folder: str, name: str) -> Command:
+    """Return a command that kills a program and keeps supervisord from restarting it."""
+    return Command(f"stop {name}", agent.shell_command(folder, KillPrograms(names=[name])))
+
+
+def supervised(
+    facts: Facts,
+    folder: str,
+    users: list[str],
+    programs: list[str],
+    unit: str | None,
+    save_redis: str = ":",
+    own: Collection[str] = (),
+) -> Iterator[Action]:
+    """Start or reload supervisord, and start or restart `programs` as needed.
+
+    - `users`: the users whose leftover processes must be stopped if supervisord has died.
+    - `unit`: supervisord's systemd unit, or None if it runs as a standalone daemon.
+    - `save_redis`: a command to run before anything that might restart Redis.
+    - `own`: the user's programs. They are allowed to exit at first, because their readiness is
+      checked later.
+    """
+    pending = facts.pending
+    clear = f"rm -rf {folder}/run/pending"
+    if facts.programs is None:
+        # A killed supervisord leaves its programs running, and Redis holds its port.
+        if f"{folder}/run" in facts.paths:
+            yield terminate(shlex.quote(facts.python_path), folder, users)
+        # supervisord starts listening before it daemonizes, so there is no need to wait. If an
+        # instance from an interrupted run wins the race, this one fails and we wait for the winner.
+        start = f"{folder}/env/bin/python -I -m provision.agent.logout {folder}"
+        start = f"cd {folder} && {{ {start} || {_wait(folder)}; }}"
+        if unit:
+            start = (
+                f"systemctl daemon-reload && systemctl enable --quiet {unit}"
+                " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
+                f" && systemctl restart {unit} && {_wait(folder)}"
+            )
+        yield Command("start supervisord", f"{start} && {clear}")
+        return
+    missing = set(programs) - facts.programs.keys()
+    if RELOAD in pending:
+        # Give the old server time to close its socket, or we could mistake it for the new one.
+        command = f"{supervisorctl(folder)} reload && sleep 0.2 && {_wait(folder)}"
+        if unit:
+            command = f"systemctl daemon-reload && systemctl restart {unit} && {_wait(folder)}"
+        yield Command("reload supervisord", f"{save_redis} && {command} && {clear}")
+        return
+    if UPDATE in pending or missing:
+        # `update` fails while programs are stopping, for example on the scaler's request.
+        update = f"n=0; until {supervisorctl(folder)} update; do n=$((n + 1)); [ $n -lt 8 ]"
+        update += " || exit 1; sleep 1; done"
+        update = f"{save_redis} && {{ {update}; {_not_pending(folder, UPDATE)}; }}"
+        yield Command("update programs", update)
+    restarts = {_group(name) for name in programs} & pending
+    # User programs are restarted last, in alphabetical order.
+    built_in = [key for key in RESTART_ORDER if key in restarts]
+    for key in (*built_in, *sorted(restarts.difference(RESTART_ORDER))):
+        name = f"{WORKERS}:*" if key == WORKERS else key
+        before = save_redis if key == REDIS else ":"
+        names = [one for one in programs if _group(one) == key]
+        request = RestartPrograms(names=names, awaited=[] if key in own else names)
+        if key == WORKERS and SCALER in programs:
+            # Extra workers read the same files. The scaler starts them again if needed.
+            request.stop_group = EXTRA_WORKERS
+        yield _control(folder, f"restart {name}", request, before, _not_pending(folder, key))
+    stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
+    for name in stopped:
+        if _group(name) not in restarts:
+            starting = StartPrograms(names=[name], awaited=[] if name in own else [name])
+            yield _control(folder, f"start {name}", starting)
+    if not (pending or missing or stopped):
+        yield NoOp("supervisord and its programs are running")
+
+
+def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
+    """Heal any fault that has lost its expiry timer or is keeping a program stopped.
+
+    Starting a single program heals the fault that stopped it. Starting supervisord does not, so
+    provisioning has to heal those faults explicitly.
+    """
+    ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
+    if not ids:
+        yield NoOp("no leftover faults")
+        return
+    command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
+    yield Command(f"heal leftover faults: {', '.join(ids)}", command)
+
+
+def _group(name: str) -> str:
+    """Return a program's group name, such as `workers` for `workers:worker-0`."""
+    return name.partition(":")[0]
+
+
+def _not_pending(folder: str, key: str) -> str:
+    """Return a shell command that clears a pending restart."""
+    return f"rm -f {folder}/run/pending/{key}"
+
+
+def _control(
+    folder: str,
+    reason: str,
+    request: StartPrograms | RestartPrograms,
+    before: str = ":",
+    then: str = ":",
+) -> Command:
+    """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
+    name = request.names[0].rpartition(":")[2]
+    show_log = f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
+    failed = redis_failure(folder) if name == REDIS and request.awaited else show_log
+    command = f"{before} && {agent.shell_command(folder, request)} && {then}"
+    return Command(reason, f"{{ {command}; }} || {failed}")
+
+
+def _wait(folder: str) -> str:
+    """Return a shell command that waits until supervisord responds."""
+    poll = f"until {supervisorctl(folder)} pid >/dev/null; do sleep 0.1; done"
+    failed = f"{{ tail -n 5 {folder}/log/supervisord.log >&2; exit 1; }}"
+    return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {failed}; }}"

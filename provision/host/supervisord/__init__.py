@@ -1,1 +1,0 @@
-"""Start and update supervisord, using the templates in supervisor/. Runs on the controller."""

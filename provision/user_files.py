@@ -1,0 +1,122 @@
+"""Write to paths that the user chose, safely even as root.
+
+With `sudo fab`, runs are saved in a directory that belongs to a regular user. Writing there as root
+is unsafe, because the user could plant symlinks. It would also create files that the user cannot
+delete without sudo.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import stat
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from provision.own_namespaces import is_only_user
+from provision.reporting.exit_codes import UsageError
+
+
+@contextmanager
+def acting_as_owner(path: Path) -> Iterator[None]:
+    """If running as root, act as the user who controls `path` during the block.
+
+    Starting from /, find the first path component that root does not own, and switch to its owner.
+    Do nothing if root owns every component.
+    """
+    if (owner := other_owner(path)) is None:
+        yield
+        return
+    groups, group = os.getgroups(), os.getegid()
+    os.setgroups([owner.st_gid])
+    os.setegid(owner.st_gid)
+    os.seteuid(owner.st_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(group)
+        os.setgroups(groups)
+
+
+def other_owner(path: Path) -> os.stat_result | None:
+    """Return the stat result of the first path component that root does not own.
+
+    Return None if there is no such component, or if this process cannot switch users.
+    """
+    if os.geteuid() != 0 or is_only_user():
+        return None
+    absolute = path.absolute()
+    for part in (*reversed(absolute.parents), absolute):
+        with suppress(FileNotFoundError):
+            if (status := part.lstat()).st_uid != 0:
+                return status
+    return None
+
+
+def require_regular(path: Path) -> None:
+    """Raise UsageError if the path exists but is not a regular file."""
+    try:
+        if not stat.S_ISREG(path.stat().st_mode):
+            raise UsageError(
+                f"{path} is a directory, device, pipe or socket. Specify a regular file."
+            )
+    except FileNotFoundError:
+        return
+    except OSError as error:  # for example, a symlink loop
+        raise UsageError(f"{path}: {error.strerror}") from None
+
+
+def require_writable(path: Path) -> None:
+    """Raise UsageError if the file is read-only, or if `write` would be unable to create it."""
+    require_regular(path)
+    if path.is_symlink():
+        with acting_as_owner(path):
+            require_writable(path.parent / path.readlink())
+        return
+    try:
+        with suppress(FileNotFoundError):
+            os.close(os.open(path, os.O_WRONLY))
+        tempfile.TemporaryFile(dir=path.parent).close()
+    except OSError as error:
+        raise UsageError(
+            f"Cannot write to {path}: {error.strerror}. Choose a writable file in an existing "
+            "directory."
+        ) from None
+
+
+def write(path: Path, content: bytes | Iterable[bytes]) -> None:
+    """Atomically replace a file and sync it to disk, keeping its permissions.
+
+    The content is written to a temporary file and renamed into place. A rename would overwrite
+    anything at that path, so symlinks are resolved first, and devices and pipes are rejected.
+
+    Raises UsageError if the path exists but is not a regular file, or OSError if the write fails.
+    """
+    require_regular(path)
+    if path.is_symlink():
+        with acting_as_owner(path):  # root must not write where another user's link points
+            write(path.parent / path.readlink(), content)
+        return
+    unfinished = path.with_name(f".faultline-{secrets.token_hex(8)}")
+    try:
+        with unfinished.open("xb") as file:
+            with suppress(FileNotFoundError):
+                os.fchmod(file.fileno(), path.stat().st_mode & 0o777)
+            file.writelines([content] if isinstance(content, bytes) else content)
+            file.flush()
+            os.fsync(file.fileno())
+        unfinished.replace(path)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, str(path)) from None
+    finally:
+        with suppress(OSError):
+            unfinished.unlink()
+    # Sync the directory too, or a power cut could undo the rename.
+    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)

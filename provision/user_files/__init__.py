@@ -1,1 +1,0 @@
-"""Read and write user-specified files safely, even as root. Runs on the controller."""

@@ -1,0 +1,36 @@
+"""Bundling the packages in the `pip` setting of a user's program."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from provision.build.pip_bundles import bundle
+from provision.build.wheels import Platform, WheelError
+from tests.provision.build.own_wheels import index
+
+#: A host whose Python version differs from the controller's.
+HOST = Platform((3, 10, 99), "x86_64")
+
+
+def test_dependencies_are_resolved_for_the_hosts_python_version(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    needs = ["always", "old; python_version < '3.11'", "unused; extra == 'more'"]
+    index(tmp_path, monkeypatch, {"top": needs, "always": [], "old": []})
+    built = bundle(["top"], HOST)
+    (tmp_path / "bundle.pyz").write_bytes(built.content)
+    subprocess.run([sys.executable, "-I", tmp_path / "bundle.pyz", tmp_path / "env"], check=True)
+    for command, printed in {"Top": b"top\n", "Always": b"always\n", "old-too": b"old\n"}.items():
+        assert subprocess.check_output([tmp_path / "env/bin" / command]) == printed
+
+    # The bundle is cached, so it is available even after the wheels are deleted.
+    for wheel in tmp_path.glob("*.whl"):
+        wheel.unlink()
+    assert bundle(["top"], HOST) == built
+    with pytest.raises(WheelError, match="No matching distribution found for other"):
+        bundle(["other"], HOST)

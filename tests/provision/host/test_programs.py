@@ -1,0 +1,227 @@
+"""Provisioning, restarting and diagnosing the user's own programs."""
+
+import tomllib
+from datetime import datetime, timedelta
+
+import pytest
+
+from provision.host import readiness
+from provision.inventory.inventory_file import InventoryError
+from tests.netns import netns_cluster, poll, ssh_cluster
+from tests.provision.build.own_wheels import index
+from tests.provision.support import provision, run_only, wait_for_programs
+
+pytestmark = pytest.mark.cluster
+
+#: A minimal HTTP server that appends a line to the file `starts` whenever it starts.
+SERVER = """
+import os, socket, sys
+with open("starts", "a") as file:
+    file.write(f"{sys.argv[1]} with peers {os.environ['PEERS']}\\n")
+print("serving", sys.argv[1])
+server = socket.create_server((sys.argv[2], 7000))
+while True:
+    with server.accept()[0] as client:
+        if client.recv(4096):
+            client.sendall(b"HTTP/1.0 200 OK\\r\\n\\r\\n")
+"""
+NODE = {
+    "name": "node",
+    "command": "python3 node.py {host} {address}",
+    "ready": "http:7000/",
+    "environment": {"PEERS": "{peers:7000}"},
+}
+
+
+def starts(cluster, host):
+    return (cluster.folder(host) / "programs/node/starts").read_text().splitlines()
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    """Two hosts that run only the program `node`."""
+    folder = tmp_path_factory.mktemp("nodes")
+    (folder / "node.py").write_text(SERVER)
+    with netns_cluster(folder, hosts=2) as cluster:
+        run_only(cluster, NODE)
+        provision(cluster)
+        wait_for_programs(cluster)
+        yield cluster
+
+
+def test_a_host_runs_only_the_custom_program_if_the_word_count_is_disabled(nodes):
+    assert list(nodes.programs("h1")) == ["node"]
+    assert nodes.json("logs", "--host", "h1", "--process", "node")["lines"][0] == "serving h1"
+    assert provision(nodes).changed == 0
+    error = nodes.fab("start-job", "--input", __file__, code=2).stderr
+    assert "counting = false" in error
+    assert "no Redis" in error
+
+
+def test_a_killed_program_is_restarted(nodes):
+    before = starts(nodes, "h2")
+    killed = nodes.json("kill", "--host", "h2")["killed"]
+    assert [(one["host"], one["target"]) for one in killed] == [("h2", "node")]
+    nodes.fab("wait-ready")
+    assert starts(nodes, "h2") == [*before, "h2 with peers 198.18.0.1:7000"]
+
+
+def test_a_paused_program_is_not_ready(nodes):
+    nodes.fab("pause", "--process", "node", "--host", "h1", "--for", "1h")
+    try:
+        assert nodes.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
+        nodes.fab("wait-ready", "--timeout", "0", code=1)
+    finally:
+        nodes.fab("resume")
+
+
+def test_a_stopped_program_starts_again_when_the_fault_expires(nodes):
+    before = len(starts(nodes, "h1"))
+    nodes.fab("stop", "--host", "h1", "--for", "0.5")
+    nodes.fab("wait-ready")
+    assert len(starts(nodes, "h1")) == before + 1
+
+
+def test_provisioning_restarts_a_program_if_its_file_has_changed(nodes):
+    nodes.path.with_name("node.py").write_text(f"{SERVER}# changed\n")
+    before = {host: len(starts(nodes, host)) for host in ("h1", "h2")}
+    provision(nodes, limit=["h1"])
+    assert len(starts(nodes, "h1")) == before["h1"] + 1
+    assert len(starts(nodes, "h2")) == before["h2"]
+
+
+def test_fab_status_reports_a_crash_loop_even_while_the_program_is_running(nodes):
+    """The fake log entries are dated tomorrow, so the crash loop cannot end during the test."""
+    nodes.fab("restart", "--host", "h1")  # a crash loop requires at least one real exit
+    wait_for_programs(nodes)
+    log = nodes.folder("h1") / "log/supervisord.log"
+    original = log.read_text()
+    tomorrow = f"{datetime.now().astimezone() + timedelta(days=1):%F %T},000"
+    spawned = f"{tomorrow} INFO spawned: 'node' with pid 1\n"
+    exited = f"{tomorrow} WARN exited: node (exit status 7; not expected)\n"
+    log.write_text(original + (spawned + exited) * 3 + spawned)
+    try:
+        (process,) = nodes.json("status", code=1)["hosts"]["h1"]["processes"]
+    finally:
+        log.write_text(original)
+    assert process["state"] == "BACKOFF"
+    assert "exit status 7" in process["detail"]
+    assert "node running" in nodes.fab("status").stdout
+
+
+@pytest.mark.needs("openssh-client", "openssh-server")
+def test_fab_restart_can_empty_the_program_folder_on_an_ssh_host(tmp_path):
+    (tmp_path / "node.py").write_text(SERVER)
+    with ssh_cluster(tmp_path, hosts=1) as cluster:
+        run_only(cluster, NODE)
+        provision(cluster)
+        (data := cluster.folder("h1") / "programs/node/data").touch()
+        cluster.fab("restart", "--empty")
+        assert not data.exists()
+        assert len(starts(cluster, "h1")) == 1
+
+        # There is no Redis, so `fab status` checks the network through the program's port.
+        wait_for_programs(cluster)
+        assert cluster.json("status")["reachability"] == {"h1": {"h1": True}}
+    assert not cluster.folder("h1").exists()
+
+
+#: Two programs that depend on other hosts. The init command of `redis` on h2 fails until h1
+#: responds, and `sentinel` on h1 is not ready until h2 responds. The readiness check of `sentinel`
+#: prints its environment, user, host and folder.
+DEPENDENT_PROGRAMS = """
+[[programs]]
+name = "redis"
+init.h1 = "sh -c 'echo init >> inits'"
+init.others = "sh -c 'echo init >> inits; bash ask.sh {h1}'"
+command = "python3 node.py {host} {address}"
+environment = { PEERS = "none" }
+ready.h1 = "http:7000/"
+ready.others = "run:bash ask.sh {address}"
+
+[[programs]]
+name = "sentinel"
+hosts = ["h1"]
+command = "sh -c 'echo started >> {host}.conf; exec sleep 9999'"
+environment = { WORD = "no" }
+ready = "run:sh -c 'echo $WORD $(id -un) $(hostname) $PWD; test ! -e hold && bash ask.sh {h2}'"
+"""
+
+
+def test_programs_can_depend_on_programs_on_other_hosts(tmp_path):
+    files = {"node.py": SERVER, "ask.sh": ": </dev/tcp/$1/7000\n", "h1.conf": "shipped\n"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    with netns_cluster(tmp_path, hosts=2) as cluster:
+        run_only(cluster, *tomllib.loads(DEPENDENT_PROGRAMS)["programs"])
+        provision(cluster)
+        sentinel = cluster.folder("h1") / "programs/sentinel"
+        assert (cluster.folder("h2") / "programs/redis/inits").read_text() == "init\n"
+
+        # A custom program named `redis` is not mistaken for the word count's Redis server.
+        assert "counting = false" in cluster.fab("wipe-redis", "--yes", code=2).stderr
+
+        # Restarting a killed program neither reruns its init command nor restores its files.
+        for name in ("redis", "sentinel"):
+            cluster.fab("kill", "--process", name, "--host", "h1")
+        poll(lambda: (sentinel / "h1.conf").read_text() == "shipped\nstarted\nstarted\n")
+        cluster.fab("wait-ready")
+        assert (cluster.folder("h1") / "programs/redis/inits").read_text() == "init\n"
+
+        # A failing readiness check is reported with its output.
+        (sentinel / "hold").touch()
+        reason = cluster.json("status", code=1)["hosts"]["h1"]["not_ready"]["sentinel"]
+        assert f"exit code 1: no {cluster.inventory.worker_user} h1 {sentinel}" in reason
+
+        cluster.fab("restart", "--empty", "--host", "h1")
+        poll(lambda: (sentinel / "h1.conf").read_text() == "shipped\nstarted\n")
+
+
+@pytest.fixture(scope="module")
+def scratch(tmp_path_factory):
+    """A one-host cluster. Each test provisions it with its own version of the program `node`."""
+    folder = tmp_path_factory.mktemp("scratch")
+    (folder / "node.py").write_text(SERVER)
+    with netns_cluster(folder, hosts=1) as cluster:
+        yield cluster
+
+
+def test_shell_syntax_in_a_command_is_refused(scratch):
+    run_only(scratch, NODE | {"command": "python3 node.py > log"})
+    with pytest.raises(InventoryError, match=r"sh -c '\.\.\.'"):
+        provision(scratch)
+
+
+def test_the_suggested_pip_setting_installs_a_missing_package(scratch, tmp_path, monkeypatch):
+    monkeypatch.setattr(readiness, "ALONE_SECONDS", 0)
+    index(tmp_path, monkeypatch, {"colours": []})
+    scratch.path.with_name("colourful.py").write_text(f"import colours\n{SERVER}")
+    program = NODE | {"command": "python3 colourful.py {host} {address}"}
+    environments = scratch.folder("h1").parent / "env"
+
+    run_only(scratch, program)
+    output = provision(scratch, failing=["h1"]).output
+    assert "keeps exiting" in output
+    assert "ModuleNotFoundError: No module named 'colours'" in output
+    assert "the system's packages" in output
+    assert 'Set pip = ["colours"]' in output
+
+    run_only(scratch, program | {"pip": ["colors"]})
+    assert 'node: pip = ["colors"]: ' in provision(scratch, failing=["h1"]).output
+
+    run_only(scratch, program | {"pip": ["colours"]})
+    assert provision(scratch, check=True).changed
+    assert not list(environments.glob("pip-*"))
+    provision(scratch)
+    assert provision(scratch).changed == 0
+
+    # The package's environment is removed once no program needs it.
+    run_only(scratch, NODE)
+    provision(scratch)
+    assert not list(environments.glob("pip-*"))
+
+
+def test_a_misspelt_command_is_reported(scratch):
+    run_only(scratch, NODE | {"command": "pyton3 node.py"})
+    output = provision(scratch, failing=["h1"]).output
+    assert "Could not bring up node: pyton3: no such program on this host" in output

@@ -1,0 +1,67 @@
+"""A stream divides a CSV file into batches of whole records, in any dialect or encoding."""
+
+from __future__ import annotations
+
+import codecs
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from wc.counts import delta, kernel
+from wc.inputs.csv_boundaries import record_batches
+from wc.inputs.csv_reader import RecordReader
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.splits import FileSplit
+from wc.verify import file_text, serial_csv
+
+
+def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
+    """Return the word counts of each three-record batch, after checking them against `verify`."""
+    status, data, batches = path.stat(), path.read_bytes(), []
+    decoder = codecs.getincrementaldecoder(file_text.codec_of(data, reading.encoding))
+    rules = int(reading.tokenizer[-1])
+    for batch in record_batches(str(path), 3, reading):
+        split = FileSplit(str(path), *batch, status.st_size, status.st_mtime_ns, "records")
+        pieces = RecordReader(split, reading)
+        words = Counter(delta.unpack(kernel.count(pieces, reading.tokenizer, part=pieces.part())))
+        twice = serial_csv.count_records(data, {batch: 2}, decoder(), rules, reading.column)
+        assert twice == words + words
+        batches.append(words)
+    return batches
+
+
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("begin", ["é;text", "sep=;\né; Text"])
+def test_batches_contain_whole_records(tmp_path: Path, line_end: str, begin: str) -> None:
+    rows = [*begin.split("\n"), "1;tea", '2;"now; then"', "", '3;"green\ntea"', "4;tea"]
+    path = tmp_path / "tweets.csv"
+    path.write_text(line_end.join([*rows, ""]), newline="")
+    first = {"tea": 1, "now;": 1, "then": 1, "green\ntea": 1}
+    assert streamed(path, Reading("tweets-csv-2")) == [first, {"tea": 1}]
+
+
+@pytest.mark.parametrize("line_end", ["\r\n", "\r"])
+@pytest.mark.parametrize(
+    "codec", ["utf-8-sig", "utf-16", "utf-32", "utf-16-be", "cp1251", "cp932", "iso2022_jp"]
+)
+def test_a_spreadsheet_export_gives_the_same_batches_in_any_encoding(
+    tmp_path: Path, codec: str, line_end: str
+) -> None:
+    """In cp932, the second byte of "л" could be mistaken for the "|" separator."""
+    rows = ["Отчёт|", "id|Твит", "1|чай", '2|"л\nл"', "|", '3|л"', "|", "|", "|", ""]
+    path = tmp_path / "tweets.csv"
+    path.write_bytes(line_end.join(rows).encode(codec))
+    encoding = "" if codec in ("utf-8-sig", "utf-16", "utf-32") else codec
+    # An empty row is counted as "nan" at the end of a batch, but is skipped at the end of the file.
+    batches = streamed(path, Reading("tweets-csv-4", "strict", encoding, "Твит"))
+    assert batches == [{"чай": 1, "л\nл": 1, "nan": 1}, {'л"': 1}]
+
+
+def test_a_csv_file_cannot_be_streamed_if_its_records_cannot_be_decoded_separately(
+    tmp_path: Path,
+) -> None:
+    path = tmp_path / "tweets.csv"
+    path.write_bytes("text\n차\n차\n".encode("iso2022_kr"))
+    with pytest.raises(kernel.BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):
+        record_batches(str(path), 1, Reading("tweets-csv-4", encoding="iso2022_kr"))

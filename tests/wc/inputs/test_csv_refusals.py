@@ -1,0 +1,53 @@
+"""Planning rejects a file that is not a valid CSV file of tweets, and says how to fix it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from wc.inputs.expand import InputError, expand
+from wc.jobs.job_options import Reading
+
+ROWS = "1,green tea,en\n2,tea,en\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", "cannot be read as tweets.* no header"),
+        ("Our tweets\n\nid,text,lang\n" + ROWS, "Line 1 .* has no column .*'text'"),
+        (
+            "id,body,lang\n" + ROWS,
+            r"Line 1 \('id,body,lang'\).* --column",
+        ),
+        ("Text,,\nid,text,lang\n" + ROWS, "two header.*'Text'.*'text'.* Delete"),
+        ("id,text\n" + ROWS, "line 2.* 3 fields.* header has 2"),
+        ("id,text,lang\n" + ROWS + ",,\n,,\n", "ends with empty rows"),
+        ("id,text,lang\n" + ROWS * 999 + ",,\n", "ends with empty rows"),
+        ("id;text\n1;tea\n;\n", "ends with empty rows"),
+        ("id,text\n1,tea\r\n2,tea\r\n", "mixed line endings"),
+        ('{"id": 1, "text": "green tea"}\n', r"JSON .* jq -r '\[.text\] \| @csv' FILE\) > "),
+        ('[{"text": "tea"}]\n', r"jq -r '\.\[\] \| \[.text\] \| @csv'"),
+    ],
+)
+def test_planning_explains_why_a_csv_file_is_invalid(
+    tmp_path: Path, text: str, reason: str
+) -> None:
+    path = tmp_path / "tweets.csv"
+    path.write_text(text, newline="")
+    with pytest.raises(InputError, match=f"{path} .*{reason}"):
+        expand(str(path), Reading("tweets-csv-3"))
+
+
+def test_a_quoted_csv_field_may_contain_crlf_or_a_line_of_commas(tmp_path: Path) -> None:
+    path = tmp_path / "tweets.csv"
+    path.write_text('id,text\n1,"green\r\ntea"\n2,"\n,,\n"\n', newline="")
+    assert [file.path for file in expand(str(path), Reading("tweets-csv-3"))] == [str(path)]
+
+
+def test_version_4_of_the_csv_tokenizer_accepts_title_rows_and_empty_rows(tmp_path: Path) -> None:
+    path = tmp_path / "tweets.csv"
+    path.write_text("Our tweets\n\nid,body,lang\n" + ROWS + ",,\n")
+    [file] = expand(str(path), Reading("tweets-csv-4", column="body"))
+    assert not file.whole

@@ -1,0 +1,279 @@
+"""The state file format. Records survive a round trip, and a corrupt file is rejected entirely."""
+
+from __future__ import annotations
+
+import io
+import json
+import sqlite3
+import tarfile
+from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from wc.core import bitmap
+from wc.counts import delta
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import InputFile, Manifest
+from wc.jobs.spec import JobSpec
+from wc.transfer.state_file import StateError, Writer
+from wc.transfer.state_records import (
+    TABLES,
+    Base,
+    DeadSplit,
+    Dots,
+    JobRecord,
+    ManifestCopy,
+    Record,
+    RetractedDots,
+    Seal,
+    read,
+)
+from wc.transfer.state_records import write as write_record
+
+SPEC = JobSpec("books", "/x/\udcff*.txt", "whitespace", "strict", 1, 1, ("h1", "h2"), True, 1.5)
+JOB = JobRecord("books", SPEC.to_json())
+PACKED = manifest_file.pack(Manifest(100, [InputFile("/x/a.txt", 250, 7, "none", False)], 2))
+
+
+def write(path: Path, records: Iterable[Record]) -> None:
+    path.unlink(missing_ok=True)
+    with closing(Writer(path, TABLES)) as writer:
+        for record in records:
+            write_record(writer, record)
+        writer.finish()
+
+
+def unbatched(records: Iterable[Record]) -> list[Record]:
+    """Split batches of deltas into one record per delta, so that records can be compared."""
+    return [
+        one
+        for record in records
+        for one in (
+            [record._replace(deltas=(pair,)) for pair in record.deltas]
+            if isinstance(record, Dots)
+            else [record]
+        )
+    ]
+
+
+def packed(seq: int) -> bytes:
+    return delta.pack({"the": seq, f"w{seq}": 1})
+
+
+def sample() -> list[Record]:
+    return [
+        JOB,
+        Seal("books", "h1", 9, 2, 3),
+        ManifestCopy("books", "h1", PACKED),
+        Dots("books", "h1", True, ((2, packed(2)),)),
+        Base("books", "h1", 5, bitmap.bits_up_to(1), "ab" * 20, packed(14)),
+        Dots("books", "h1", False, ((6, packed(6)), (7, packed(7)))),
+        RetractedDots("books", "h1", bitmap.bits_up_to(2)),
+        DeadSplit("books", "h1", 8, json.dumps({"error": "no UTF-8: \udcff"})),
+    ]
+
+
+KINDS = (JobRecord, Seal, ManifestCopy, Dots, Base, Dots, RetractedDots, DeadSplit)
+
+
+def rank(record: Record) -> int:
+    """Return a sort key that puts records in the order required for merging."""
+    if isinstance(record, Dots):
+        return 3 if record.retracted else 5
+    return KINDS.index(type(record))
+
+
+seqs = st.integers(1, 2**32 - 1)
+origins = st.sampled_from(SPEC.origins)
+bitmaps = st.binary(max_size=40)
+few_words = st.sampled_from(["", "a", "the", "é"])
+packed_counts = st.dictionaries(few_words, st.integers(1, 2**40), max_size=3).map(delta.pack)
+digests = st.text("0123456789abcdef", min_size=40, max_size=40)
+pairs = st.lists(st.tuples(seqs, packed_counts), min_size=1, max_size=5).map(tuple)
+errors = (st.text(max_size=20) | st.integers()).map(json.dumps)
+rows = st.one_of(
+    st.builds(Seal, st.just("books"), origins, *[st.integers(0, 10**6)] * 3),
+    st.just(ManifestCopy("books", "h2", PACKED)),
+    st.builds(Dots, st.just("books"), origins, st.booleans(), pairs),
+    st.builds(Base, st.just("books"), origins, seqs, bitmaps, digests, packed_counts),
+    st.builds(RetractedDots, st.just("books"), origins, bitmaps),
+    st.builds(DeadSplit, st.just("books"), origins, seqs, errors),
+)
+
+
+@given(st.lists(rows, max_size=8))
+def test_records_are_read_in_merge_order_regardless_of_write_order(
+    tmp_path_factory: pytest.TempPathFactory, found: list
+) -> None:
+    path = tmp_path_factory.getbasetemp() / "any.sqlite"
+    write(path, [*found, JOB])
+    assert unbatched(read(path)) == sorted(unbatched([*found, JOB]), key=rank)
+
+
+def test_the_same_records_produce_identical_files(tmp_path: Path) -> None:
+    write(tmp_path / "a", sample())
+    write(tmp_path / "b", sample())
+    assert (tmp_path / "a").read_bytes() == (tmp_path / "b").read_bytes()
+
+
+def test_deltas_are_read_in_batches_of_limited_size(tmp_path: Path) -> None:
+    few = delta.pack({"a": 1})
+    deltas = tuple((seq, few) for seq in range(1, 601))
+    write(tmp_path / "state", [JOB, Dots("books", "h1", False, deltas)])
+    found = [r for r in read(tmp_path / "state") if isinstance(r, Dots)]
+    assert [len(r.deltas) for r in found] == [256, 256, 88]
+    assert sum((r.deltas for r in found), ()) == deltas
+
+
+def assert_rejected(path: Path, message: str = "state file") -> None:
+    """Check that reading the file fails before it yields any record."""
+    found = []
+    with pytest.raises(StateError, match=message):
+        found.extend(read(path))
+    assert found == []
+
+
+def test_a_truncated_file_is_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "state"
+    write(path, sample())
+    whole = path.read_bytes()
+    for length in (0, 1, 16, 100, *range(512, len(whole), 512), len(whole) - 1):
+        path.write_bytes(whole[:length])
+        assert_rejected(path)
+
+
+def test_a_corrupt_byte_never_changes_the_records_that_are_read(tmp_path: Path) -> None:
+    """The file must be rejected, unless the byte is one that SQLite stores redundantly."""
+    path = tmp_path / "state"
+    write(path, sample())
+    whole = path.read_bytes()
+
+    # SQLite's pages are mostly empty, so sample only the bytes that are in use.
+    used = [at for at, byte in enumerate(whole) if byte][::7]
+    rejected = 0
+    for at in used:
+        path.write_bytes(whole[:at] + bytes([whole[at] ^ 0x11]) + whole[at + 1 :])
+        found = []
+        try:
+            found.extend(read(path))
+        except StateError:
+            rejected += 1
+            assert not found
+        else:
+            assert unbatched(found) == unbatched(sample())
+    assert rejected > 0.9 * len(used)
+
+
+def write_edited_sample(path: Path, *statements: str) -> None:
+    """Write the sample file, and then modify it with SQL statements."""
+    write(path, sample())
+    with closing(sqlite3.connect(path)) as db, db:
+        for statement in statements:
+            db.execute(statement)
+
+
+EDITS = {
+    "deleted row": (
+        "DELETE FROM deltas WHERE seq = 6",
+        r"should be \('deltas', 2, .* are \('deltas', 1, ",
+    ),
+    "added row": (
+        "INSERT INTO seals VALUES ('books', 'h2', 1, 1, 1)",
+        r"should be \('seals', 1, .* are \('seals', 2, ",
+    ),
+    "changed value": (
+        "UPDATE marks SET retracted = x'00'",
+        r"should be \('marks', 1, .* are \('marks', 1, ",
+    ),
+    "missing checksums": ("DELETE FROM sums", r"should be None, but are \('jobs', 1, "),
+    "extra checksum": (
+        "INSERT INTO sums VALUES ('other', 0, '')",
+        r"should be \('other', 0, ''\), but are None",
+    ),
+    "missing table": ("DROP TABLE dead", "expected schema"),
+    "extra view": ("CREATE VIEW v AS SELECT 1", "expected schema"),
+    "extra trigger": (
+        "CREATE TRIGGER t AFTER INSERT ON jobs BEGIN SELECT 1; END",
+        "expected schema",
+    ),
+    "another program's file": ("PRAGMA application_id = 7", "not a state file"),
+    "newer format": (
+        "PRAGMA user_version = 3",
+        "format 3, .* reads format 2. Merge it .* version that wrote it",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", EDITS)
+def test_a_file_is_rejected_if_it_was_edited_with_sqlite(tmp_path: Path, case: str) -> None:
+    statement, message = EDITS[case]
+    write_edited_sample(tmp_path / "state", statement)
+    assert_rejected(tmp_path / "state", message)
+
+
+VALID_DELTA = packed(1)
+INVALID_RECORDS: dict[str, tuple[Record, str]] = {
+    "malformed delta": (
+        Dots("books", "h1", False, ((1, b"FLD\1 and no more"),)),
+        "Table deltas .*'books', 'h1', 1.: ",
+    ),
+    "split number 0": (
+        Dots("books", "h1", True, ((0, VALID_DELTA),)),
+        "negatives .*'books', 'h1', 0.* got 0",
+    ),
+    "split number too large": (Dots("books", "h1", True, ((2**32, VALID_DELTA),)), "between 1 and"),
+    "unknown host": (Dots("books", "h9", False, ((1, VALID_DELTA),)), "unknown job or host"),
+    "unknown job": (Seal("other", "h1", 1, 1, 0), "Table seals .*'other', 'h1'"),
+    "negative total": (Seal("books", "h1", -1, 1, 0), "between 0 and .* got -1"),
+    "malformed base": (
+        Base("books", "h1", 1, b"", "ab" * 20, b"?"),
+        "Table bases .*'books', 'h1', 1",
+    ),
+    "malformed digest": (Base("books", "h1", 1, b"", "xy", VALID_DELTA), "40 hex digits, got 'xy'"),
+    "malformed manifest": (
+        ManifestCopy("books", "h1", b"?"),
+        "Table manifests .*(damaged|corrupt)",
+    ),
+    "malformed JSON": (DeadSplit("books", "h1", 1, "{"), "Table dead .*'books', 'h1', 1, '{'"),
+    "another job's specification": (JobRecord("b", SPEC.to_json()), "another job, books"),
+    "malformed specification": (JobRecord("b", "{}"), "job b .* Invalid job specification"),
+}
+
+
+@pytest.mark.parametrize("case", INVALID_RECORDS)
+def test_an_invalid_record_is_rejected(tmp_path: Path, case: str) -> None:
+    record, message = INVALID_RECORDS[case]
+    write(tmp_path / "state", [JOB, record])
+    with pytest.raises(StateError, match=f"(?=.*state file).*{message}"):
+        list(read(tmp_path / "state"))
+
+
+def test_a_value_is_rejected_if_it_is_too_large_for_redis(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "state"
+    write(path, [JOB, RetractedDots("books", "h1", b"\xff" * 5000)])
+    monkeypatch.setattr("wc.transfer.state_file.MAX_ROW_BYTES", 4999)
+    assert_rejected(path, "corrupt.*too big")
+
+
+def test_a_file_in_the_old_tar_format_is_rejected_with_advice(tmp_path: Path) -> None:
+    path = tmp_path / "state"
+    with tarfile.open(path, "w", format=tarfile.PAX_FORMAT) as tar:
+        tar.addfile(tarfile.TarInfo("state.json"), io.BytesIO())
+    assert_rejected(path, r"format 1 \(tar\), .* reads format 2\. .* export it again")
+
+
+def test_a_text_file_is_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "state"
+    path.write_bytes(b"This is not a database. " * 100)
+    assert_rejected(path, "not a state file")
+
+
+def test_a_missing_file_raises_file_not_found(tmp_path: Path) -> None:
+    with pytest.raises(FileNotFoundError):
+        list(read(tmp_path / "missing"))

@@ -1,0 +1,91 @@
+"""Types and exceptions shared by the Redis, Sentinel and Raft backends.
+
+Each backend call makes one or a few round trips to a single replica. It raises Unavailable if the
+replica does not respond, or the subclass Rejected if it returns an error. In both cases the caller
+can carry on with the other replicas. Writes are idempotent, so calls are safe to retry.
+
+Sizes are in bytes and times are in seconds. A dot is an (origin, seq) pair that identifies a split,
+and sets of dots are stored as bitmaps (`wc.core.bitmap`). A delta holds a split's packed counts
+(docs/formats.md).
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from wc.core.errors import WordCountError
+from wc.jobs.manifests.splits import Split
+
+
+class Unavailable(WordCountError):
+    """A replica did not respond, so a write may or may not have taken effect."""
+
+    def __init__(self, replica: str, reason: str) -> None:
+        super().__init__(f"replica {replica}: {reason}")
+        self.replica = replica
+        self.reason = reason
+
+
+class Rejected(Unavailable):
+    """A replica returned an error, whose message is in ``reason``.
+
+    For example, the replica may be out of memory or read-only, or the call may be invalid.
+    """
+
+
+class Claim(NamedTuple):
+    """A split that a worker has claimed from the queue on replica ``home``.
+
+    ``deliveries`` is 1 for a new lease and higher after a takeover. It is 0 for a speculative copy,
+    which has no lease.
+    """
+
+    home: str
+    origin: str
+    entry: str
+    seq: int
+    split: Split
+    deliveries: int
+
+
+class Commit(NamedTuple):
+    """The result of counting a split. ``entry`` is the ID of the split's queue entry."""
+
+    seq: int
+    entry: str
+    delta: bytes
+
+
+class DueSplit(NamedTuple):
+    """A streaming split that is ready to be enqueued.
+
+    ``late`` is the number of seconds since it became due, and ``inputs`` is the number of inputs it
+    contains.
+    """
+
+    seq: int
+    split: Split
+    late: float
+    inputs: int
+
+
+#: Stream latency histograms, as {stage: {microseconds: number of inputs}}. The stages are total
+#: (due time to commit), injection, queueing and processing. Times have two significant digits.
+Latencies = dict[str, dict[int, int]]
+
+
+class Extent(NamedTuple):
+    """Describes how much of a job's result has been published.
+
+    ``words`` is the number of words published, and ``distinct`` is the number of words in the full
+    result. ``limit`` is the maximum number of words to publish, or 0 for no limit.
+    """
+
+    words: int
+    distinct: int
+    limit: int
+
+    @property
+    def complete(self) -> bool:
+        """True if every word was published, in which case a missing word has a count of 0."""
+        return self.words == self.distinct

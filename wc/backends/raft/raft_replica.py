@@ -1,0 +1,148 @@
+"""Present a Raft cluster as a single replica."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import redis
+
+from cgroups.common.waiting import attempts
+from wc.backends.raft.nodes import NodeClient, Nodes
+from wc.backends.raft.timed_calls import timed
+from wc.backends.redis import functions, keys
+from wc.backends.redis.guarded_client import Guard, GuardedPipeline, GuardedRedis
+from wc.backends.redis.job_registry import JobRegistry
+from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
+from wc.backends.redis.work_queue import WorkQueue
+from wc.core.config import ReplicaAddress, TLSFiles
+from wc.core.flow import host_speed
+
+T = TypeVar("T")
+
+#: How often to poll the wake-up counter, in seconds. Each read makes the leader contact its peers.
+POLL_SECONDS = 0.1
+
+
+class RaftPipeline(GuardedPipeline):
+    """A pipeline that sends its commands to the leader and retries if the leader changes."""
+
+    nodes: Nodes
+
+    def _prepare(self, commands: list[Any]) -> None:
+        self.command_stack = [(timed(args, self.nodes.now), options) for args, options in commands]
+        self.connection_pool = self.nodes.leader.connection_pool
+
+
+class RaftRedis(GuardedRedis):
+    """A Redis client that sends commands to the leader and retries if the leader changes."""
+
+    pipelines = RaftPipeline
+
+    def __init__(self, guard: Guard, nodes: Nodes) -> None:
+        self.guard, self.nodes = guard, nodes
+        redis.Redis.__init__(self, connection_pool=nodes.leader.connection_pool)
+
+    @property
+    def unguarded(self) -> NodeClient:  # type: ignore[override]
+        """A client for the leader that bypasses the circuit breaker and error handling.
+
+        Use it only inside a call that has already passed through the circuit breaker.
+        """
+        return self.nodes.leader
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        return self.guard(lambda: self.nodes.leader.execute_command(*args, **options))
+
+    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> GuardedPipeline:  # noqa: ARG002
+        pipeline: Any = super().pipeline(True, shard_hint)
+        pipeline.nodes = self.nodes
+        return pipeline  # type: ignore[no-any-return]
+
+
+class RaftJobRegistry(JobRegistry):
+    """The job registry for RedisRaft.
+
+    RedisRaft does not support streams, so idle workers poll a counter to detect new work.
+    """
+
+    def _wake(self, client: Any, job: str) -> None:  # noqa: ARG002
+        client.incr(keys.WAKE)
+
+    def wait(self, seconds: float, since: bytes) -> bytes:
+        for _ in attempts(seconds, host_speed.scaled(POLL_SECONDS)):
+            count: bytes = self._redis.get(keys.WAKE) or b"0"
+            if count != since:
+                break
+        return count
+
+
+class RaftWorkQueue(WorkQueue):
+    """A work queue built on sorted sets and hashes (see lua/queue_sorted_sets.lua)."""
+
+    def backlog(self, origin: str) -> int:
+        return int(self._redis.zcard(self.keys.tasks(origin)))
+
+    def oldest(self, origin: str) -> float:
+        entries = self._redis.hkeys(self.keys.entries(origin))
+        added = min((int(entry.partition(b"-")[0]) / 1e3 for entry in entries), default=None)
+        return 0.0 if added is None else max(0.0, time.time() - added)
+
+
+class RaftReplica(Replica):
+    """A replica backed by a Raft cluster, available as long as a majority of nodes are up."""
+
+    library = functions.SORTED_SETS
+
+    def __init__(
+        self,
+        name: str,
+        nodes: Sequence[ReplicaAddress],
+        user: str,
+        password: str,
+        tls: TLSFiles | None = None,
+    ) -> None:
+        self.nodes = Nodes(nodes, options(user, password, ANSWER_SECONDS) | {"tls": tls})
+        super().__init__(name, user, lambda _: self.nodes.leader.connection_pool)
+        self.client = RaftRedis(self._guard, self.nodes)
+
+    def queue(self, job: str) -> WorkQueue:
+        return RaftWorkQueue(self.client, job, self.name)
+
+    @property
+    def registry(self) -> JobRegistry:
+        return RaftJobRegistry(self.client)
+
+    def check(self) -> None:
+        if self._breaker.closed:
+            try:
+                self.nodes.find_leader()
+            except (redis.RedisError, OSError) as error:
+                self._breaker.failed(error_message(error))
+
+    def server(self) -> dict[str, Any]:
+        """Return the leader's INFO output, with the cluster state added under "raft".
+
+        The cluster state is {"leader", "term", "nodes": {name: state}}. Each node's state is
+        "leads", "connected" or a description of the problem.
+        """
+        # Find the leader first, because followers also respond to INFO.
+        self.client.exists(keys.REGISTRY)
+        raft: Any = self.client.info("raft")
+        return super().server() | {"role": "leader", "raft": self.nodes.cluster(raft)}
+
+    def close(self) -> None:
+        super().close()
+        self.nodes.close()
+
+    def write_error(self) -> str:
+        try:
+            self.nodes.find_leader(0)
+        except (redis.RedisError, OSError) as error:
+            return error_message(error)
+        return super().write_error()
+
+    def _with_library(self, round_trip: Callable[[], T]) -> T:
+        attempt: Any = super()._with_library
+        return self.nodes.call(lambda: attempt(round_trip))  # type: ignore[no-any-return]

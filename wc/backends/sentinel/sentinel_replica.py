@@ -1,0 +1,148 @@
+"""Present a Sentinel-managed primary and its replicas as a single replica (`wait` mode).
+
+Each new connection asks the Sentinels for the current primary. To the caller, a failover looks like
+a server restart. Calls fail for a while, then a probe succeeds and work resumes on the new primary.
+A demoted primary rejects writes, which causes the client to disconnect from it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any
+
+import redis
+from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
+
+from wc.backends.backend_types import Commit, Unavailable
+from wc.backends.redis import keys
+from wc.backends.redis.guarded_client import GuardedRedis
+from wc.backends.redis.replica import Replica
+from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.tls_connection import Connection
+from wc.backends.sentinel import sentinels
+from wc.backends.sentinel.sentinels import Login, Sentinels
+from wc.core.config import Config
+
+#: How many seconds a commit waits for replication. This must be less than the client timeout.
+WAIT_SECONDS = 2.0
+
+
+class _PrimaryConnection(SentinelManagedConnection, Connection):
+    """A connection to the current primary, with TLS if the cluster uses it."""
+
+
+class SentinelReplica(Replica):
+    """A single logical replica that consists of the Redis servers on all hosts.
+
+    It is named after the first host.
+    """
+
+    #: The maximum delay between probes, in seconds. It is short to resume quickly after a failover.
+    longest_pause = 0.5
+
+    def __init__(self, config: Config, user: str) -> None:
+        self._config = config
+        self._login = login = Login(user, config.password(user), config.tls)
+
+        def pool(seconds: float) -> redis.ConnectionPool:
+            servers = Sentinels(config.sentinels, login)
+            connection_options = login.options(seconds) | {"connection_class": _PrimaryConnection}
+            create: Any = SentinelConnectionPool
+            return create(config.cluster, servers, **connection_options)  # type: ignore[no-any-return]
+
+        super().__init__(config.replicas[0].name, user, pool)
+
+    def job(self, name: str) -> ResultStore:
+        servers = len(self._config.servers)
+        return _WaitingResultStore(self.client, name, self._config.write_quorum, servers)
+
+    def write_error(self) -> str:
+        reason = super().write_error()
+        if not reason:
+            return ""
+        silent = sentinels.silent(self._config.servers, self._login)
+        return f"{reason.rstrip('.')} (no response from {', '.join(silent)})" if silent else reason
+
+    def servers(self) -> list[dict[str, Any]]:
+        config = self._config
+        states = sentinels.states(config.sentinels, config.cluster, self._login)
+        primary = sentinels.primary(states)
+        info: Any = {}
+        with suppress(Unavailable):
+            info = self.client.info("replication")
+        end = info.get("master_repl_offset", 0)
+        connected = [value for key, value in info.items() if _is_replica(key, value)]
+        offsets = {(each["ip"], int(each["port"])): int(each["offset"]) for each in connected}
+        rows = []
+        for server in config.servers:
+            place = (server.host, server.port)
+            role = _role(place == primary, place in offsets, primary_answers=bool(info))
+            lag = end - offsets[place] if role == "replica" else None
+            sentinel = server.name in states
+            rows.append({"host": server.name, "role": role, "lag": lag, "sentinel": sentinel})
+        return rows
+
+
+class _WaitingResultStore(ResultStore):
+    """A ResultStore whose commits must reach ``quorum`` servers, including the primary.
+
+    Redis's WAIT command returns the number of replicas that have received the connection's last
+    write. A duplicate commit writes nothing, so WAIT could count replicas that never received the
+    original commit. To prevent this, every commit also writes to the FENCE key. Writes are
+    replicated in order, so a replica that has received this write has also received all earlier
+    ones.
+
+    A commit that reaches too few replicas is rejected, and the worker can safely retry it.
+    """
+
+    def __init__(self, client: GuardedRedis, job: str, quorum: int, servers: int) -> None:
+        super().__init__(client, job)
+        self._quorum, self._servers = quorum, servers
+
+    def commit(self, origin: str, commits: Iterable[Commit], *, settle: bool) -> list[bool]:
+        commands = self._commit_commands(origin, commits, settle)
+        reply: list[int] = self._redis.guarded(lambda bare: self._acknowledged(bare, commands))
+        return [bool(applied) for applied in reply]
+
+    def _acknowledged(self, client: redis.Redis, commands: list[tuple[Any, ...]]) -> list[int]:
+        """Run commands in a transaction, wait for the quorum, and return the last reply.
+
+        Raises redis.ResponseError if the quorum is not reached in time.
+        """
+        pipe: Any = client.pipeline(transaction=False)
+        # Send MULTI and EXEC explicitly, because WAIT does not block inside a transaction.
+        pipe.execute_command("MULTI")
+        for command in commands:
+            pipe.execute_command(*command)
+        pipe.execute_command("HSET", keys.FENCE, "written", 1)
+        pipe.execute_command("EXEC")
+        pipe.execute_command("WAIT", self._quorum - 1, int(WAIT_SECONDS * 1000))
+        *_, replies, replicas = pipe.execute()
+        for reply in replies:
+            if isinstance(reply, Exception):
+                raise reply
+        if replicas < self._quorum - 1:
+            raise redis.ResponseError(
+                f"NOREPLICAS Only {replicas + 1} of {self._servers} servers acknowledged the commit"
+                f" within {WAIT_SECONDS:g} s, but the write quorum is {self._quorum}."
+            )
+        return list(replies[-2])
+
+
+def _role(named: bool, followed: bool, *, primary_answers: bool) -> str:
+    """Determine a server's role.
+
+    ``named`` is True if the Sentinels report it as the primary, and ``followed`` is True if the
+    primary lists it as a replica.
+    """
+    if named:
+        return "primary" if primary_answers else "away"
+    if followed:
+        return "replica"
+    return "away" if primary_answers else "unknown"
+
+
+def _is_replica(key: str, value: Any) -> bool:
+    """Return True if an INFO field describes a replica (slave0, slave1 and so on)."""
+    return key.removeprefix("slave").isdigit() and isinstance(value, dict)

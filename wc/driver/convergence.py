@@ -1,0 +1,177 @@
+"""Make a running job's replicas agree, and count the splits that they have all lost.
+
+When Redis is killed, it rolls back to its last checkpoint. Repair (wc/replication/read_repair.py)
+copies the splits that other replicas still have, and workers recount the rest. The job loop
+(job_loop.py) publishes the counts only after the replicas have converged.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterable, Sequence
+
+from cgroups.common.wording import plural
+from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap
+from wc.core.flow import pacing
+from wc.crdt.status import JobStatus, OriginStatus
+from wc.driver.poll_interval import PollInterval, StallTimer
+from wc.driver.queueing.outbox import Outbox
+from wc.jobs import repair_logs
+from wc.jobs.job_folder import JobFolder
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.spec import JobSpec
+from wc.replication.delta_archive import Archive
+from wc.replication.read_repair import Repair, Report
+
+log = logging.getLogger(__name__)
+
+#: How long an incomplete replica can go without progress before it is repaired.
+STALE_SECONDS = 0.75
+
+
+class Convergence:
+    """Compares and repairs a job's replicas on behalf of the driver on ``host``."""
+
+    def __init__(
+        self,
+        replicas: ReplicaSet,
+        host: str,
+        spec: JobSpec,
+        folder: JobFolder,
+        interval: PollInterval,
+    ) -> None:
+        self._replicas, self._host, self._spec = replicas, host, spec
+        self._folder, self._interval = folder, interval
+        self._archive = Archive(folder.path)
+        self._stall = StallTimer(pacing.interval(STALE_SECONDS, len(replicas.all)))
+
+    def check(self, own: JobStatus, away: set[str], outbox: Outbox) -> bool:
+        """Return True if no splits are outstanding and the replicas agree.
+
+        Each replica is compared with ``own``, the local replica's status. The replicas in ``away``
+        do not have to respond or agree. ``outbox`` holds this host's own splits.
+
+        If the replicas differ, this method also repairs them. It repairs this host's splits on
+        every replica, and other hosts' splits if the local replica is out of date.
+        """
+        statuses = self._replicas.ask_all(
+            lambda replica: replica.job(self._spec.name).status(self._spec.origins)
+        )
+        behind = [name for name in away if statuses.pop(name, own).digest != own.digest]
+        if behind:  # these replicas respond, so find out whether they accept splits again
+            self.repair(self._spec.origins)
+        own_origin = [status.origins[self._host] for status in statuses.values()]
+        if any(o.copied_revision < outbox.manifest.revision for o in own_origin):
+            outbox.share()
+        if len({o.digest for o in own_origin}) > 1 or not all(o.settled for o in own_origin):
+            if disputed := self.repair([self._host]).disputed:
+                self._recount(disputed)
+            return False
+        if self._is_stale(own, statuses):
+            self.repair(self._spec.origins)
+            return False
+        digests = {status.digest for status in statuses.values()}
+        settled = all(_is_settled(status, outbox.manifest.revision) for status in statuses.values())
+        missing = self._replicas.by_name.keys() - statuses.keys()
+        # The local replica may have gained dots since ``own`` was read.
+        return settled and digests == {own.digest} and missing <= away
+
+    def repair(self, origins: Sequence[str]) -> Report:
+        """Copy the splits of the given hosts to every replica that is missing them."""
+        job, copies = self._spec.name, not self._spec.manual_repair
+        report = Repair(self._replicas, job, origins, archive=self._archive, copies=copies).run()
+        if not copies:
+            self._interval.lengthen()  # the job may be waiting for a manual repair
+        if report.copied:
+            log.info("%s: copied %s between replicas", job, plural(report.copied, "split"))
+            repair_logs.note_losses(self._folder.path, "driver", copied=report.copied)
+            repair_logs.note_repair(self._folder.path, "driver", report.copies)
+        return report
+
+    def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
+        """Return True if the local replica is out of sync and is not catching up.
+
+        Both splits and metadata are compared. Other drivers stop repairing this replica once they
+        finish the job, so this driver has to detect any remaining differences.
+        """
+        differs = any(status.comparable != own.comparable for status in statuses.values())
+        return self._stall.expired((differs, own.digest), time.monotonic()) and differs
+
+    def _recount(self, disputed: list[str]) -> None:
+        """Remove splits with conflicting counts from all replicas, to force a recount."""
+        log.error(
+            "%s: recounting splits whose counts differ between replicas: %s",
+            self._spec.name, ", ".join(disputed),
+        )  # fmt: skip
+        seqs = [int(dot.rpartition("/")[2]) for dot in disputed]
+        self._replicas.ask_all(
+            lambda replica: replica.job(self._spec.name).unapply(self._host, seqs)
+        )
+
+
+def _is_settled(status: JobStatus, revision: int) -> bool:
+    return status.settled and all(o.revision >= revision for o in status.origins.values())
+
+
+class LostSplitCounter:
+    """Counts the committed splits that every replica has lost, for one revision of a manifest.
+
+    Workers cannot report these losses, because a lost split looks just like a new one in the queue.
+    The driver therefore remembers which splits have been applied, and checks periodically that they
+    still exist. It ignores retracted splits, which are never recounted. A loss goes unnoticed if
+    the split is lost before the driver first sees it, or is restored before the next check.
+    """
+
+    def __init__(
+        self, replicas: ReplicaSet, folder: JobFolder, origin: str, manifest: Manifest
+    ) -> None:
+        self._replicas = replicas
+        self._folder = folder
+        self._origin = origin
+        self._seen = _applied_at_end(folder, origin, manifest)
+
+    def add_applied(self, applied: bytes) -> None:
+        """Start tracking the splits in the bitmap ``applied``, which must exclude retractions."""
+        self._seen = bitmap.union([self._seen, applied])
+
+    def forget(self, seqs: Iterable[int]) -> None:
+        """Stop tracking these splits so that a deliberate recount is not reported as a loss."""
+        marks = bytearray()
+        for seq in seqs:
+            bitmap.add(marks, seq)
+        self._seen = bitmap.difference(self._seen, marks)
+
+    def update(self, status: OriginStatus, away: set[str]) -> None:
+        """Check for lost splits if the local replica holds fewer splits than before.
+
+        An unresponsive replica may still hold the missing splits. No loss is recorded until every
+        replica has either responded or been listed as unreachable in ``away``.
+        """
+        if status.live_applied >= bitmap.count(self._seen):
+            return
+        job = self._folder.name
+        answers = self._replicas.ask_all(lambda replica: replica.job(job).dot_sets(self._origin))
+        if self._replicas.by_name.keys() - answers.keys() - away:
+            return
+        lost = bitmap.difference(self._seen, bitmap.union([d.applied for d in answers.values()]))
+        if number := bitmap.count(lost):
+            log.warning("%s: lost %s from %s", job, plural(number, "split"), self._origin)
+            repair_logs.note_losses(self._folder.path, "driver", recounted=number)
+            self._seen = bitmap.difference(self._seen, lost)
+
+
+def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes:
+    """Return a bitmap of the splits that had been applied when the job last finished.
+
+    The bitmap is empty if this host has no recorded outcome for the current manifest revision.
+    """
+    ended = folder.earlier_outcome(manifest.revision)
+    if ended is None or "dead" not in ended:
+        return b""
+    excluded = bytearray()
+    dots = (dot.rpartition("/") for dot in ended["dead"])
+    for seq in [*manifest.retracted(), *(int(seq) for name, _, seq in dots if name == origin)]:
+        bitmap.add(excluded, seq)
+    return bitmap.difference(bitmap.bits_up_to(manifest.total), excluded)

@@ -1,0 +1,275 @@
+"""The driver daemon, which runs the jobs submitted to its host.
+
+Each job is a directory on the host's disk (wc/jobs/job_folder.py). The driver runs every job that
+has no outcome yet, such as one that `fab start-job` has just created, in a thread of its own
+(wc/driver/job_loop.py).
+
+It also audits finished jobs periodically, because Redis may have lost the published counts in a
+crash, or the user may have asked to retry failed splits. In either case it resumes the job. Splits
+that another replica still has are copied rather than recounted.
+
+If the host loses its disk, the driver restores its jobs from the other replicas. Finished jobs are
+compacted once they have been idle for a while.
+"""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from cgroups.common.wording import plural
+from wc.backends.backend_types import Unavailable
+from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap
+from wc.core.config import Config
+from wc.counts.delta import DeltaError
+from wc.driver.checkpoint_loop import CheckpointLoop
+from wc.driver.job_loop import JobRun
+from wc.driver.job_restore import restore
+from wc.driver.publisher import publish_earlier_jobs
+from wc.jobs import wakeup_pipe
+from wc.jobs.job_folder import JobFolder, folders
+from wc.jobs.manifests.manifest import ManifestError
+from wc.jobs.spec import JobSpec, SpecError
+from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
+from wc.replication.delta_archive import Archive
+from wc.replication.job_deletion import JobDeletion
+
+log = logging.getLogger(__name__)
+
+#: How often to scan for new jobs (unless woken up sooner) and to audit finished jobs.
+POLL_SECONDS, AUDIT_SECONDS = 0.5, 1.0
+#: Maximum number of finished jobs to check per audit.
+AUDIT_JOBS = 20
+#: The fraction of CPU time that scans and audits may each use. Both get slower as jobs accumulate.
+CPU_FRACTION = 0.02
+
+
+@dataclass
+class EndedJob:
+    """The driver's record of a finished job.
+
+    - ``state``: the published digest.
+    - ``written``: the manifest's mtime in nanoseconds.
+    - ``since``: the monotonic time at which the job became idle.
+    - ``seen``: the local replica's change marker at the last successful audit.
+    """
+
+    spec: JobSpec
+    state: str
+    written: int
+    since: float
+    seen: tuple[Any, ...] | None = None
+    compacted: bool = False
+
+
+class Driver:
+    """Runs each unfinished job in a separate thread."""
+
+    def __init__(self, config: Config) -> None:
+        self.config = config
+        self.stop = threading.Event()
+        self.replicas = ReplicaSet(config, "driver")
+        self.replicas.watch("driver")
+        self._own = self.replicas.by_name[config.host]
+        self._deletion = JobDeletion(self.replicas, self._own, config.jobs)
+        self._running: dict[str, tuple[threading.Thread, JobRun]] = {}
+        self._ended: dict[str, EndedJob] = {}
+        self._refused: dict[str, str] = {}  # job -> reason, as logged
+        #: The local replica's change marker at the last call to publish_earlier_jobs.
+        self._published_at: tuple[Any, ...] | None = None
+
+    def end(self) -> None:
+        """Ask ``serve`` to shut down."""
+        self.stop.set()
+        wakeup_pipe.notify(self.config.jobs)
+
+    def serve(self) -> None:
+        if self.config.checkpoint_seconds > 0:
+            CheckpointLoop(self.config, self.stop, self._is_publishing).start()
+        wakeup = wakeup_pipe.WakeupPipe(self.config.jobs)
+        search_at, audit_at = 0.0, time.monotonic() + AUDIT_SECONDS
+        notified = False
+        while not self.stop.is_set():
+            begun = time.thread_time()
+            if notified or time.monotonic() >= search_at:
+                self._start_jobs()
+                search_at = _next_time(begun, POLL_SECONDS)
+            if time.monotonic() >= audit_at:
+                begun = time.thread_time()
+                begun += self._audit()  # a compaction does not delay the next audit
+                self._delete()
+                restore(self.replicas, self.config)
+                self._publish_earlier_jobs()
+                audit_at = _next_time(begun, AUDIT_SECONDS)
+            notified = wakeup.wait(POLL_SECONDS)
+        wakeup.close()
+        for thread, _ in list(self._running.values()):  # copy, because threads remove themselves
+            thread.join()
+        self.replicas.close()
+
+    def _start_jobs(self) -> None:
+        for folder in folders(self.config.jobs):
+            name = folder.name
+            if name in self._running:
+                continue
+            written = folder.ended_mtime_ns()
+            if name in self._ended and self._ended[name].written == written:
+                continue
+            self._ended.pop(name, None)
+            try:
+                if (spec := folder.spec()) is None:
+                    continue
+                if (outcome := folder.outcome()) is not None:
+                    self._ended[name] = EndedJob(spec, outcome["state"], written, time.monotonic())
+                else:
+                    self._start(folder, spec)
+            except (SpecError, ManifestError, OSError, ValueError, KeyError) as error:
+                # Retry on the next scan, because the cause may be temporary (such as a full disk).
+                if self._refused.get(name) != str(error):
+                    self._refused[name] = str(error)
+                    log.error("%s: %s", folder.path, error)
+                with suppress(OSError):
+                    troubles = {f"{self.config.host}/driver": str(error)}
+                    folder.write_progress(
+                        {"origin": self.config.host, "phase": "enqueueing", "troubles": troubles}
+                    )
+
+    def _start(self, folder: JobFolder, spec: JobSpec) -> None:
+        if foreign := sorted(set(spec.origins) - self.replicas.by_name.keys()):
+            raise SpecError(
+                f"Job {spec.name} has splits assigned to {', '.join(foreign)}, but this cluster "
+                f"only has replicas on {', '.join(sorted(self.replicas.by_name))}. Add the missing "
+                "hosts back to the inventory, or run `fab delete-job`."
+            )
+        run = JobRun(folder, self.replicas, self.config)
+        manifest = run.outbox.manifest
+        splits, size = plural(manifest.total, "split"), plural(manifest.total_bytes, "byte")
+        log.info("%s: %s, %s", folder.name, splits, size)
+        thread = threading.Thread(target=self._run, args=(run,), name=folder.name, daemon=True)
+        self._running[folder.name] = thread, run
+        thread.start()
+
+    def _run(self, run: JobRun) -> None:
+        try:
+            run.run(self.stop.is_set)
+        except Exception:
+            # Log the unexpected error and let the next scan restart the job.
+            log.exception("%s: interrupted", run.spec.name)
+            self.stop.wait(AUDIT_SECONDS)
+        finally:
+            self._running.pop(run.spec.name, None)
+
+    def _is_publishing(self) -> bool:
+        return any(run.publisher.is_publishing for _, run in list(self._running.values()))
+
+    def _delete(self) -> None:
+        """Delete the local copies of jobs that were deleted on other hosts."""
+        try:
+            self._deletion.run()
+        except OSError as error:
+            log.error("cannot remove the directory of a deleted job: %s", error)
+
+    def _publish_earlier_jobs(self) -> None:
+        # On failure, retry when the marker changes, which happens at least once a minute.
+        with suppress(Unavailable, DeltaError):
+            if (version := self._own.version()) != self._published_at:
+                self._published_at = version
+                publish_earlier_jobs(self._own)
+
+    def _audit(self) -> float:
+        """Check that the published counts are still intact for a batch of finished jobs.
+
+        Jobs that fail the check are reopened, and idle jobs are compacted. Returns the CPU time
+        spent on compaction, in seconds.
+        """
+        try:
+            version = self._own.version()
+            opened = {spec.name for spec in self._own.registry.open_jobs()}
+        except Unavailable:
+            return 0.0  # retry in the next audit
+        due = [
+            name
+            for name, ended in self._ended.items()
+            if ended.seen != version or self._is_idle(ended)
+        ]
+        deadline = time.monotonic() + POLL_SECONDS  # new jobs cannot start during an audit
+        compacting = 0.0
+        for job in due[:AUDIT_JOBS]:
+            if time.monotonic() > deadline:
+                break
+            folder = JobFolder(self.config.jobs / job)
+            ended = self._ended.pop(job)
+            if not folder.path.exists():  # deleted
+                continue
+            try:
+                if published := self._is_published(ended):
+                    if job in opened:  # another driver reopened it after it finished here
+                        self._own.registry.close(job)
+                    if self._is_idle(ended):
+                        begun = time.thread_time()
+                        self._compact(folder, ended)
+                        compacting += time.thread_time() - begun
+                    ended.seen = version
+            except Unavailable:
+                published = True
+            if published:
+                self._ended[job] = ended  # move it to the back, so that other jobs get a turn
+            else:
+                log.warning("%s: the published counts are out of date; reopening the job", job)
+                folder.reopen()
+        return compacting
+
+    def _is_published(self, ended: EndedJob) -> bool:
+        status = self._own.job(ended.spec.name).status(ended.spec.origins)
+        return status.published == status.digest == ended.state and status.settled
+
+    def _is_idle(self, ended: EndedJob) -> bool:
+        """Return True if a finished job can be compacted now.
+
+        The job must have been idle for long enough, and no other job may be running.
+        """
+        is_old = time.monotonic() - ended.since > self.config.compact_after_seconds
+        return is_old and not ended.compacted and not self._running
+
+    def _compact(self, folder: JobFolder, ended: EndedJob) -> None:
+        spec = ended.spec
+        statuses = self.replicas.ask_all(lambda r: r.job(spec.name).status(spec.origins))
+        states = [status.digest for status in statuses.values()]
+        if states != [ended.state] * len(self.replicas.all):
+            return  # compaction needs every replica to be reachable and up to date
+        store = self._own.job(spec.name)
+        foldable = {o: bitmap.prefix(store.dot_sets(o).applied) for o in spec.origins}
+        arguments = self.replicas, self._own, spec.name, spec.origins, Archive(folder.path)
+        try:
+            if spec.stream:
+                folded = compact(*arguments, drops_when_full=True)
+            else:
+                shared = SharedCompaction(*arguments)
+                shared.keep()
+                folded = shared.fold()
+        except (OSError, sqlite3.Error, DeltaError, BaseTooLarge, BaseChanged) as error:
+            if not isinstance(error, BaseChanged):
+                log.error("%s: compaction failed: %s", folder.path, error)
+            ended.since = time.monotonic()  # retry later
+            return
+        if folded is None:
+            return  # a replica is unreachable, or the keeper is not ready
+        # The next audit tries again if a replica has lost dots, or another driver is late.
+        ended.compacted = all(store.dot_sets(o).through >= seq for o, seq in foldable.items())
+        if folded:
+            log.info("%s: compacted %s", folder.name, plural(folded, "split"))
+
+
+def _next_time(begun: float, seconds: float) -> float:
+    """Return when a periodic task should next run.
+
+    The usual delay is ``seconds``, but it is extended to keep the task's CPU use within
+    CPU_FRACTION. ``begun`` is the thread's CPU time when the task started.
+    """
+    return time.monotonic() + max(seconds, (time.thread_time() - begun) / CPU_FRACTION)

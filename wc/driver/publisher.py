@@ -1,0 +1,299 @@
+"""Add up a job's counts, and publish the totals on the local replica.
+
+The job loop (job_loop.py) keeps a running sum while the workers count, and calls
+``Publisher.publish`` once the replicas agree. That writes the sorted set that users read
+(wc/backends/redis/publication.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from cgroups.common.waiting import wait_until
+from cgroups.common.wording import plural
+from wc.backends.backend_types import Rejected, Unavailable
+from wc.backends.redis.replica import Replica
+from wc.backends.replica_set import ReplicaSet
+from wc.core import hold_points
+from wc.core.flow import host_speed
+from wc.counts import kernel
+from wc.counts.kernel import DeltaError, Tally
+from wc.crdt.status import JobStatus
+from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer
+from wc.driver.progress_report import ProgressReport
+from wc.jobs.spec import JobSpec
+from wc.replication.merged_view import View
+
+log = logging.getLogger(__name__)
+
+#: How long an up-to-date driver waits for the leader's sum or heartbeat, and the heartbeat
+#: interval.
+SUM_TIMEOUT, BEAT_SECONDS = 5.0, 1.0
+#: How long a driver polls for the sum before it returns to its other duties.
+WAIT_SECONDS = 0.5
+#: Wait for the leader only if the deltas and bases are at least this large. Smaller jobs are faster
+#: to sum locally.
+LEADER_BYTES = 8 << 20
+#: If a job publishes at most this many words, the leader saves time by sharing only those words.
+FEW_WORDS = 131_072
+
+
+class Sum(NamedTuple):
+    """A job's word counts and number of distinct words. The counts may cover only the top words."""
+
+    tally: Tally
+    distinct: int
+
+
+class Publisher:
+    """Keeps one driver's running sum of a job's counts, and publishes it."""
+
+    def __init__(
+        self,
+        replicas: ReplicaSet,
+        own: Replica,
+        spec: JobSpec,
+        interval: PollInterval,
+        report: ProgressReport,
+    ) -> None:
+        self._own, self._store, self._spec = own, own.job(spec.name), spec
+        self._interval, self._report = interval, report
+        self.leadership = SumLeadership(replicas, own, spec.name, spec.origins)
+        self.view, self._recounted = View(spec.origins), 0
+        self.is_publishing = False
+        #: When the totals became available, as a Unix timestamp.
+        self.counted_at = time.time()
+        #: The time spent waiting for the leader's sum. The job loop resets it in each iteration.
+        self.waited_seconds = 0.0
+
+    def note_recounts(self, status: JobStatus) -> None:
+        """Discard the running sum if it may include splits that were removed to be recounted."""
+        if (recounted := status.stats.get("recounted", 0)) != self._recounted:
+            self._recounted, self.view = recounted, View(self._spec.origins)
+
+    def release(self) -> None:
+        """Discard the running sum to free its memory."""
+        self.view = View(self._spec.origins)
+
+    def fold(self) -> bool:
+        """Add the counts of newly applied splits to the running sum.
+
+        Returns False if this replica has lost the counts for any splits. Those splits are marked as
+        missing so that repair restores them.
+        """
+        with self.leadership.summing():
+            self.view.refresh(self._store)
+        for origin in sorted(self.view.incomplete):
+            self._store.recheck(origin)
+        return not self.view.incomplete
+
+    def publish(self, status: JobStatus) -> bool:
+        """Publish the counts. Return False if the totals are not available yet."""
+        if status.published == status.digest:
+            return True
+        if not self._spec.has_deltas:
+            self.counted_at = time.time()
+            self._store.note_published(status.digest)
+            return True
+        total = self._sum(status)
+        if total is None:
+            return False
+        self._report.write(phase="publishing")
+        hold_points.at("before-publish")
+        begun = time.monotonic()
+        self.is_publishing = True
+        try:
+            extent = self._store.publish(
+                self._own.name, total.tally, status.digest, self._spec.publish, total.distinct
+            )
+        finally:
+            self.is_publishing = False
+        self._own.sum_offer(self._spec.name).withdraw()
+        seconds = time.monotonic() - begun
+        log.info(
+            "%s: published %s in %.1f s", self._spec.name, plural(extent.words, "word"), seconds
+        )
+        return True
+
+    def _sum(self, status: JobStatus) -> Sum | None:
+        """Return the job's total word counts. Words that will not be published may be omitted.
+
+        Returns None if another driver is still computing the totals, or if this replica has lost
+        some counts.
+        """
+        if self.leadership.is_follower():
+            begun = time.monotonic()
+            offered = self.leadership.wait_for_sum(status.digest)
+            self.waited_seconds += time.monotonic() - begun
+            if offered is not None:
+                self.counted_at = time.time()
+                log.info("%s: using the totals computed by another driver", self._spec.name)
+                return offered
+            if not self.leadership.is_late(status.digest):
+                self._interval.shorten()
+                return None
+        if not self.fold():  # adds the dots applied after the last fold
+            return None
+        self.counted_at = time.time()
+        if self._store.status(self._spec.origins).digest == status.digest:  # the view matches it
+            with self.leadership.summing():
+                return self.leadership.offer(status.digest, self.view.tally, self._spec.publish)
+        return Sum(self.view.tally, len(self.view.tally))
+
+
+class SumLeadership:
+    """Elects one driver to add up a job's counts, and passes the result to the other drivers.
+
+    Adding up the counts takes about a third as long as the counting itself, and every driver would
+    get the same result. The reachable hosts therefore pick a leader deterministically, without
+    exchanging messages.
+
+    The leader stores the sum on its replica, along with a digest of the splits that it includes.
+    Other drivers use the sum only if their own digest matches. If the leader stops sending
+    heartbeats, each driver computes the sum itself, which is slower but still correct.
+    """
+
+    def __init__(
+        self, replicas: ReplicaSet, own: Replica, job: str, origins: Sequence[str]
+    ) -> None:
+        self._replicas = replicas
+        self._own = own
+        self._job = job
+        self._ranked = sorted(origins, key=lambda origin: _rank(job, origin))
+        self._leader_stall = StallTimer(host_speed.timeout(SUM_TIMEOUT))
+
+    def is_leader(self) -> bool:
+        """Return True if this host ranks highest among the job's reachable hosts."""
+        return self._leader().name == self._own.name
+
+    def is_follower(self) -> bool:
+        """Return True if this driver should wait for the leader to add up the counts.
+
+        It waits only if another host is the leader and the job is large enough to make waiting
+        worthwhile.
+
+        Raises Unavailable if the replica does not respond.
+        """
+        if self.is_leader():
+            return False
+        store = self._own.job(self._job)
+        size = sum(store.delta_bytes(self._ranked).values())
+        return (
+            size >= LEADER_BYTES or size + sum(map(store.base_bytes, self._ranked)) >= LEADER_BYTES
+        )
+
+    @contextmanager
+    def summing(self) -> Iterator[None]:
+        """Send heartbeats during a `with` block, so that other drivers wait for the sum."""
+        done = threading.Event()
+
+        def beat() -> None:
+            while not done.wait(BEAT_SECONDS):
+                with suppress(Unavailable):
+                    self._own.sum_offer(self._job).beat()
+
+        thread = threading.Thread(target=beat, name="summing", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
+
+    def is_growing(self) -> bool:
+        """Return True if the leader says the vocabulary grows too fast for compaction to help."""
+        try:
+            return self._leader().sum_offer(self._job).is_growing()
+        except Unavailable:
+            return False
+
+    def offer(self, state: str, tally: Tally, limit: int = 0) -> Sum:
+        """Return the totals to publish. The leader also shares them with the other drivers.
+
+        ``state`` is the digest of the splits that were added up. ``limit`` is the number of words
+        to publish, or 0 for all. If the limit is small, the leader shares only the top words, so
+        there is less to sort.
+
+        Raises Unavailable if the replica does not respond.
+        """
+        total = Sum(tally, len(tally))
+        if self.is_leader() and len(self._replicas.available()) > 1:
+            if 0 < limit <= FEW_WORDS:
+                total = Sum(tally.first(limit), total.distinct)
+            try:
+                self._own.sum_offer(self._job).write(state, total.tally.pack(), total.distinct)
+            except Rejected as error:  # probably out of memory, so the others sum locally
+                log.warning("%s: cannot share the totals with other drivers: %s", self._job, error)
+        return total
+
+    def take(self, state: str) -> Sum | None:
+        """Return the leader's totals if their digest matches ``state``, or None otherwise."""
+        leader = self._leader()
+        try:
+            offered = leader.sum_offer(self._job).read(state)
+        except Unavailable:
+            return None
+        if offered is None:
+            return None
+        packed, distinct = offered
+        tally = kernel.new_tally()
+        try:
+            tally.add(packed)
+        except DeltaError as error:
+            log.error("%s: the totals from %s are corrupt: %s", self._job, leader.name, error)
+            return None
+        return Sum(tally, distinct)
+
+    def wait_for_sum(self, state: str) -> Sum | None:
+        """Like ``take``, but keep trying briefly, because the user is waiting for the result."""
+        return wait_until(lambda: self.take(state), WAIT_SECONDS, host_speed.scaled(SHORTEST))
+
+    def is_late(self, state: str) -> bool:
+        """Return True if the driver should stop waiting for the leader's sum."""
+        try:
+            leader = self._leader()
+            working = leader.registry.is_open(self._job)
+            beats = leader.sum_offer(self._job).beats()
+        except Unavailable:
+            return True
+        return not working or self._leader_stall.expired((state, beats), time.monotonic())
+
+    def _leader(self) -> Replica:
+        ranked = (self._replicas.by_name[origin] for origin in self._ranked)
+        return next((replica for replica in ranked if replica.available()), self._own)
+
+
+def _rank(job: str, origin: str) -> bytes:
+    """Rank a host using rendezvous hashing (Thaler and Ravishankar, 1998).
+
+    The ranking differs from job to job, which spreads leadership across the hosts.
+    """
+    return hashlib.sha1(f"{job}/{origin}".encode(), usedforsecurity=False).digest()
+
+
+def publish_earlier_jobs(own: Replica) -> None:
+    """Publish the totals of completed jobs that started before this host joined the cluster.
+
+    This host has no splits in those jobs, so it does not run their job loops. Its replica receives
+    the counts through repair.
+
+    Raises Unavailable if the local replica does not respond.
+    """
+    for spec in own.registry.jobs():
+        if own.name in spec.origins or not spec.has_deltas:
+            continue
+        store = own.job(spec.name)
+        status = store.status(spec.origins)
+        if not status.settled or status.published == status.digest:
+            continue
+        view = View(spec.origins)
+        view.refresh(store)
+        if store.status(spec.origins).digest == status.digest:  # otherwise, try again later
+            store.publish(own.name, view.tally, status.digest, spec.publish)
+            log.info("%s: published the counts (this host joined after the job started)", spec.name)

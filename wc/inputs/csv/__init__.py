@@ -1,1 +1,0 @@
-"""Check CSV files, and divide them at record boundaries."""

@@ -1,0 +1,169 @@
+"""Examine both ends of a CSV file during planning, and spot CSV files among plain text."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+
+from wc.inputs import storage
+from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
+from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of
+from wc.jobs.findings import Findings, SkippedRows
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.splits import Compression
+from wc.text import csv_titles, tokenizers
+from wc.text.csv_empty_rows import count_empty_rows
+from wc.text.csv_header import COLUMN, SEPARATORS, BadRecord, Header, names_in
+from wc.text.tweets_csv import Tweets
+
+#: Enough to find a header below title rows, in any encoding.
+HEADER_BYTES = 4 * csv_titles.SEARCHED + MARK_BYTES
+#: To keep planning fast, only the first files are searched for a `text` column, followed by the
+#: same number of files that are named like CSV files.
+SEARCHED_FILES = 50
+#: Reaching the end of a compressed file takes as long as counting it, so planning decompresses only
+#: this many bytes in all to look for empty rows.
+UNPACKED_BYTES = 32 << 20
+
+
+def refusal(
+    path: str, kind: Compression, content: bytes, reading: Reading, findings: Findings | None
+) -> str:
+    """Explain why a file cannot be counted as CSV, or return "" and note any skipped rows.
+
+    ``content`` is the start of the decompressed file. Raises OSError or Damaged if more of the file
+    is needed and cannot be read.
+    """
+    codec, _ = codec_of(content, reading.encoding)
+    skips_rows = tokenizers.tokenizer(reading.tokenizer).rules >= 4
+    text, is_whole = _text(content, codec), len(content) < HEAD_BYTES
+    header = _header(text, reading.column, is_whole)
+    if skips_rows and not is_whole and (header is None or kind in DECOMPRESSORS):
+        with storage.open_file(path) as file:
+            source = decompressed(file, kind) if kind in DECOMPRESSORS else file
+            content = source.read(HEADER_BYTES)
+        text, is_whole = _text(content, codec), len(content) < HEADER_BYTES
+        header = _header(text, reading.column, is_whole)
+    end = begin = text.encode()
+    if not is_whole:
+        end = b"" if kind in DECOMPRESSORS else _end(path, codec)
+    if header and len(content) > HEAD_BYTES and not header.titles:
+        begin, is_whole = begin[:HEAD_BYTES], False  # leave the other records to the workers
+    if reason := _parsing_problem(begin, None if is_whole else end, reading):
+        return reason
+    if findings and header and skips_rows:
+        if rival := csv_titles.find_rival(text, header, reading.column):
+            findings.unclear[path] = (header.line(text), rival.line(text))
+        if not end and kind in DECOMPRESSORS:
+            end = _packed_end(path, kind, codec, findings)
+        rows = SkippedRows(
+            title_rows=header.titles, empty_rows=count_empty_rows(end, header.layout)
+        )
+        if any(rows.values()):
+            findings.skipped[path] = rows
+    return ""
+
+
+def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
+    """Explain why a file cannot be counted as tweets, or return "" if it looks valid.
+
+    This catches problems that would fail the job or skew its counts, such as a missing column or
+    records with too many fields.
+
+    ``begin`` and ``end`` are the file's first and last bytes, in UTF-8. If ``end`` is None,
+    ``begin`` is the whole file.
+    """
+    text = begin.decode(errors="ignore").removeprefix("\ufeff")
+    rules = max(2, tokenizers.tokenizer(reading.tokenizer).rules)
+    tweets = Tweets(rules, reading.column)
+    try:
+        tweets.feed(text)
+        if end is None:
+            tweets.finish()
+            text, end = text + "\n", begin
+    except BadRecord as error:
+        return f"cannot be read as tweets. {error}"
+    if not (header := tweets.header):
+        return ""
+    rest = text[header.size :]
+    record = header.layout.record.match(rest)
+    is_last = header.column == len(header.names) - 1
+    if header.layout.line_end == "\n" and is_last and record and record[1].endswith("\r\n"):
+        return (
+            "has mixed line endings, so \\r would be counted as part of some words. "
+            "Convert it with `dos2unix`."
+        )
+    return _extra_rows(header, reading.column, rest, end) if rules < 4 else ""
+
+
+def _extra_rows(header: Header, column: str, rest: str, end: bytes) -> str:
+    """Describe any rows that tokenizers before version 4 would mistake for records."""
+    name = header.names[header.column]
+    if name != column:
+        for line in re.split(r"\r*\n|\r", rest)[:2]:
+            if column in names_in(line):
+                return (
+                    f"has two header rows, one with a {name!r} column and one with a {column!r} "
+                    "column. Delete one of the rows."
+                )
+    last = re.split(rb"[\r\n]+", end.rstrip(b" \r\n"))[-1]
+    if header.layout.separator.encode() in last and not last.strip(b" \t,;|"):
+        return (
+            "ends with empty rows, which would be counted as the word 'nan'. Delete them and save "
+            "the file again."
+        )
+    return ""
+
+
+def look_for_table(path: str, content: bytes, codec: str, findings: Findings) -> None:
+    """Record the file in ``findings`` if it is the first CSV file with a `text` column."""
+    is_named = ".csv" in path or ".tsv" in path
+    if findings.table or findings.searched >= SEARCHED_FILES * (1 + is_named):
+        return
+    findings.searched += 1
+    text = _text(content, codec)
+    lines = text.lower().splitlines()[: csv_titles.MOST_TITLES + 1 if is_named else 1]
+    if not any(COLUMN in names_in(line) for line in lines):
+        return
+    if (header := _header(text, COLUMN, is_whole=True)) and len(header.names) > 1:
+        record = header.layout.record.match(text + header.layout.line_end, header.size)
+        is_regular = record and len(header.layout.fields(record[1])) == len(header.names)
+        # Prose has a space after each comma.
+        if is_named or (is_regular and not header.layout.padded):
+            findings.table = path
+
+
+def _text(content: bytes, codec: str) -> str:
+    return content.decode(codec or "utf-8", "replace").removeprefix("\ufeff")
+
+
+def _header(text: str, column: str, is_whole: bool) -> Header | None:
+    with suppress(BadRecord):
+        return csv_titles.find_header(text, column, is_whole)
+    return None
+
+
+def _end(path: str, codec: str) -> bytes:
+    """Return the end of a file as UTF-8, including all of its trailing empty rows."""
+    with storage.open_file(path) as file:
+        size, length = file.seek(0, os.SEEK_END), HEAD_BYTES
+        while True:
+            start = file.seek(max(0, size - length) // 4 * 4)  # do not divide a code unit
+            text = _text(file.read(size - start), codec)
+            if not start or text.strip(f"{SEPARATORS} \r\n"):
+                return text.encode()
+            length *= 4
+
+
+def _packed_end(path: str, kind: Compression, codec: str, findings: Findings) -> bytes:
+    """Return a compressed file's text as UTF-8. If it is too large, note that and return b""."""
+    if (limit := UNPACKED_BYTES - findings.unpacked) > 0:
+        # The workers report any damage, as they do if it is further into the file.
+        with suppress(Damaged), storage.open_file(path) as file:
+            content = decompressed(file, kind).read(limit)
+            findings.unpacked += len(content)
+            if len(content) < limit:
+                return _text(content, codec).encode()
+    findings.unchecked.add(path)
+    return b""

@@ -1,0 +1,44 @@
+"""Generate sample input from the text of Python's built-in `help()` topics.
+
+Each file repeats a few topics so that it takes tens of milliseconds to count, which is long enough
+for a CPU limit to have a visible effect.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cgroups.common.file_locks import locked
+from cgroups.common.wording import sentence
+from wc.core.files import atomic_file
+from wc.counts import kernel
+from wc.inputs.expand import InputError
+
+#: Approximate file size. The pure Python kernel is ten times slower, so it gets smaller files.
+FILE_BYTES = 600_000 if kernel.KERNEL == "python" else 6_000_000
+#: Each file contains one out of every STEP chapters.
+STEP = 8
+
+
+def write(folder: Path, files: int) -> None:
+    """Write any missing sample files.
+
+    Existing files are left untouched because jobs may refer to them.
+
+    Raises InputError if the sample text is unavailable or cannot be written.
+    """
+    try:
+        from pydoc_data.topics import topics  # noqa: PLC0415 - half a megabyte
+
+        atomic_file.make_folder(folder)
+        with locked(folder / "lock"):
+            for number in range(files):
+                if not (path := folder / f"{number}.txt").exists():
+                    text = "\n".join([*list(topics.values())[number % STEP :: STEP], ""]).encode()
+                    text = text.replace(b"|", b"")  # table borders should not count as words
+                    atomic_file.write(path, text * max(1, FILE_BYTES // len(text)))
+    except (ImportError, OSError) as error:
+        raise InputError(
+            f"Cannot create the sample text: {sentence(error)} "
+            "Use --input '/path/*.txt' to count your own files."
+        ) from None

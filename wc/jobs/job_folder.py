@@ -1,0 +1,338 @@
+"""The job directory, which holds a job's specification, manifest and outcome.
+
+Each host has its own directory for the job. Jobs start in two phases, so that killing the
+controller cannot leave a job half started. First, every host prepares the job by writing its
+manifest and a pending specification durably to disk. Then every host activates the job by renaming
+the specification. The last host to prepare the job can activate it immediately.
+
+If the job is active anywhere, it is prepared everywhere, so a retry only has to activate it on the
+remaining hosts. Manifest revisions use the same two phases.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from cgroups.common.file_locks import locked
+from wc.core.files import atomic_file
+from wc.jobs import old_files, tombstones, wakeup_pipe
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.spec import JobSpec, SpecError
+from wc.jobs.submission import first_manifest
+
+#: Wait files older than this are ignored. A worker refreshes its file while it is waiting.
+WAIT_SECONDS = 15.0
+#: A disk with less free space than this is considered full.
+FULL_BYTES = 64 << 10
+#: Prefix of the files in which workers record why they are waiting.
+_WAIT = "wait."
+
+
+@dataclass(frozen=True)
+class JobFolder:
+    """Reads and writes a job's files in ``jobs/NAME``."""
+
+    path: Path
+
+    @property
+    def name(self) -> str:
+        return self.path.name
+
+    def spec(self) -> JobSpec | None:
+        """Return the job's specification, or None if the job has not been activated.
+
+        Raises SpecError if the specification is invalid.
+        """
+        try:
+            return JobSpec.from_json(self._active.read_text())
+        except FileNotFoundError:
+            return None
+        except SpecError as error:
+            raise SpecError(f"{self._active}: {error}") from None
+
+    def is_active(self) -> bool:
+        """Return True if the job was activated on this host."""
+        return self._active.exists()
+
+    @property
+    def _active(self) -> Path:
+        return self.path / "spec.json"
+
+    @property
+    def _pending(self) -> Path:
+        return self.path / "spec.pending"
+
+    @property
+    def _lock(self) -> Path:
+        return self.path / "lock"
+
+    @property
+    def manifest_path(self) -> Path:
+        return self.path / "manifest.jsonl"
+
+    def manifest(self) -> Manifest:
+        return manifest_file.read(self.manifest_path)
+
+    def planned_manifest(self, origin: str) -> Manifest | None:
+        """Return another host's initial manifest, or None if there is no local copy.
+
+        Hosts only receive each other's manifests when they share their input files.
+        """
+        spec, path = self.spec(), self.path / "peers.json"
+        peers = json.loads(path.read_text()) if path.exists() else {}
+        if spec is None or origin not in peers:
+            return None
+        return first_manifest(peers[origin], spec, origin)
+
+    def outcome(self) -> dict[str, Any] | None:
+        """Return the job's outcome on this host, or None if the current revision is unfinished."""
+        try:
+            outcome: dict[str, Any] = json.loads((self.path / "outcome.json").read_text())
+        except FileNotFoundError:
+            return None
+        same = outcome["revision"] == manifest_file.revision(self.manifest_path)
+        return outcome if same else None
+
+    def has_ever_ended(self) -> bool:
+        """Return True if the job has ever finished on this host, even if it was later resumed."""
+        return (self.path / "outcome.json").exists() or self._earlier.exists()
+
+    def ended_mtime_ns(self) -> int:
+        """Return the manifest's mtime in nanoseconds, or 0 if the job has not finished.
+
+        This is cheap because it calls stat() without reading any files.
+        """
+        try:
+            os.stat(f"{self.path}/outcome.json")
+            return os.stat(f"{self.path}/manifest.jsonl").st_mtime_ns
+        except FileNotFoundError:
+            return 0
+
+    def prepare(
+        self,
+        spec: JobSpec,
+        manifest: Manifest,
+        peers: str = "{}",
+        *,
+        activate: bool = False,
+    ) -> None:
+        """Store the job durably, and start it if ``activate`` is true.
+
+        ``peers`` contains the other hosts' file lists as JSON. It is a fallback in case this host
+        does not receive their manifests.
+
+        If a job is prepared more than once, even by different controllers, the last call wins.
+        Raises SpecError if the job has already started or its name belongs to a deleted job.
+        """
+        if spec.name in tombstones.read(self.path.parent):
+            raise SpecError(
+                f"A job named {spec.name} was deleted, and its name cannot be reused. "
+                "Choose a different --name."
+            )
+        atomic_file.make_folder(self.path)
+        self.path.chmod(0o700)  # inputs may include signed URLs
+        with locked(self._lock):
+            if self.spec() is not None:
+                raise SpecError(_started_by_another(spec.name))
+            self._pending.unlink(missing_ok=True)  # it belongs to the old manifest
+            manifest_file.write(self.manifest_path, manifest)
+            atomic_file.write(self.path / "peers.json", peers)
+            atomic_file.write(self._active if activate else self._pending, spec.to_json())
+        if activate:
+            wakeup_pipe.notify(self.path.parent)
+
+    def activate(self, created: float | None = None) -> None:
+        """Start a prepared job. From then on, the driver runs it without the controller.
+
+        This is idempotent. Raises FileNotFoundError if the job was never prepared. Raises SpecError
+        if its creation time differs from ``created``, which means that another controller has
+        submitted a job with the same name.
+        """
+        if not self.path.is_dir():
+            raise FileNotFoundError(f"{self.path}: No such job.")
+        with locked(self._lock):
+            spec = self.spec() or JobSpec.from_json(self._pending.read_text())
+            if created not in (None, spec.created):
+                raise SpecError(_started_by_another(spec.name))
+            if self.spec() is None:
+                atomic_file.rename(self._pending, self._active)
+        wakeup_pipe.notify(self.path.parent)
+
+    def prepare_revision(self, manifest: Manifest) -> None:
+        """Store the next revision of the manifest durably, without activating it."""
+        manifest_file.write(self.path / "manifest.next", manifest)
+
+    def activate_revision(self, revision: int) -> None:
+        """Activate a prepared manifest revision. Does nothing if it is already active.
+
+        Raises FileNotFoundError if the revision was never prepared.
+        """
+        following = self.path / "manifest.next"
+        if following.exists() and manifest_file.revision(following) == revision:
+            atomic_file.rename(following, self.manifest_path)
+        elif manifest_file.revision(self.manifest_path) != revision:
+            raise FileNotFoundError(f"{following}: Revision {revision} has not been prepared.")
+        self.reopen()
+
+    def end_stream(self) -> None:
+        """Ask the driver to stop sending input. It is safe to call this more than once.
+
+        Raises FileNotFoundError if no stream has started on this host.
+        """
+        if (spec := self.spec()) is None or spec.stream is None:
+            raise FileNotFoundError(f"{self.path}: No stream has been started on this host.")
+        if self.outcome() is None:
+            atomic_file.write(self._ending, "")
+            wakeup_pipe.notify(self.path.parent)
+
+    @property
+    def _ending(self) -> Path:
+        return self.path / "ending"
+
+    def is_ending(self) -> bool:
+        """Return True if an ``end_stream`` request is still pending."""
+        return self._ending.exists()
+
+    def replace_manifest(self, manifest: Manifest) -> None:
+        """Store a stream's final, truncated manifest and clear the ``end_stream`` request."""
+        manifest_file.write(self.manifest_path, manifest)
+        self._ending.unlink(missing_ok=True)
+
+    def allow_adoption(self, origin: str) -> None:
+        """Allow the driver to take over an unreachable host's splits until that host recovers.
+
+        Only jobs that use manual repair require this permission.
+        """
+        atomic_file.write(self.path / f"adopt.{origin}", "")
+
+    def adoption_allowed_at(self, origin: str) -> float:
+        """Return the Unix time of the last ``allow_adoption`` call, or 0.0 if there was none."""
+        try:
+            return (self.path / f"adopt.{origin}").stat().st_mtime
+        except FileNotFoundError:
+            return 0.0
+
+    def write_progress(self, progress: dict[str, Any]) -> None:
+        """Write the progress file, without syncing it to disk."""
+        atomic_file.write(self.path / "progress.json", json.dumps(progress), durable=False)
+
+    def read_progress(self) -> tuple[dict[str, Any], float]:
+        """Return the latest progress and its Unix timestamp, or ({}, 0.0) if there is none."""
+        path = self.path / "progress.json"
+        try:
+            return json.loads(path.read_text()), path.stat().st_mtime
+        except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
+            return {}, 0.0
+
+    def disk_trouble(self, host: str) -> dict[str, str]:
+        """Return a warning if the disk is full, or {} otherwise.
+
+        The driver cannot report a full disk itself, because it cannot write its progress file.
+        """
+        jobs = self.path.parent
+        is_full = shutil.disk_usage(jobs).free < FULL_BYTES
+        return {f"{host}/driver": f"the disk containing {jobs} is full"} if is_full else {}
+
+    def write_wait(self, worker: str, reason: str) -> None:
+        """Record why a worker is waiting. An empty reason clears the record.
+
+        The file is not synced to disk.
+        """
+        path = self.path / f"{_WAIT}{worker}"
+        if reason:
+            atomic_file.write(path, reason, durable=False)
+        else:
+            path.unlink(missing_ok=True)
+
+    def read_waits(self) -> dict[str, str]:
+        """Return {worker: reason for waiting}, ignoring records older than WAIT_SECONDS."""
+        reasons = {}
+        for path in self.path.glob(f"{_WAIT}*[0-9]"):
+            with suppress(FileNotFoundError):
+                if time.time() - path.stat().st_mtime < WAIT_SECONDS:
+                    reasons[path.name.removeprefix(_WAIT)] = path.read_text()
+        return reasons
+
+    def write_outcome(self, outcome: dict[str, Any]) -> None:
+        """Durably record the job's outcome."""
+        atomic_file.write(self.path / "outcome.json", json.dumps(outcome))
+
+    def reopen(self) -> None:
+        """Make the driver resume a finished job by renaming the job's outcome file."""
+        with suppress(FileNotFoundError):
+            (self.path / "outcome.json").replace(self._earlier)
+        wakeup_pipe.notify(self.path.parent)
+
+    @property
+    def _earlier(self) -> Path:
+        return self.path / "outcome.earlier.json"
+
+    def first_end(self, revision: int) -> dict[str, Any] | None:
+        """For a reopened job, return details of when the given revision first finished.
+
+        Returns None if the revision has not finished before, or {} if the details are unknown
+        because the job directory was restored from a replica.
+        """
+        earlier = self.earlier_outcome(revision)
+        return None if earlier is None else earlier["first"]
+
+    def earlier_outcome(self, revision: int) -> dict[str, Any] | None:
+        """Return the outcome that this revision had before the job was reopened, if any.
+
+        If the job directory was restored from a replica, the list of failed splits (the "dead" key)
+        is missing.
+        """
+        try:
+            earlier: dict[str, Any] = json.loads(self._earlier.read_text())
+        except FileNotFoundError:
+            return None
+        return old_files.upgrade_outcome(earlier) if earlier["revision"] == revision else None
+
+    def write_restored(self, revision: int) -> None:
+        """Write a placeholder outcome for a job that was restored from a replica.
+
+        The job may already have finished once, but its original outcome has been lost.
+        """
+        atomic_file.write(self._earlier, json.dumps({"revision": revision, "first": {}}))
+
+
+def folders(jobs: Path) -> Iterator[JobFolder]:
+    """Yield all job directories, in no particular order."""
+    with os.scandir(jobs) as entries:
+        for entry in entries:
+            if entry.is_dir() and not entry.name.startswith("."):
+                yield JobFolder(Path(entry.path))
+
+
+def lost_jobs(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
+    """Return the jobs that exist on disk but are not registered in Redis, which can lose data."""
+    known = {spec.name for spec in registered} | tombstones.read(jobs).keys()
+    found = []
+    for folder in folders(jobs):
+        if folder.name not in known:
+            with suppress(SpecError):  # the driver also rejects such jobs
+                found += [spec] if (spec := folder.spec()) else []
+    return found
+
+
+def current_jobs(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
+    """Return all jobs in Redis or on disk, oldest first, excluding deleted jobs."""
+    deleted = tombstones.read(jobs)
+    kept = [spec for spec in registered if spec.name not in deleted]
+    return sorted([*kept, *lost_jobs(jobs, registered)], key=lambda spec: spec.created)
+
+
+def _started_by_another(job: str) -> str:
+    return (
+        f"Job {job} was already started by another controller. "
+        "Run the command again to attach to it."
+    )

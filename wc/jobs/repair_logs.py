@@ -1,0 +1,117 @@
+"""Per-host logs of the splits that each process has copied, recounted or taken over for a job.
+
+They are kept in the job directory, so they survive both process and Redis restarts, and are used
+only for reporting. Losses are the splits that had to be recounted or copied after Redis lost data.
+They do not include any that were repaired before a process noticed them.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from wc.core.files import atomic_file, json_lines
+
+#: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
+NAME = "repairs.jsonl"
+#: A row is [seconds since the epoch, process, source, replica, splits]. The source is a replica, or
+#: "" for this host's archive of compacted splits.
+COPIES = "copies.jsonl"
+#: Copies that are at most this many seconds apart belong to the same repair.
+GAP_SECONDS = 5.0
+
+#: How many splits were copied, by (source, replica).
+Copies = Mapping[tuple[str, str], int]
+#: The prefix of the files that count losses. It is followed by the process name.
+_LOSSES = "losses."
+LOSS_KINDS = ("recounted", "copied")
+
+
+def note_repair(folder: Path, process: str, copies: Copies) -> None:
+    """Record how many splits a repair has copied from each source to each replica."""
+    received: Counter[str] = Counter()
+    for (source, replica), number in copies.items():
+        received[replica] += number
+        _note(folder / COPIES, process, source, replica, number)
+    note_copied(folder, process, received)
+
+
+def note_copied(folder: Path, process: str, splits: Mapping[str, int]) -> None:
+    """Record how many splits a process has copied to each replica."""
+    for replica, number in splits.items():
+        if number:
+            _note(folder / NAME, process, "copied", replica, number)
+
+
+def note_adopted(folder: Path, origin: str) -> None:
+    _note(folder / NAME, "driver", "adopted", origin, 0)
+
+
+def _note(path: Path, *row: str | int) -> None:
+    with suppress(OSError):  # the job directory is missing, or the disk is full
+        json_lines.append(path, [(time.time(), *row)], durable=False)
+
+
+def totals(folder: Path) -> list[dict[str, Any]]:
+    """Sum the number of splits in the repair log, grouped by process, action and replica."""
+    splits: Counter[tuple[str, ...]] = Counter()
+    for _, *kind, number in json_lines.read(folder / NAME):
+        splits[tuple(kind)] += number
+    keys = ("process", "action", "replica", "splits")
+    return [dict(zip(keys, (*kind, number), strict=True)) for kind, number in splits.items()]
+
+
+def latest_copies(folder: Path) -> list[dict[str, Any]]:
+    """Return what the latest repair copied, grouped by process, source and replica.
+
+    Each entry also says how many seconds ago that repair ended, because hosts' clocks may differ.
+    """
+    splits: Counter[tuple[str, ...]] = Counter()
+    ended = 0.0
+    for at, *kind, number in json_lines.read(folder / COPIES, last_bytes=1 << 16):
+        if at - ended > GAP_SECONDS:
+            splits.clear()
+        splits[tuple(kind)] += number
+        ended = at
+    age = round(max(0.0, time.time() - ended), 1)
+    return [
+        {"process": process, "source": source, "replica": replica, "splits": n, "seconds_ago": age}
+        for (process, source, replica), n in splits.items()
+    ]
+
+
+def note_losses(folder: Path, process: str, *, recounted: int = 0, copied: int = 0) -> None:
+    """Add to the number of recounted and copied splits reported by ``process``.
+
+    Does nothing if the job directory is missing or the disk is full.
+    """
+    if not recounted and not copied:
+        return
+    path = folder / f"{_LOSSES}{process}"
+    before = _read_losses(path)
+    numbers = {
+        "recounted": before["recounted"] + recounted,
+        "copied": before["copied"] + copied,
+    }
+    with suppress(OSError):
+        atomic_file.write(path, json.dumps(numbers), durable=False)
+
+
+def total_losses(folder: Path) -> dict[str, int]:
+    """Return the number of recounted and copied splits across all processes on this host."""
+    recorded = [_read_losses(path) for path in folder.glob(f"{_LOSSES}*") if path.suffix != ".part"]
+    return {kind: sum(numbers[kind] for numbers in recorded) for kind in LOSS_KINDS}
+
+
+def _read_losses(path: Path) -> dict[str, int]:
+    """Read one process's totals, or return zeros if the file is missing or corrupt."""
+    try:
+        numbers = json.loads(path.read_text())
+        return {kind: int(numbers[kind]) for kind in LOSS_KINDS}
+    except (OSError, ValueError, KeyError, TypeError):
+        return dict.fromkeys(LOSS_KINDS, 0)

@@ -1,0 +1,1 @@
+"""Read an app, find its files and packages, load it, check it and call its functions."""

@@ -1,0 +1,157 @@
+"""Set up this process for an app: its working directory, imports and standard streams.
+
+An app's output must be redirected wherever standard output is reserved for JSON results.
+"""
+
+from __future__ import annotations
+
+import ast
+import json
+import os
+import shlex
+import site
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import chdir, contextmanager, suppress
+from dataclasses import dataclass
+from importlib.machinery import ModuleSpec, PathFinder
+from pathlib import Path
+
+from wc.core.files.redaction import printable
+from wc.jobs.workspace import Workspace
+from wc.mapreduce.apps import neighbours
+from wc.mapreduce.apps.app_source import AppSource
+from wc.mapreduce.job_errors import AppError
+
+STDIN, STDOUT, STDERR = 0, 1, 2
+
+
+@dataclass(frozen=True)
+class _Finder:
+    """Gives the modules that an app imports precedence over installed modules of the same name.
+
+    Putting their directory first on sys.path would do the same for every unrelated file in it.
+    """
+
+    modules: Mapping[str, Path]
+
+    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        if name not in self.modules:
+            return None
+        return PathFinder.find_spec(name, [str(self.modules[name].parent)])
+
+
+def enter(source: AppSource, workspace: Workspace) -> tuple[str, list[Path]]:
+    """Enter an app's workspace, and return the app's `__file__` and the paths of its modules.
+
+    Raises AppError if a file or package that the app needs is missing.
+    """
+    if not workspace.directory:  # Version 1 jobs have no workspace.
+        return source.path, []
+    _require_files(source, workspace)
+    _add_packages(source, workspace)
+    file = source.path
+    if workspace.is_copy:
+        file = os.path.join(workspace.directory, os.path.basename(file))
+    with suppress(OSError):  # Other machines may not have the user's directory.
+        os.chdir(workspace.directory)
+    directories = [workspace.directory, os.path.dirname(file)]
+    modules = neighbours.modules(ast.parse(source.text), file, directories)
+    sys.meta_path.insert(0, _Finder(modules))
+    sys.path += directories  # for imports that do not appear in the source
+    return file, list(modules.values())
+
+
+@contextmanager
+def restored() -> Iterator[None]:
+    """Undo the effects of ``enter`` at the end of the block."""
+    path, loaded = sys.path[:], set(sys.modules)
+    try:
+        with chdir("."):
+            yield
+    finally:
+        sys.path[:] = path
+        for finder in [finder for finder in sys.meta_path if isinstance(finder, _Finder)]:
+            sys.meta_path.remove(finder)
+            for name in sys.modules.keys() - loaded:
+                if name.partition(".")[0] in finder.modules:
+                    del sys.modules[name]
+
+
+def _require_files(source: AppSource, workspace: Workspace) -> None:
+    app = printable(source.path)
+    if workspace.is_copy and not os.access(workspace.directory, os.R_OK | os.X_OK):
+        raise AppError(f"{app}: The copy of the app's files in {workspace.directory} is missing.")
+    if missing := [path for path in workspace.undeclared if not os.access(path, os.R_OK)]:
+        names = [os.path.relpath(path, os.path.dirname(source.path)) for path in missing]
+        names = [os.path.basename(name) if name.startswith("../") else name for name in names]
+        raise AppError(
+            f"{app} uses {printable(', '.join(missing))}, which the worker cannot read. Keep the "
+            "app's files in its directory, and declare them in the app with "
+            f"`files = {json.dumps(names)}`."
+        )
+
+
+def _add_packages(source: AppSource, workspace: Workspace) -> None:
+    if os.path.isdir(workspace.packages):
+        sys.path.insert(0, workspace.packages)
+        site.addsitedir(workspace.packages)  # Process the .pth files.
+    elif missing := missing_packages(source.pip):
+        command = shlex.join([sys.executable, "-m", "pip", "install", *missing])
+        raise AppError(
+            f"{printable(source.path)} needs packages that are not installed: "
+            f"{', '.join(missing)}. Run `{command}` on {os.uname().nodename}."
+        )
+
+
+def missing_packages(requirements: Iterable[str]) -> list[str]:
+    """Return the requirements that are not installed, or are installed in the wrong version."""
+    return [requirement for requirement in requirements if not _is_installed(requirement)]
+
+
+def _is_installed(text: str, parents: tuple[str, ...] = ()) -> bool:
+    # These are slow to import, and hosts do not have `packaging`.
+    from importlib import metadata  # noqa: PLC0415
+
+    from packaging.requirements import Requirement  # noqa: PLC0415
+
+    requirement = Requirement(text)
+    try:
+        installed = metadata.distribution(requirement.name)
+    except metadata.PackageNotFoundError:
+        return False
+    for extra in requirement.extras:
+        for line in set(installed.requires or ()) - set(parents):
+            marker = Requirement(line).marker
+            is_needed = marker and marker.evaluate({"extra": extra})
+            if is_needed and not _is_installed(line, (*parents, line)):
+                return False
+    return requirement.specifier.contains(installed.version, prereleases=True)
+
+
+@contextmanager
+def redirected(target: int, *descriptors: int) -> Iterator[None]:
+    """Temporarily redirect file descriptors to ``target``. New subprocesses inherit the change."""
+    _flush()
+    saved = {descriptor: os.dup(descriptor) for descriptor in descriptors}
+    try:
+        for descriptor in descriptors:
+            os.dup2(target, descriptor)
+        yield
+    finally:
+        _flush()
+        for descriptor, copy in saved.items():
+            os.dup2(copy, descriptor)
+            os.close(copy)
+
+
+@contextmanager
+def discard_output() -> Iterator[None]:
+    """Discard an app's output, and give it no input, so that it cannot wait at a hidden prompt."""
+    with open(os.devnull, "r+") as null, redirected(null.fileno(), STDIN, STDOUT, STDERR):
+        yield
+
+
+def _flush() -> None:
+    sys.stdout.flush()
+    sys.stderr.flush()

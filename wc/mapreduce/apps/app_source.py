@@ -1,0 +1,189 @@
+"""Read an app's source, and the files and packages that it declares, without running it.
+
+    files = ["helper.py", "data/"]
+    pip = ["snowballstemmer>=2"]
+
+The lists must be literals, because the app may not be able to run until they have been dealt with.
+"""
+
+from __future__ import annotations
+
+import ast
+import filecmp
+import io
+import os
+import re
+import symtable
+import sys
+import tarfile
+import tokenize
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from wc.core.files import archive
+from wc.core.files.redaction import printable
+from wc.core.files.user_paths import absolute
+from wc.core.requirements import REQUIREMENT
+from wc.jobs.workspace import Workspace
+from wc.mapreduce.apps import neighbours
+from wc.mapreduce.job_errors import AppError, CannotRunJob
+
+
+@dataclass(frozen=True)
+class AppSource:
+    """An app's absolute path and its source code."""
+
+    path: str
+    text: str
+
+    @classmethod
+    def read(cls, path: str) -> AppSource:
+        """Read an app. Raises CannotRunJob if it is unreadable, or AppError if it is invalid."""
+        try:
+            with tokenize.open(path) as file:
+                source = cls(absolute(path), file.read())
+        except OSError as error:
+            raise CannotRunJob(f"Cannot read --app {path}: {error.strerror}.") from None
+        except (SyntaxError, UnicodeDecodeError) as error:
+            raise CannotRunJob(
+                f"Cannot decode --app {path}: {error}. Save the file as UTF-8."
+            ) from None
+        _ = source.files, source.pip  # Report invalid declarations right away.
+        return source
+
+    @cached_property
+    def files(self) -> tuple[str, ...]:
+        """The declared files and directories, relative to the app."""
+        return self._declared("files", '["helper.py", "data/"]', self._check_files)
+
+    @cached_property
+    def pip(self) -> tuple[str, ...]:
+        """The declared pip requirements."""
+        return self._declared("pip", '["requests", "numpy>=2"]', _check_requirements)
+
+    def archive(self) -> bytes:
+        """Pack the app, its declared files and any other files beside it that it mentions.
+
+        Raises AppError if a file cannot be packed.
+        """
+        directory = Path(self.path).parent
+        mentioned = neighbours.mentioned(self._tree, self.path, [str(directory)])
+        names = [os.path.relpath(path, directory) for path in (self.path, *mentioned)]
+        try:
+            return archive.pack([*self.files, *names], directory, "app")
+        except (archive.ArchiveError, OSError) as error:
+            raise AppError(f"Cannot copy the files of {printable(self.path)}. {error}") from None
+
+    def workspace(self, arguments: Mapping[str, str]) -> Workspace:
+        """Return the app's workspace. If it is a copy, the caller must add the directory.
+
+        Raises CannotRunJob if a relative path in ``arguments`` would refer to the wrong file.
+        """
+        directories = [os.getcwd(), os.path.dirname(self.path)]
+        if self.files:
+            for name, value in arguments.items():
+                here, beside = (os.path.join(directory, value) for directory in directories)
+                if all(map(os.path.isfile, (here, beside))) and not filecmp.cmp(
+                    here, beside, False
+                ):
+                    raise CannotRunJob(
+                        f"--arg {name}={value} could mean {here} or {beside}. Use an absolute "
+                        "path, or run the command in the app's directory."
+                    )
+            return Workspace(is_copy=True)
+        mentioned = neighbours.mentioned(self._tree, self.path, directories, arguments.values())
+        return Workspace(directories[0], undeclared=tuple(mentioned))
+
+    def warnings(self, arguments: Mapping[str, str]) -> list[str]:
+        """Describe the arguments that name a file which the app's copy will not have."""
+        named = {
+            name: value
+            for name, value in arguments.items()
+            if self.files and os.path.isfile(value) and not os.path.isabs(value)
+        }
+        if not named:
+            return []
+        with tarfile.open(fileobj=io.BytesIO(self.archive())) as tar:
+            copied = tar.getnames()
+        return [
+            f"--arg {name}={value} names a file that the app cannot see, because it runs in a copy "
+            f"of its `files`. If it needs that file, pass {printable(absolute(value))} instead."
+            for name, value in named.items()
+            if os.path.normpath(value) not in copied
+        ]
+
+    @cached_property
+    def _tree(self) -> ast.Module:
+        try:
+            compile(self.text, self.path, "exec", dont_inherit=True)  # stricter than the parser
+        except (SyntaxError, ValueError) as error:
+            line = getattr(error, "lineno", None) or 1
+            raise AppError(
+                f"{printable(self.path)}, line {line}: {type(error).__name__}: {error}"
+            ) from None
+        return ast.parse(self.text)
+
+    def _declared(
+        self, name: str, example: str, check: Callable[[tuple[str, ...]], None]
+    ) -> tuple[str, ...]:
+        """Return the list that the app assigns to ``name``. Raises AppError if it is invalid."""
+        node = _assigned(self._tree, name)
+        if node is None:
+            return ()
+        try:
+            if (items := _strings(node)) is None:
+                raise ValueError(f"`{name}` must be a literal list of strings, such as {example}.")
+            check(items)
+        except (ValueError, OSError) as error:
+            if _is_used(symtable.symtable(self.text, self.path, "exec"), name):
+                return ()  # This is an ordinary variable that happens to have the same name.
+            raise AppError(f"{printable(self.path)}, line {node.lineno}: {error}") from None
+        return items
+
+    def _check_files(self, names: tuple[str, ...]) -> None:
+        app = Path(self.path)
+        if any("*" in name for name in names):
+            raise ValueError("`files` does not support wildcards. List the directory instead.")
+        for path in archive.members(names, app.parent, "app"):
+            is_listed_module = path != app and path.name in names and path.suffix == ".py"
+            if is_listed_module and path.stem in {"wc", "cgroups", *sys.stdlib_module_names}:
+                raise ValueError(
+                    f"{path.name} has the same name as a module in Python or faultline. Rename it."
+                )
+
+
+def _check_requirements(requirements: tuple[str, ...]) -> None:
+    for requirement in requirements:
+        if not re.fullmatch(REQUIREMENT, requirement):
+            raise ValueError(
+                f"{requirement!r} is not a valid item for `pip`. Use a package name with an "
+                'optional version, such as "numpy>=2".'
+            )
+
+
+def _assigned(tree: ast.Module, name: str) -> ast.expr | None:
+    """Return the last expression that is assigned to ``name`` at the top level."""
+    for statement in reversed(tree.body):
+        match statement:
+            case ast.Assign([ast.Name(target)]) | ast.AnnAssign(ast.Name(target)) if target == name:
+                return statement.value
+    return None
+
+
+def _strings(node: ast.expr) -> tuple[str, ...] | None:
+    """Evaluate a literal list of strings. Returns None for any other expression."""
+    if not isinstance(node, ast.List | ast.Tuple):
+        return None
+    constants = [item.value for item in node.elts if isinstance(item, ast.Constant)]
+    strings = tuple(value for value in constants if isinstance(value, str))
+    return strings if len(strings) == len(node.elts) else None
+
+
+def _is_used(scope: symtable.SymbolTable, name: str) -> bool:
+    """Return True if any code in ``scope`` reads the global variable ``name``."""
+    symbols = (symbol for symbol in scope.get_symbols() if symbol.get_name() == name)
+    if any(symbol.is_global() and symbol.is_referenced() for symbol in symbols):
+        return True
+    return any(_is_used(child, name) for child in scope.get_children())

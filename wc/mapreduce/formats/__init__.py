@@ -1,0 +1,1 @@
+"""The formats of a job's input and output: records, rows and output directories."""

@@ -1,1 +1,0 @@
-"""Read an app, find its files and packages, and turn its source into functions."""

@@ -1,0 +1,168 @@
+"""Run each map or reduce task in its own process.
+
+This protects the worker from apps that hang, crash or leak memory. The process runs
+wc/worker/task_process.py as the worker user. It is started by the `multiprocessing` fork server,
+which preloads the modules that tasks need.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import signal
+import time
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import suppress
+from multiprocessing import get_context
+from signal import Signals
+from typing import cast
+
+from wc.backends.backend_types import Claim
+from wc.backends.replica_set import ReplicaSet
+from wc.core.config import Config
+from wc.core.files.redaction import printable
+from wc.counts import delta
+from wc.jobs.job_folder import JobFolder
+from wc.jobs.manifests.splits import FileSplit
+from wc.jobs.spec import JobSpec
+from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.on_cluster import job_of, map_task, splits_of
+from wc.worker import task_process
+from wc.worker.count_split import TaskFailed
+
+log = logging.getLogger(__name__)
+
+#: How often to check the lease while a task is running.
+POLL_SECONDS = 0.05
+
+_context = get_context("forkserver")
+_context.set_forkserver_preload([task_process.__name__])
+
+
+class Task:
+    """Wraps a map or reduce task in the ``Pieces`` interface, so a worker can treat it as a split.
+
+    Iterating over this object runs the task and yields empty chunks until it is done. A failed task
+    is retried immediately on this host and then on each of the other hosts, for a total of about
+    ``max_deliveries`` attempts.
+    """
+
+    def __init__(self, spec: JobSpec, claim: Claim, replicas: ReplicaSet, config: Config) -> None:
+        assert spec.tasks is not None  # noqa: S101
+        self._tasks = spec.tasks
+        self._replicas = replicas
+        self._split = claim.split
+        self._name = map_task(claim.origin, claim.seq)
+        self._attempts = -(-config.max_deliveries // len(spec.origins))
+        self._log = config.jobs / spec.name / f"task-{self._name}.log"
+        self.path = claim.split.path if isinstance(claim.split, FileSplit) else ""
+        self._counted: dict[str, int] = {}
+        self._pieces = self._run()
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self._pieces
+
+    def place(self, offset: int) -> tuple[str, int]:
+        return self.path, offset
+
+    def close(self) -> None:
+        """Kill the task's process if it is still running."""
+        self._pieces.close()
+
+    def counters(self, pieces: Iterable[bytes]) -> bytes:
+        """Run the task to completion and return its encoded counters.
+
+        The task is run by consuming ``pieces``, which lets the caller interrupt it if the worker
+        loses its lease.
+        """
+        for _ in pieces:
+            pass
+        return delta.pack(self._counted)
+
+    def _job_and_task(self) -> tuple[MapReduceJob, str | int]:
+        """Return (job, task), where ``task`` is a map task's name or a reduce task's number."""
+        if self._tasks.kind == "map":
+            return job_of(self._tasks, {self._name: self._split}), self._name
+        number = int(re.sub(r".*\D", "", self.path))
+        return job_of(self._tasks, splits_of(self._tasks.maps, self._replicas)), number
+
+    def _is_obsolete(self) -> bool:
+        """Return True if the job has already finished and its intermediate files have been removed.
+
+        If Redis loses data after a job finishes, a completed task may be queued again. The job's
+        output is unaffected, so the task does not have to be rerun.
+        """
+        if os.path.exists(self._tasks.folder):
+            return False
+        folder = JobFolder(self._log.parent)
+        outcome = folder.outcome() or folder.earlier_outcome(0)
+        return bool(outcome and outcome.get("complete"))
+
+    def _run(self) -> Generator[bytes, None, None]:
+        """Run the task, retrying on failure.
+
+        Raises TaskFailed if every attempt fails, or LookupError if the data needed to set up the
+        task cannot be found.
+        """
+        self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job directory
+        if self._is_obsolete():
+            return
+        task = self._job_and_task()
+        for attempts_left in reversed(range(self._attempts)):
+            try:
+                yield from self._run_once(*task)
+                return
+            except TaskFailed as error:
+                if not attempts_left:
+                    raise
+                log.warning("task failed, retrying: %s", error)
+
+    def _run_once(self, job: MapReduceJob, task: str | int) -> Generator[bytes, None, None]:
+        """Run the task once, raising TaskFailed if it fails."""
+        receiver, sender = _context.Pipe(duplex=False)
+        process = _context.Process(
+            target=task_process.run, args=(job, task, str(self._log), sender)
+        )
+        # The first task starts the fork server, whose hash seed all tasks then share.
+        os.environ.update(PYTHONHASHSEED="0")
+        process.start()
+        sender.close()
+        app = printable(self._tasks.app)
+        deadline = time.monotonic() + self._tasks.seconds
+        try:
+            yield b""
+            answer = None
+            while not isinstance(answer, list):
+                while not receiver.poll(POLL_SECONDS):
+                    if time.monotonic() > deadline:
+                        raise TaskFailed(
+                            f"{app}: The task timed out after {self._tasks.seconds:g} s. "
+                            "Increase --task-timeout if it needs more time."
+                        )
+                    yield b""
+                try:
+                    answer = receiver.recv()
+                except EOFError:
+                    process.join()
+                    raise TaskFailed(f"{app}: {_exit_reason(process.exitcode)}") from None
+                if isinstance(answer, str):
+                    self.path = answer
+            self._counted, *reason = answer
+            if reason:
+                raise TaskFailed(*reason)
+        finally:
+            with suppress(ProcessLookupError):  # the task and its subprocesses have already exited
+                os.killpg(cast(int, process.pid), signal.SIGKILL)
+            process.kill()
+            process.join()
+            receiver.close()
+            if self._log.exists() and not self._log.stat().st_size:
+                self._log.unlink()
+
+
+def _exit_reason(code: int | None) -> str:
+    if code is not None and code < 0:
+        hint = " It may have run out of memory." if -code == signal.SIGKILL else ""
+        return f"The task process was killed by {Signals(-code).name}.{hint}"
+    return f"The task process exited unexpectedly with exit code {code}."
