@@ -194,20 +194,13 @@ class Hierarchy(ABC):
         path.rmdir()
 
 
-def period_us(percent: float) -> int:
-    """Return the shortest usable scheduling period for a CPU limit, in microseconds.
+def quota_and_period(percent: float) -> tuple[int, int]:
+    """Convert a percentage of one core to a quota per scheduling period, both in microseconds.
 
-    The period is rounded up to a whole millisecond. It must be short because a split may take only
-    milliseconds, and work that fits within one period's quota is never throttled. Limits of a full
-    core or more cannot slow down a single thread, so they use the default period.
+    The period is the shortest usable one, rounded up to a whole millisecond. It must be short
+    because a split may take only milliseconds, and work that fits within one period's quota is
+    never throttled. Limits of a full core or more cannot slow down a single thread, so they use the
+    default period.
     """
-    return PERIOD_US if percent >= 100 else max(TICK_US, MIN_QUOTA_US * math.ceil(100 / percent))
-
-
-def quota_us(percent: float) -> int:
-    """Convert a percentage of one core to a quota in microseconds per period."""
-    return round(percent * period_us(percent) / 100)
-
-
-def percent_of(quota: int, period: int) -> float:
-    return 100 * quota / period
+    period = PERIOD_US if percent >= 100 else max(TICK_US, MIN_QUOTA_US * math.ceil(100 / percent))
+    return round(percent * period / 100), period

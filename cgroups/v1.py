@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cgroups.hierarchy import Hierarchy, percent_of, period_us, quota_us
+from cgroups.hierarchy import Hierarchy, quota_and_period
 
 QUOTA, PERIOD = "cpu.cfs_quota_us", "cpu.cfs_period_us"
 NO_QUOTA = -1
@@ -19,7 +19,7 @@ class V1(Hierarchy):
             period = int((path / PERIOD).read_text())
         except FileNotFoundError:
             return None
-        return None if quota < 0 else percent_of(quota, period)
+        return None if quota < 0 else 100 * quota / period
 
     def set_limit(self, group: str, percent: float | None) -> None:
         path = self.create(group)
@@ -27,8 +27,9 @@ class V1(Hierarchy):
         # limit and be rejected.
         self._write(path / QUOTA, str(NO_QUOTA))
         if percent is not None:
-            self._write(path / PERIOD, str(period_us(percent)))
-            self._write(path / QUOTA, str(quota_us(percent)))
+            quota, period = quota_and_period(percent)
+            self._write(path / PERIOD, str(period))
+            self._write(path / QUOTA, str(quota))
 
     def set_weight(self, group: str, percent: int) -> None:
         self._write(self.create(group) / "cpu.shares", str(1024 * percent // 100))

@@ -21,9 +21,7 @@ from cgroups.hierarchy import (
     POLL_SECONDS,
     GroupError,
     Hierarchy,
-    percent_of,
-    period_us,
-    quota_us,
+    quota_and_period,
 )
 
 LEAF = "supervisord"
@@ -55,11 +53,10 @@ class V2(Hierarchy):
             quota, period = (self.path(group) / "cpu.max").read_text().split()
         except FileNotFoundError:
             return None
-        return None if quota == "max" else percent_of(int(quota), int(period))
+        return None if quota == "max" else 100 * int(quota) / int(period)
 
     def set_limit(self, group: str, percent: float | None) -> None:
-        quota = "max" if percent is None else str(quota_us(percent))
-        period = PERIOD_US if percent is None else period_us(percent)
+        quota, period = ("max", PERIOD_US) if percent is None else quota_and_period(percent)
         self._write(self.create(group) / "cpu.max", f"{quota} {period}")
 
     def set_weight(self, group: str, percent: int) -> None:

@@ -14,7 +14,8 @@ from wc.core.files import user_paths
 if TYPE_CHECKING:
     from faultline.chaos.chaos_commands import Checked, Judgements
     from faultline.dashboard.dashboard_server import Served
-    from faultline.experiments.experiment_commands import Plan, Questions, Report
+    from faultline.experiments.experiment_commands import Questions, Report
+    from faultline.experiments.experiment_runner import Plan
     from faultline.grader.grades.terminal_output import Grades
 
 Quick = Annotated[bool, "Use smaller inputs and shorter runs."]
@@ -24,7 +25,7 @@ Folder = Annotated[File, "Output directory (default: report)."]
 
 
 def _plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
-    from faultline.experiments.experiment_commands import Plan
+    from faultline.experiments.experiment_runner import Plan
 
     number = units.count(1, 1000).optional("--runs", runs, 1 if quick else 3)
     order = units.count().optional("--seed", seed, 1)

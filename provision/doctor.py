@@ -7,33 +7,30 @@ are tested in temporary namespaces rather than inferred from version numbers.
 from __future__ import annotations
 
 import os
+import pwd
 import secrets
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import TypedDict
 
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
+from cgroups.processes import all_pids
 from provision import own_namespaces
 from provision.agent.faults.engine import ActiveFault, ListFaults
-from provision.agent.logout import CheckLogout, LogoutRisks, killed_by
+from provision.agent.logout import CheckLogout, killed_by
 from provision.build import extension
 from provision.connect import agent, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.host import server_commands
-from provision.host.capability_checks import (
-    CGROUPS,
-    PARTITIONS,
-    CapabilityCheck,
-    inventory_checks,
-    namespace_checks,
-)
+from provision.host import capability_checks, namespaces, server_commands
 from provision.host.facts import (
     REDIS_AT_LEAST,
     Facts,
@@ -42,9 +39,8 @@ from provision.host.facts import (
     needed_programs,
     version,
 )
-from provision.host.layout import tls_files
-from provision.inventory.schema import Host, Inventory
-from provision.leftovers import leftovers
+from provision.host.layout import tls_files, user_comment
+from provision.inventory.schema import DEFAULT_DATA, Host, Inventory
 from provision.reporting.output import sudo_command
 from provision.reporting.result import Result, reasons
 from provision.system_programs import CONDA_REDIS, is_linux, remedy
@@ -61,7 +57,7 @@ NO_SCOPE = (
     "systemd did not provide a separate scope. Set KillUserProcesses=no in"
     " /etc/systemd/logind.conf and restart systemd-logind."
 )
-#: The maximum number of warnings to show per subject.
+#: The maximum number of warnings to show per subject, and of leftovers to list per cluster.
 SHOWN = 3
 #: Display names for subjects whose names in the JSON output are not self-explanatory.
 LABELS = {"packets by chance": "random packet loss", "packets of a user": "per-user packet rules"}
@@ -85,6 +81,19 @@ class Findings(TypedDict):
     """The result of `fab doctor`. Each entry is a serialized `Finding`."""
 
     findings: list[dict[str, str]]
+
+
+@dataclass(frozen=True)
+class _Leftover:
+    """A leftover namespace, directory or system user.
+
+    It records the processes that are using the resource, and the command that removes it.
+    """
+
+    cluster: str
+    text: str
+    pids: Sequence[int]
+    command: str
 
 
 def run(inventory: Inventory) -> Result[Findings]:
@@ -123,9 +132,9 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
             yield replace(finding, subject=f"{host.name} {finding.subject}")
     yield from (Finding(WARNING, "logout", *risk) for risk in _local_logout_risks(inventory))
     if has_namespace and os.geteuid() == 0:
-        trials, remove = namespace_checks(secrets.token_hex(3))
+        trials, remove = capability_checks.namespace_checks(secrets.token_hex(3))
         try:
-            yield from _try((*trials, *PARTITIONS), _run_here)
+            yield from _try((*trials, *capability_checks.PARTITIONS), _run_here)
         finally:
             _run_here(remove)
 
@@ -142,11 +151,10 @@ def _ssh_host(inventory: Inventory, connector: Connector) -> list[Finding]:
     if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
         findings += _python(python)
     findings += _any_machine(inventory, host.data, run)
-    findings += _try((CGROUPS, *PARTITIONS), run)
+    findings += _try((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
     findings += _certificates(inventory.folder(host), run)
     if python >= PYTHON_AT_LEAST:
-        risks = _ssh_logout_risks(inventory, connector)
-        findings += [Finding(WARNING, "logout", *risk) for risk in risks]
+        findings += _ssh_logout_risks(inventory, connector)
     marks = f"find {host.data} -mindepth 3 -maxdepth 3 -name {placement.MARK}"
     _, folders = run(
         f"{marks} ! -path '{inventory.cluster_folder(host)}/*' -printf '%h\\n' 2>/dev/null"
@@ -179,7 +187,7 @@ def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
 def _any_machine(inventory: Inventory, data: str, run: Run) -> Iterator[Finding]:
     """Run the checks that are the same for this machine and for an SSH host."""
     yield from _programs(inventory, run)
-    yield from _try(inventory_checks(inventory), run)
+    yield from _try(capability_checks.inventory_checks(inventory), run)
     yield from _free_space(data, run)
 
 
@@ -190,7 +198,7 @@ def _run_here(command: str) -> tuple[int, str]:
     return done.returncode, done.stdout if done.returncode == 0 else done.stderr
 
 
-def _try(trials: Iterable[CapabilityCheck], run: Run) -> Iterator[Finding]:
+def _try(trials: Iterable[capability_checks.CapabilityCheck], run: Run) -> Iterator[Finding]:
     for trial in trials:
         code, output = run(trial.command)
         reason = (output.strip().splitlines() or ["no message"])[0]
@@ -316,13 +324,78 @@ def _cgroups() -> Iterator[Finding]:
 
 
 def _leftovers(inventory: Inventory) -> Iterator[Finding]:
-    """Report local resources that belong to other clusters or to this cluster's former hosts."""
-    running, found = leftovers(inventory)
+    """Report local resources that belong to other clusters or to this cluster's former hosts.
+
+    They may still be in use, so we only suggest cleanup commands and never run them. Each warning
+    describes either a stopped cluster or the orphaned resources of this cluster.
+    """
+    by_cluster: dict[str, list[_Leftover]] = {}
+    for item in _find_leftovers(inventory):
+        by_cluster.setdefault(item.cluster, []).append(item)
+    own = by_cluster.pop(inventory.cluster.name, [])
+    running = sorted(name for name, items in by_cluster.items() if any(i.pids for i in items))
+    stopped = sorted(by_cluster.keys() - running)
     if running:
-        text = f"{', '.join(running)}: running and possibly in use"
-        yield Finding(OK, "other clusters", text)
-    findings = [Finding(WARNING, "leftover", text, fix) for text, fix in found]
-    yield from findings or [Finding(OK, "leftovers", "none")]
+        yield Finding(OK, "other clusters", f"{', '.join(running)}: running and possibly in use")
+    if own:
+        text = f"part of this cluster, but not in its inventory: {_summarize(own)}"
+        by_hand = "" if any(item.pids for item in own) else f" {_by_hand(own)}"
+        yield Finding(WARNING, "leftover", text, f"Run `fab destroy --orphans`.{by_hand}")
+    for name in stopped:
+        text = f"cluster {name} is not running, but still has {_summarize(by_cluster[name])}"
+        fix = "If it is no longer needed, run `fab destroy --inventory FILE` with its inventory."
+        yield Finding(WARNING, "leftover", text, f"{fix} {_by_hand(by_cluster[name])}")
+    if not (own or stopped):
+        yield Finding(OK, "leftovers", "none")
+
+
+def _summarize(items: Sequence[_Leftover]) -> str:
+    more = len(items) - SHOWN
+    texts = [item.text for item in items[:SHOWN]]
+    return ", ".join(texts) + (f", and {more} more" if more > 0 else "")
+
+
+def _by_hand(items: Sequence[_Leftover]) -> str:
+    return f"To clean up by hand: {'; '.join(item.command for item in items)}"
+
+
+def _find_leftovers(inventory: Inventory) -> Iterator[_Leftover]:
+    """Find namespaces, data directories and users that are not in the inventory."""
+    hosts, processes = {host.name for host in inventory.hosts}, _processes()
+    expected = {inventory.switch_namespace, *map(inventory.namespace, inventory.hosts)}
+    for name in namespaces.existing() if os.geteuid() == 0 else ():
+        if name not in expected:
+            owner = name.rpartition("-")[0].removeprefix("fl-")
+            yield _Leftover(
+                owner, f"namespace {name}", namespaces.pids([name]), f"ip netns del {name}"
+            )
+    data = inventory.hosts[0].data if capabilities(inventory).is_local else DEFAULT_DATA
+    # Provisioning marks each <data>/<cluster>/<host> directory as its own.
+    for folder in sorted(mark.parent for mark in Path(data).glob(f"*/*/{placement.MARK}")):
+        owner = folder.parent.name
+        if owner != inventory.cluster.name or folder.name not in hosts:
+            pids = [pid for pid, _, cwd in processes if f"{cwd}/".startswith(f"{folder}/")]
+            unmount = f"umount {folder}/disk; " if os.path.ismount(folder / "disk") else ""
+            yield _Leftover(owner, f"data directory {folder}", pids, f"{unmount}rm -r {folder}")
+    comment = user_comment("")
+    # Single-user clusters create no system users and cannot see other users' processes.
+    for user in pwd.getpwall() if inventory.redis_user != "root" else ():
+        owner = user.pw_gecos.removeprefix(comment)
+        if user.pw_gecos.startswith(comment) and owner != inventory.cluster.name:
+            pids = [pid for pid, uid, _ in processes if uid == user.pw_uid]
+            yield _Leftover(owner, f"user {user.pw_name}", pids, f"userdel {user.pw_name}")
+
+
+def _processes() -> list[tuple[int, int, str]]:
+    """Return the PID, UID and working directory of each process."""
+    found = []
+    for pid in all_pids():
+        with suppress(OSError):  # the process exited
+            user, directory = os.stat(f"/proc/{pid}").st_uid, ""
+            with suppress(PermissionError):  # the process belongs to another user
+                directory = os.readlink(f"/proc/{pid}/cwd")
+            found.append((pid, user, directory))
+    return found
 
 
 def _faults(inventory: Inventory) -> Iterator[Finding]:
@@ -367,7 +440,11 @@ def _local_logout_risks(inventory: Inventory) -> Iterator[tuple[str, str]]:
         yield f"{UNKNOWN}: {error}", CHECK_LOGIND
         return
     if user := hosts[0]["user"]:
-        fix = _logout_remedy(hosts[0]) if is_rootless or os.geteuid() else NO_SCOPE
+        fix = f"Run `sudo loginctl enable-linger {user}`, and then `fab doctor` again."
+        if os.geteuid() == 0 and not is_rootless:
+            fix = NO_SCOPE
+        elif hosts[0]["lingers"]:
+            fix = f"{NO_SCOPE} On Debian and Ubuntu, a user's scopes require dbus-user-session."
         yield f"the cluster will be killed when {user} logs out", fix
     elif loses_holder:
         holder = (own_namespaces.folder() / "holder").read_text().strip()
@@ -382,22 +459,15 @@ def _local_logout_risks(inventory: Inventory) -> Iterator[tuple[str, str]]:
         )
 
 
-def _ssh_logout_risks(inventory: Inventory, connector: Connector) -> Iterator[tuple[str, str]]:
-    """Yield a warning and its fix if the end of an SSH session would kill a fault's timer."""
+def _ssh_logout_risks(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
+    """Yield a warning if the end of an SSH session would kill a fault's timer."""
     folder, python = inventory.folder(connector.host), server_commands.python(inventory)
     try:
-        risks = agent.call(connector, folder, CheckLogout(), python=python)
+        if agent.call(connector, folder, CheckLogout(), python=python)["user"]:
+            text = "faults may not expire, because their timers die with the SSH session"
+            yield Finding(WARNING, "logout", text, NO_SCOPE)
     except agent.AgentError as error:
-        yield f"{UNKNOWN}: {error.reason}", CHECK_LOGIND
-        return
-    if risks["user"]:
-        yield "faults may not expire, because their timers die with the SSH session", NO_SCOPE
-
-
-def _logout_remedy(risks: LogoutRisks) -> str:
-    if risks["lingers"]:
-        return f"{NO_SCOPE} On Debian and Ubuntu, a user's scopes require dbus-user-session."
-    return f"Run `sudo loginctl enable-linger {risks['user']}`, and then `fab doctor` again."
+        yield Finding(WARNING, "logout", f"{UNKNOWN}: {error.reason}", CHECK_LOGIND)
 
 
 def summary(findings: Sequence[Finding]) -> Iterator[str]:

@@ -17,9 +17,9 @@ from cgroups.common.waiting import wait_until
 from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host
-from provision.reporting.exit_codes import CommandError
+from provision.reporting.exit_codes import ProvisionError
 
 #: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0
@@ -41,12 +41,6 @@ echo {holder}", process $$ on this host, since $(date '+%F %T')" >{file}
 echo locked
 exec sleep infinity
 """
-
-
-class ProvisionError(CommandError):
-    """An error that aborts provisioning on all hosts, not just one."""
-
-    kind = "provision"
 
 
 @contextmanager
@@ -80,12 +74,11 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
             f"{host.name}: Cannot lock the host, because `flock` exited unexpectedly."
         )
 
-    results = cluster.each(lock, hosts)
-    locks = {n: lines for n, lines in results.items() if not isinstance(lines, Exception)}
+    locks, errors = split_results(cluster.each(lock, hosts))
     try:
-        for result in results.values():
-            if isinstance(result, Exception) and not isinstance(result, ConnectionFailed):
-                raise result
+        for error in errors.values():
+            if not isinstance(error, ConnectionFailed):
+                raise error
         yield
     except KeyboardInterrupt:
         # Closing the connections has released the locks. The next run or a reboot removes the

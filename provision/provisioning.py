@@ -18,18 +18,17 @@ from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connectivity import check_ports
-from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
+from provision.exclusive import cluster_lock, exclusive_hosts
 from provision.host import disk_image, isolation_prefix, namespaces, readiness
-from provision.host.actions import PreconditionError
 from provision.host.facts import Facts, gather, host_facts, machine_facts
-from provision.host.layout import managed_paths
 from provision.host.plan import Options, Plan, Stage
-from provision.host.secrets import host_tls, passwords
-from provision.host.secrets.secret_files import Identity, Survey
+from provision.host.secrets import host_tls
+from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
 from provision.host.site import Site, software
 from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
 from provision.inventory.schema import DURABILITY, Host, Inventory
+from provision.reporting.exit_codes import ProvisionError
 from provision.reporting.formats import format_list, format_not_ready
 from provision.reporting.result import Listener, Result
 from provision.step_reporter import Recap, Reporter
@@ -59,7 +58,7 @@ def provision(
     Raises ProvisionError, ConnectionFailed or InventoryError if provisioning cannot proceed at all.
     """
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
-        raise InventoryError(problems)
+        raise InventoryError("\n".join(problems))
     if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
         raise ProvisionError(reason)
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
@@ -112,7 +111,7 @@ class _Provisioning:
         self.options, self.reporter = options, reporter
         self._change = "would" if options.check else "changed"  # the kind of event to report
         self.orphans: list[Host] = []
-        self.secrets = passwords.Secrets({}, lambda *_: b"")
+        self.secrets: dict[str, Key] = {}
         self.identities: dict[Host, Identity] = {}
 
     def prepare_machine(self, host: Host) -> None:
@@ -132,10 +131,7 @@ class _Provisioning:
                 ' set connection = "auto" to run the hosts as plain processes.'
             )
         facts = gather(connector, machine_facts(self.inventory), outside=True)
-        try:
-            self._install_software(host, facts)
-        except PreconditionError as error:
-            raise ProvisionError(str(error)) from None
+        self._install_software(host, facts)
 
     def create_namespaces(self, hosts: list[Host]) -> None:
         changed = namespaces.create(self.inventory, hosts, check=self.options.check)
@@ -150,8 +146,8 @@ class _Provisioning:
     def facts(self, host: Host) -> Facts:
         # A host can have files and processes even if its namespace is missing (--check, --limit).
         connector = self.cluster.connector(host)
-        commands = host_facts(self.inventory, host, managed_paths(self.inventory, host))
-        facts = gather(connector, commands, outside=(outside := connector.lacks_network))
+        outside = connector.lacks_network
+        facts = gather(connector, host_facts(self.inventory, host), outside=outside)
         if not facts.python:  # facts are gathered again once Python is installed
             return facts
         checks, redis = readiness.readiness_checks(self.inventory, host), self.inventory.redis
@@ -167,11 +163,8 @@ class _Provisioning:
             self.inventory, known, lambda host, path: self.cluster.connector(host).get(path)
         )
         hosts = [self.inventory.host(name) for name in facts]
-        try:
-            self.secrets = passwords.choose(survey)
-            self.identities = host_tls.plan(survey, hosts, self.reporter.note)
-        except PreconditionError as error:
-            raise ProvisionError(str(error)) from None
+        self.secrets = choose_passwords(survey)
+        self.identities = host_tls.plan(survey, hosts, self.reporter.note)
 
     def require_one_release(self, facts: dict[str, Facts], excluded: dict[str, Facts]) -> None:
         """Raise ProvisionError unless all hosts run the same Redis release.
@@ -220,14 +213,8 @@ class _Provisioning:
 
     def apply(self, host: Host, facts: Facts) -> None:
         site = Site(self.inventory, host, self.secrets, self.orphans, self.identities.get(host))
-        plan = Plan(
-            self.cluster.connector(host),
-            lambda: self.facts(host),
-            f"{site.folder}/run/pending",
-            self.options,
-            self.reporter,
-        )
-        plan.apply(site.stages, facts)
+        plan = Plan(self.cluster, host, self.options, self.reporter)
+        plan.apply(site.stages, facts, self.facts)
         self.reporter.step(host.name, "")
 
     def await_programs(self, facts: dict[str, Facts]) -> None:
@@ -285,8 +272,8 @@ class _Provisioning:
             )
 
     def _install_software(self, host: Host, facts: Facts) -> None:
-        plan = Plan(self.cluster.connector(host), lambda: facts, "", self.options, self.reporter)
-        plan.apply([Stage(software, step="system packages")], facts)
+        plan = Plan(self.cluster, host, self.options, self.reporter)
+        plan.apply([Stage(software, step="system packages")], facts, self.facts)
 
     def _in_order(self, facts: dict[str, Facts]) -> dict[Host, Facts]:
         return {host: facts[host.name] for host in self.inventory.hosts if host.name in facts}

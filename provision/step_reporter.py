@@ -16,7 +16,7 @@ from typing import NotRequired, TextIO, TypedDict, TypeVar
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.markup import escape
-from rich.progress import Progress, SpinnerColumn, TaskID, TextColumn, TimeElapsedColumn
+from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
 from provision.reporting.output import with_program_name
@@ -72,30 +72,25 @@ class Reporter:
     def __init__(self, hosts: Iterable[str], out: TextIO | None, *, by_step: bool = False) -> None:
         self.console = Console(file=out or StringIO(), highlight=False, soft_wrap=True)
         self._lock = threading.Lock()
-        self._progress: Progress | None = None
-        self._rows: dict[str, TaskID] = {}
         self._hosts = list(hosts)
         self.counts = {host: StepCounts() for host in self._hosts}
         self.notes: list[str] = []
         self._by_step = by_step and self.console.is_terminal
-        self._live: Live | None = None
         self._steps: dict[str, dict[str, Counter[str]]] = {}  # step -> host -> kinds of events
         self._current: dict[str, str] = {}
         self._changes: list[str] = []
+        columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
+        self._progress = Progress(*columns, console=self.console)
+        self._rows = {host: self._progress.add_task(host, total=None) for host in self._hosts}
+        self._live = Live(console=self.console, transient=True, get_renderable=self._screen)
 
     def __enter__(self) -> Reporter:
         if self.console.is_terminal:
-            columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
-            self._progress = Progress(*columns, console=self.console)
-            self._rows = {h: self._progress.add_task(h, total=None) for h in self._hosts}
-            self._live = Live(console=self.console, transient=True, get_renderable=self._screen)
             self._live.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._live is not None:
-            self._live.stop()
-            self._live = self._progress = None
+        self._live.stop()
         if self._steps:
             self.console.print(self._table(), soft_wrap=False)
         for line in self._changes if len(self._changes) <= FEW_CHANGES else ():
@@ -109,7 +104,7 @@ class Reporter:
 
     def _screen(self) -> RenderableType:
         tables = [self._table()] if self._steps else []
-        return Group(*tables, self._progress or "")
+        return Group(*tables, self._progress)
 
     def _table(self) -> Table:
         table = Table("step", *self._hosts, box=None, pad_edge=False)
@@ -137,7 +132,7 @@ class Reporter:
         Use `fail` to report a failure.
         """
         with self._lock:
-            if self._progress is not None and host in self._rows:
+            if host in self._rows:
                 self._progress.update(self._rows[host], description=f"{host}: {escape(text)}")
             if kind == "begin":
                 return

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Container, Iterable, Mapping
-from functools import partial
 from typing import Any, TypeVar, cast
 
 from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.past_faults import WHILE_FULL, exit_lines
-from faultline.history.operation import UNKNOWN
+from faultline.history.operation import OK, UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.reporting.exit_codes import FAILED, CommandError
@@ -21,19 +20,25 @@ A = TypeVar("A")
 CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"
 
 
-def even_if_failed(command: Callable[[], A]) -> A:
+def even_if_failed(command: Callable[..., A], **options: Any) -> A:
     """Return a command's result even if it exits with code 1. Other errors propagate."""
     try:
-        return command()
+        return command(**options)
     except Error as error:
         if error.exit_code != FAILED:
             raise
         return cast(A, error.answer)
 
 
+def record(history: History, kind: str, of: str, found: Any = None, error: object = "") -> None:
+    """Add a finding to the history. If there is an ``error``, its result is unknown."""
+    with history.operation("work", kind, of) as outcome:
+        outcome.result, outcome.value = (UNKNOWN, error) if error else (OK, found)
+
+
 def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
     """Return the hosts that `fab provision` would change, and warn about each one."""
-    hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
+    hosts = even_if_failed(cluster.provision, check=True)["hosts"]
     changed = {name for name, state in hosts.items() if state["changed"]}
     for name in sorted(changed):
         listener.warn(f"{name} {CHANGED_BEFORE}. Run `fab provision` first.")
@@ -44,25 +49,19 @@ def look(cluster: CoreCluster, history: History, changed_before: Container[str])
     """Check each host for leftover faults and configuration changes, and record the results."""
     try:
         status = even_if_failed(cluster.status)
-        hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
+        hosts = even_if_failed(cluster.provision, check=True)["hosts"]
     except Error as error:
-        with history.operation("work", "settled", "cluster", str(error)) as outcome:
-            outcome.result = UNKNOWN
+        record(history, "settled", "cluster", error=str(error))
         return
     for name, state in hosts.items():
-        with history.operation("work", "settled", name) as outcome:
-            problem = state.get("error") or (
-                name in status["hosts"] and status["hosts"][name]["error"]
-            )
-            if not problem and name in changed_before:
-                problem = CHANGED_BEFORE
-            if problem:
-                outcome.result, outcome.value = UNKNOWN, problem
-                continue
-            faults = [fault["text"] for fault in status["faults"] if fault["host"] == name]
-            outcome.value = [f"{name}: a fault is still active ({text})" for text in faults]
-            if state["changed"]:
-                outcome.value.append(f"{name}: no longer in its provisioned state")
+        problem = state.get("error") or (name in status["hosts"] and status["hosts"][name]["error"])
+        if not problem and name in changed_before:
+            problem = CHANGED_BEFORE
+        faults = [fault["text"] for fault in status["faults"] if fault["host"] == name]
+        found = [f"{name}: a fault is still active ({text})" for text in faults]
+        if state["changed"]:
+            found.append(f"{name}: no longer in its provisioned state")
+        record(history, "settled", name, found, problem)
 
 
 def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
@@ -73,15 +72,11 @@ def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str])
         errors = error.answer.get("errors") or dict.fromkeys(hosts, str(error))
         answer = {"ready": False, "not_ready": error.answer.get("not_ready", {}), "errors": errors}
     for name in hosts:
-        with history.operation("work", "ready", name) as outcome:
-            if problem := answer["errors"].get(name):
-                outcome.result, outcome.value = UNKNOWN, problem
-                continue
-            reasons = answer["not_ready"].get(name, {}).items()
-            outcome.value = [
-                f"{name}: {program} is not ready: {format_not_ready(why)}"
-                for program, why in reasons
-            ]
+        found = [
+            f"{name}: {program} is not ready: {format_not_ready(why)}"
+            for program, why in answer["not_ready"].get(name, {}).items()
+        ]
+        record(history, "ready", name, found, answer["errors"].get(name))
 
 
 def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
@@ -90,23 +85,19 @@ def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> 
     try:
         answer: Mapping[str, Any] = cluster.faults(last=history.now())
     except Error as error:
-        answer = error.answer if "exits" in error.answer else {"errors": {}, "failure": str(error)}
+        unread = {"exits": [], "errors": dict.fromkeys(hosts, str(error))}
+        answer = error.answer if "exits" in error.answer else unread
     for name in hosts:
-        with history.operation("work", "exits", name) as outcome:
-            if problem := answer["errors"].get(name) or answer.get("failure"):
-                outcome.result, outcome.value = UNKNOWN, problem
-                continue
-            outcome.value = [
-                f"{name}: {one['process']} {one['text']} at {one['at'] - zero:.1f} s"
-                f" (see `fab logs --host {name} --process {one['process']}`)"
-                for one in answer["exits"]
-                if one["host"] == name
-            ]
-    for text in exit_lines(
-        answer.get("exits_while_full", ()), lambda at: f"{at - zero:.1f} s", WHILE_FULL
-    ):
-        with history.operation("work", "note", text):
-            pass
+        found = [
+            f"{name}: {one['process']} {one['text']} at {one['at'] - zero:.1f} s"
+            f" (see `fab logs --host {name} --process {one['process']}`)"
+            for one in answer["exits"]
+            if one["host"] == name
+        ]
+        record(history, "exits", name, found, answer["errors"].get(name))
+    while_full = answer.get("exits_while_full", ())
+    for text in exit_lines(while_full, lambda at: f"{at - zero:.1f} s", WHILE_FULL):
+        record(history, "note", text)
 
 
 def _jobs_of(cluster: CoreCluster, run: str) -> list[str]:
@@ -140,9 +131,9 @@ def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
 def remove_job(cluster: CoreCluster, name: str) -> None:
     """Delete a job, cancelling it if it is still running. Raises Error on failure."""
     try:
-        even_if_failed(partial(cluster.cancel_job, job=name))
+        even_if_failed(cluster.cancel_job, job=name)
     except Error:
-        even_if_failed(partial(cluster.delete_job, job=name))
+        even_if_failed(cluster.delete_job, job=name)
 
 
 def reason(answer: Mapping[str, Any]) -> str:

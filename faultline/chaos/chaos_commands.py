@@ -10,7 +10,7 @@ from typing import TypedDict, cast
 
 from faultline.chaos import scenario
 from faultline.chaos.aftermath import reason
-from faultline.chaos.judgement import Judgement, judged, lines
+from faultline.chaos.checkers import Judgement, judged, lines
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
 from faultline.chaos.scenario_runner import SCENARIO, trials
 from faultline.dispatch.command_line import parse

@@ -1,4 +1,4 @@
-"""Checkers for the history of a chaos run.
+"""Check the history of a chaos run, and compute and format its verdict.
 
 Each checker is a pure function that takes the operations and returns a `Check`. Clients read every
 replica's splits and counts during and after the run, and the checkers verify these properties:
@@ -17,22 +17,36 @@ The count checks are skipped if the only load comes from the user's clients.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 
+from cgroups.common.wording import plural
 from faultline.chaos.scenario import NONE
-from faultline.history.evidence import Circumstances, Fault, gather
 from faultline.history.inconclusive import last_fault
 from faultline.history.operation import OK, UNKNOWN, Operation
-from faultline.history.verdict import INVALID, Verdict, abridged
+from faultline.history.operation import read as read_history
+from faultline.history.verdict import (
+    INVALID,
+    VALID,
+    Circumstances,
+    Evidence,
+    Fault,
+    Verdict,
+    abridged,
+    gather,
+)
+from faultline.runs.run_folders import HISTORY
 
 #: Marks a revision that may remove text, so that earlier counts may exceed the final counts.
 SHRINKS = "shrinks"
 #: Prefixes of the errors that a host returns for an unknown job. Older histories use the last one.
 NO_SUCH_JOB = ("No job", "This host has no jobs", "no job")
+#: Maximum number of findings to print for each checker.
+SHOWN = 5
 
 
 @dataclass
@@ -48,18 +62,11 @@ class Check:
     unseen: list[str] = field(default_factory=list)
 
 
-Checker = Callable[[Sequence[Operation]], Check]
-
-
 def _of(history: Sequence[Operation], kind: str) -> list[Operation]:
     return [operation for operation in history if (operation.kind, operation.result) == (kind, OK)]
 
 
-def _jobs(history: Sequence[Operation]) -> list[str]:
-    return list(dict.fromkeys(operation.of for operation in history if operation.kind == "start"))
-
-
-def faults(history: Sequence[Operation]) -> list[Operation]:
+def _faults(history: Sequence[Operation]) -> list[Operation]:
     """Return the planned faults, whether they took effect or not."""
     return [
         operation
@@ -112,7 +119,7 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
     check = Check()
     # A fault without "until", such as one whose command failed, can cause loss at any later time.
     losses = [
-        (f.began, f.value.get("until", math.inf), f.value["forgets"]) for f in faults(history)
+        (f.began, f.value.get("until", math.inf), f.value["forgets"]) for f in _faults(history)
     ]
     reads: dict[tuple[str, str], list[Operation]] = {}
     for read in _of(history, "read"):
@@ -159,7 +166,7 @@ def impossible_counts(history: Sequence[Operation]) -> Check:
 def wrong_results(history: Sequence[Operation]) -> Check:
     check = Check()
     answers = {operation.of: operation.value for operation in _of(history, "verify")}
-    for job in _jobs(history):
+    for job in dict.fromkeys(operation.of for operation in history if operation.kind == "start"):
         answer = answers.get(job, {"verdict": UNKNOWN})
         reason = answer.get("reason") or answer.get("error", {}).get("message")
         if answer["verdict"] == UNKNOWN:
@@ -196,7 +203,7 @@ class NamedChecker(NamedTuple):
     ``unit`` names what the checker examines, such as "read" or "job".
     """
 
-    checker: Checker
+    checker: Callable[[Sequence[Operation]], Check]
     unit: str
     label: str
 
@@ -234,23 +241,21 @@ LEFTOVERS = {
 CHECKERS = COUNTS | OWN_PROGRAMS | EXITS | LEFTOVERS
 
 
-def _applicable_checkers(history: Sequence[Operation]) -> dict[str, NamedChecker]:
+def _applicable_checkers(kinds: set[str]) -> dict[str, NamedChecker]:
     """Select the checkers that apply, depending on whether the run had jobs or user programs."""
-    kinds = {operation.kind for operation in history}
     counts = {} if NONE in kinds else COUNTS
     own = (OWN_PROGRAMS if "ready" in kinds else {}) | (EXITS if "exits" in kinds else {})
     return counts | own | LEFTOVERS
 
 
-def _caveat(history: Sequence[Operation]) -> str:
+def _caveat(kinds: set[str]) -> str:
     """Say what the verdict does not cover. A chaos run has clients only for the word count."""
-    kinds = {operation.kind for operation in history}
     if NONE in kinds:
         return "no history was checked"
     return "no history was checked for your programs" if "ready" in kinds else ""
 
 
-def client_reads(history: Sequence[Operation]) -> list[Operation]:
+def _client_reads(history: Sequence[Operation]) -> list[Operation]:
     """Return the clients' reads, ignoring any that failed because the job did not exist yet."""
     return [
         operation
@@ -280,23 +285,24 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     inconclusive if none of the planned faults took effect, if one ended early, or if no read
     succeeded after the last fault started.
     """
-    checks = {name: entry.checker(history) for name, entry in _applicable_checkers(history).items()}
+    kinds = {operation.kind for operation in history}
+    checks = {name: entry.checker(history) for name, entry in _applicable_checkers(kinds).items()}
     for check in checks.values():
         if not check.seen and not check.unseen:
             check.unseen.append("there was nothing to compare")
-    planned, vanished = faults(history), _of(history, "vanished")
+    planned, vanished = _faults(history), _of(history, "vanished")
     hits = [_as_fault(fault, vanished) for fault in planned if fault.result == OK]
     finals = [replace(one, kind="read") for one in history if one.kind == "final"]
     # A failed read has no response. Its reason is in `value`, so it would look like a refusal.
     asked = [
         one if one.result == OK else replace(one, result=UNKNOWN)
-        for one in (*client_reads(history), *finals)
+        for one in (*_client_reads(history), *finals)
     ]
     evidence = gather(asked, Circumstances(hits))
     unknown_reason, note = last_fault(asked, evidence) if asked else ("", "")
     if planned and not hits:
         unknown_reason = "no fault took effect, so the run proves nothing"
-    caveat = _caveat(history)
+    caveat = _caveat(kinds)
     notes = abridged([*filter(None, [note]), *(one.of for one in _of(history, "note"))])
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
@@ -314,3 +320,90 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
         "seen": {name: check.seen for name, check in checks.items()},
         "unseen": {name: check.unseen for name, check in checks.items()},
     }
+
+
+class Judgement(TypedDict):
+    """The verdict from `judge`, together with a summary of the run.
+
+    - ``caveat``: says that no history was checked, if a program had no clients. Otherwise empty.
+    - ``faults``: how many faults of each kind took effect.
+    - ``failed``: the steps that did not take effect.
+    - ``figures``: statistics for the slow-job workload (see `Work.prove`).
+    - ``smallest``: the path of the minimized scenario.
+    """
+
+    run: str
+    verdict: str
+    reason: str
+    caveat: str
+    witness: list[dict[str, Any]]
+    evidence: dict[str, Any]
+    findings: dict[str, list[str]]
+    seen: dict[str, int]
+    unseen: dict[str, list[str]]
+    jobs: list[str]
+    faults: dict[str, int]
+    failed: list[str]
+    reads: int
+    failed_reads: int
+    figures: dict[str, float]
+    seed: NotRequired[int | None]
+    smallest: NotRequired[str]
+
+
+def judged(run: str, text: str) -> Judgement:
+    """Parse and check a run's history. Raises UsageError if it is malformed."""
+    operations = read_history(text, HISTORY)
+    reads = _client_reads(operations)
+    failed = [step for step in operations if step.process == "nemesis" and step.result != OK]
+    ends = (end.value for end in _of(operations, "end"))
+    found = {
+        "run": run,
+        **judge(operations),
+        "jobs": [operation.of for operation in operations if operation.kind == "start"],
+        "faults": dict(Counter(fault.kind for fault in _faults(operations) if fault.result == OK)),
+        "failed": [
+            f"{step.of}: {(step.value or {}).get('error', 'interrupted')}" for step in failed
+        ],
+        "reads": sum(read.result == OK for read in reads),
+        "failed_reads": sum(read.result != OK for read in reads),
+        "figures": next(ends, None) or {},
+    }
+    return cast(Judgement, found)
+
+
+def lines(judged: Judgement) -> list[str]:
+    hits = ", ".join(f"{number} {kind}" for kind, number in sorted(judged["faults"].items()))
+    seed = f" (seed {judged['seed']})" if judged.get("seed") is not None else ""
+    reads = plural(judged["reads"], "read") + (
+        f" ({judged['failed_reads']:,} more failed)" if judged["failed_reads"] else ""
+    )
+    has_work = COUNTS.keys() <= judged["findings"].keys()
+    work = f"{plural(len(judged['jobs']), 'job')}, {reads}, " if has_work else ""
+    verdict = judged["verdict"]
+    if verdict == VALID and judged["caveat"]:
+        verdict = f"{VALID if has_work else 'recovered'}, but {judged['caveat']}"
+    texts = [f"{judged['run']}{seed}: {verdict}: {work}faults: {hits or 'none'}"]
+    texts += [f"  failed step: {text}" for text in judged["failed"]]
+    if figures := judged["figures"]:
+        texts.append("  " + ", ".join(f"{name}: {number}" for name, number in figures.items()))
+    if judged["verdict"] == UNKNOWN:
+        texts.append(f"  unknown  {judged['reason']}")
+    for checker, findings in judged["findings"].items():
+        unseen = judged["unseen"][checker]
+        result = "failed" if findings else "unknown" if unseen else "passed"
+        _, unit, label = CHECKERS[checker]
+        texts.append(f"  {result:7}  {label} ({plural(judged['seen'][checker], unit)})")
+        for reasons in (findings, [f"not checked: {reason}" for reason in unseen]):
+            texts += [f"           {text}" for text in reasons[:SHOWN]]
+            if len(reasons) > SHOWN:
+                texts.append(f"           and {len(reasons) - SHOWN} more")
+    if judged["caveat"]:
+        texts.append("  skipped  what your clients saw (check it with `fab record-history`)")
+    if has_work:
+        texts += Evidence.of_json(judged["evidence"]).lines(0)
+    else:
+        texts += [f"note: {note}" for note in judged["evidence"]["notes"]]
+    if "smallest" in judged:
+        texts.append(f"smallest failing scenario: fab chaos --schedule {judged['smallest']}")
+    return texts

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from faultline.chaos.aftermath import reason
+from faultline.chaos import aftermath
 from faultline.chaos.scenario import Step
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
@@ -105,8 +105,7 @@ class Nemesis:
         for fault in answer.get("faults", ()):
             if "vanished" in fault and (step := self._injected.get(fault["id"])):
                 value = {"step": step.began, "ended": fault["ended"] - zero}
-                with self.history.operation("work", "vanished", describe_vanished(fault), value):
-                    pass
+                aftermath.record(self.history, "vanished", describe_vanished(fault), value)
 
     def _firings(self, kind: Kind) -> dict[str, set[Firing]]:
         """Ask each reachable host which faults of this kind have been triggered."""
@@ -124,7 +123,7 @@ class Nemesis:
         try:
             answer = self.cluster.run(*step.words, codes=(0, 1))
         except Error as error:
-            operation.value["error"] = reason(error.answer) or str(error)
+            operation.value["error"] = aftermath.reason(error.answer) or str(error)
             return []
         hits = targets_hit(answer)
         operation.result = OK
@@ -137,5 +136,6 @@ class Nemesis:
             until = round(self.history.now() + lasts, 3)
             operation.value = {"forgets": sorted(forgets), "until": until}
         if kind and not hits:
-            operation.result, operation.value["error"] = FAIL, reason(answer) or "it had no effect"
+            operation.result = FAIL
+            operation.value["error"] = aftermath.reason(answer) or "it had no effect"
         return hits

@@ -216,7 +216,7 @@ class Work:
                 verified.value = {"verdict": UNKNOWN, **error.answer}
         if verified.value["verdict"] == UNKNOWN:  # this can mean that the replicas do not converge
             with suppress(Error):
-                repair = even_if_failed(partial(self._cluster.read_repair, job=job))
+                repair = even_if_failed(self._cluster.read_repair, job=job)
                 if not repair["converged"] and not repair.get("silent"):
                     with self._history.operation("work", "end", job) as outcome:
                         outcome.result, outcome.value = FAIL, "replicas differ after a read repair"

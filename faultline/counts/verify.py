@@ -22,13 +22,12 @@ import msgspec
 from cgroups.common.waiting import attempts
 from cgroups.common.wording import plural, sentence
 from faultline.history import verdict as verdicts
-from faultline.jobs import revisions, sample_job
+from faultline.jobs import revise_job, sample_job
 from faultline.jobs.job_lookup import JobError, all_origins, require
 from faultline.jobs.mapreduce import job_output
 from faultline.jobs.progress import run_recording
 from faultline.jobs.progress.job_state import JobState, ask, facts_of, format_wait, job_state
-from faultline.wc_client.host_file import HostFile, host_file
-from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline.wc_client.job_hosts import Answer, HostError, HostFile, JobHosts, host_file
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import LOCAL, Host, Inventory
@@ -158,11 +157,7 @@ def verify_job(
         if isinstance(result, HostError):
             failures.append(str(result))
             continue
-        answer["replicas"][replica] = {
-            "merged": result["merged"],
-            "published": result["published"],
-            "different": result["different"],
-        }
+        answer["replicas"][replica] = {k: result[k] for k in ("merged", "published", "different")}
         answer["differences"] += [[replica, *row] for row in result["differences"]]
     wrong = [name for name, result in answer["replicas"].items() if result["different"]]
     alike = len({result["different"] for result in answer["replicas"].values()}) == 1
@@ -213,14 +208,14 @@ def _unfinished(job: JobState | None, replies: dict[str, HostState]) -> str:
 
 def _recount_reporter(
     outcomes: dict[str, Answer], origins: Sequence[str], report: Callable[[str], None]
-) -> Callable[[str, int], None]:
+) -> Callable[[str, int, int], None]:
     """Return a function that takes the bytes recounted for one origin, and reports the total."""
     read: dict[str, int] = {}
     of_total = ""
     if outcomes.keys() >= set(origins):  # otherwise, the size of the input is unknown
         of_total = f" of {format_size(sum(outcomes[origin]['bytes'] for origin in origins))}"
 
-    def update(origin: str, done: int) -> None:
+    def update(origin: str, done: int, _total: int) -> None:
         read[origin] = done
         report(f"recounting the input: {format_size(sum(read.values()))}{of_total} read")
 
@@ -230,7 +225,7 @@ def _recount_reporter(
 def _recount_job(
     cluster: JobHosts,
     spec: JobSpec,
-    report: Callable[[str, int], None],
+    report: Callable[[str, int, int], None],
     hosts: Sequence[Host],
     files: ExitStack,
 ) -> _Recount:
@@ -247,7 +242,7 @@ def _recount_job(
         # below, which also reports real errors.
         with suppress(HostError):
             request = Recount(job=spec.name, out=table.path, sum=spec.origins)
-            answer = cluster.call_with_progress(hosts[0], request, lambda n, _: report("", n))
+            answer = cluster.call_with_progress(hosts[0], request, partial(report, ""))
             return _Recount(table, answer["words"], answer["tokens"])
     counts = _recount_shares(cluster, spec, report, hosts)
     return _Recount(b"".join(count_table.lines(counts)), len(counts), counts.total())
@@ -256,7 +251,7 @@ def _recount_job(
 def _recount_shares(
     cluster: JobHosts,
     spec: JobSpec,
-    report: Callable[[str, int], None],
+    report: Callable[[str, int, int], None],
     hosts: Sequence[Host],
 ) -> Counter[str]:
     """Count the words in a job's input on the given hosts.
@@ -271,16 +266,13 @@ def _recount_shares(
         for origin in spec.origins
     }
 
-    def report_bytes(origin: str, done: int, _: int) -> None:
-        report(origin, done)
-
     def count(host: Host) -> list[bytes]:
         contents = []
         for origin in [origin for origin, counter in shares.items() if counter == host]:
             with host_file(cluster, host, "recount") as remote:
                 request = Recount(job=spec.name, out=remote.path, origin=origin)
                 try:
-                    cluster.call_with_progress(host, request, partial(report_bytes, origin))
+                    cluster.call_with_progress(host, request, partial(report, origin))
                 except HostError as error:
                     stands_in = origin != host.name and isinstance(error.__cause__, CommandFailed)
                     if stands_in and (reason := _lost_input(cluster, spec, hosts)):
@@ -369,7 +361,7 @@ def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
     correctly.
     """
     try:
-        paths = revisions.maybe_replaced(cluster, spec)
+        paths = revise_job.maybe_replaced(cluster, spec)
     except (HostError, JobError):
         return ""
     if not paths:

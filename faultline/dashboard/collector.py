@@ -50,7 +50,8 @@ class Collector:
             for host in inventory.hosts
         }
         self._log: deque[str] = deque(maxlen=LINES)
-        self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
+        #: The chart points for the last few minutes.
+        self.points: deque[dict[str, Any]] = deque(maxlen=POINTS)
         self._closed = threading.Event()
         self._cluster = JobHosts(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job's name and replica digests
@@ -194,30 +195,26 @@ class Collector:
         p50, p99 = percentiles(latency, (50.0, 99.0))
         replicas = status["replicas"].items()
         applied = {name: state["applied"] for name, state in replicas if state["reachable"]}
-        name = (status["job"] or {}).get("name")
+        job = status["job"] or {}
         # Use the union of all replicas, so that repairs don't inflate the rate.
-        counted = (status["job"] or {}).get("applied", 0)
-        previous = self._points[-1] if self._points else None
+        counted = job.get("applied", 0)
+        previous = self.points[-1] if self.points else None
         rate = None
-        if previous and previous["job"] == name and applied:
+        if previous and previous["job"] == job.get("name") and applied:
             increase = counted - previous["counted"]
             rate = max(0.0, increase / max(0.1, status["at"] - previous["at"]))
         figures = {
             "at": status["at"],
-            "job": name,
+            "job": job.get("name"),
             "applied": applied,
             "rate": rate,
             "counted": counted,
         }
-        figures |= {"p50": p50, "p99": p99, "missing": (status["job"] or {}).get("missing", {})}
+        figures |= {"p50": p50, "p99": p99, "missing": job.get("missing", {})}
         # Requests to /metrics also get here, and should not add extra points.
         if not previous or status["at"] - previous["at"] >= SECONDS / 2:
-            self._points.append(figures)
+            self.points.append(figures)
         return figures
-
-    def points(self) -> list[dict[str, Any]]:
-        """Return the chart points for the last few minutes."""
-        return list(self._points)
 
 
 def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import Any
 
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 
+@dataclass
 class _StatusCollector(Collector):
     """A Prometheus collector that calls ``snapshot`` for the cluster status on each scrape."""
 
-    def __init__(self, snapshot: Callable[[], dict[str, Any]]) -> None:
-        self._snapshot = snapshot
+    snapshot: Callable[[], dict[str, Any]]
 
     def collect(self) -> Iterator[Metric]:
-        status = self._snapshot()
+        status = self.snapshot()
         yield from _hosts(status)
         if status["replicas"]:
             yield from _replicas(status)
@@ -151,6 +152,4 @@ def _figures(figures: dict[str, Any]) -> Iterator[Metric]:
 
 
 def text(snapshot: Callable[[], dict[str, Any]]) -> bytes:
-    registry = CollectorRegistry()
-    registry.register(_StatusCollector(snapshot))
-    return generate_latest(registry)
+    return generate_latest(_StatusCollector(snapshot))

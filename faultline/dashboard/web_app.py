@@ -138,7 +138,7 @@ class Dashboard:
 
     async def events(self, _: Request) -> Response:
         async def stream() -> AsyncIterator[str]:
-            yield f"event: points\ndata: {json.dumps(self._collector.points())}\n\n"
+            yield f"event: points\ndata: {json.dumps(list(self._collector.points))}\n\n"
             while not self._should_exit():
                 self._collector.viewed_at = time.monotonic()
                 async with self._updated:

@@ -166,7 +166,8 @@ def explain(error: ParseError, argv: list[str], tasks: Iterable[str]) -> str:
         # Invoke takes an unknown option for a positional argument, and then rejects a later word.
         taken = [str(argument.value) for argument in (context.positional_args if context else ())]
         word = next((value for value in taken if value.startswith("-")), match[1])
-        text = _unknown(word, argv, task, _options(context), list(tasks))
+        options = [name for name in (context.flag_names() if context else ()) if len(name) > 2]
+        text = _unknown(word, argv, task, options, list(tasks))
     hint = f"Run `fab --help {task}` for usage." if task else "Run `fab -l` to list the commands."
     return f"{sentence(text.rstrip('!'))} {hint}"
 
@@ -194,10 +195,6 @@ def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: l
     option = next((name for name in likely if name in options), "")
     hint = f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
     return f"Unexpected argument {word!r}. {hint}"
-
-
-def _options(context: ParserContext | None) -> list[str]:
-    return [] if context is None else [name for name in context.flag_names() if len(name) > 2]
 
 
 def _close(word: str, names: Iterable[str]) -> str:

@@ -80,9 +80,8 @@ def _await_end(connection: socket.socket) -> None:
 class _Server:
     """A handle to the fork server. If the calling process forks, the child gets a new server."""
 
-    _control: socket.socket | None = None
-
     def __init__(self) -> None:
+        self._control: socket.socket | None = None
         self._lock = threading.Lock()
 
     def start(self) -> socket.socket:

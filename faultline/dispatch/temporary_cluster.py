@@ -32,8 +32,7 @@ HOST_SECONDS = 60
 def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 3) -> None:
     """Write an inventory for a local cluster, including any extra TOML ``tables``."""
     rows = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)]
-    cluster = {"name": name}
-    path.write_text(toml.dumps({"cluster": cluster, **tables, "hosts": rows}), "utf-8")
+    path.write_text(toml.dumps({"cluster": {"name": name}, **tables, "hosts": rows}), "utf-8")
 
 
 def enter_place_of_hosts() -> None:

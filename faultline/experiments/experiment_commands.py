@@ -7,7 +7,6 @@ import secrets
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -19,7 +18,7 @@ from faultline.experiments import report_pages
 from faultline.experiments.background_load import mark_this_process
 from faultline.experiments.conclusions import answer
 from faultline.experiments.experiment_result import Result
-from faultline.experiments.experiment_runner import answers, as_dict, run, stored
+from faultline.experiments.experiment_runner import Plan, answers, as_dict, run, stored
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments, errors_of, load_custom
 from faultline.experiments.old_results import RENAMED
@@ -41,30 +40,6 @@ class Report(TypedDict):
 
     page: str
     results: list[dict[str, Any]]
-
-
-@dataclass(frozen=True)
-class Plan:
-    """Options for running an experiment.
-
-    ``runs`` is the number of times to measure each arm. ``seed`` determines the order in which the
-    arms run. If the user chose either of them, stored results must satisfy that choice.
-    """
-
-    folder: Path
-    quick: bool
-    runs: int
-    seed: int
-    chose_runs: bool = False
-    chose_seed: bool = False
-
-    def accepts(self, result: Result) -> bool:
-        """Return whether a stored result was measured at least as thoroughly as requested."""
-        return not (
-            (result.quick and not self.quick)
-            or (self.chose_runs and result.runs < self.runs)
-            or (self.chose_seed and result.seed != self.seed)
-        )
 
 
 def experiments() -> Outcome[Questions]:
@@ -159,7 +134,7 @@ def _run(
                 progress = partial(_show, show, place)
                 try:
                     with errors_of(item.file):
-                        result = run(item, lab, plan.folder, plan.runs, plan.seed, progress)
+                        result = run(item, lab, plan, progress)
                 except CommandError as error:
                     failed[item.name] = error
                     lab.reset()

@@ -15,7 +15,7 @@ import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from datetime import date
 from pathlib import Path
 from typing import Any
@@ -42,6 +42,31 @@ REPEATS = 2
 PATIENCE, PATIENCE_SECONDS = 0.25, 60.0
 #: How long the load must stay low for the machine to be considered idle.
 QUIET_SECONDS = 1.0
+Show = Callable[[str], None]
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Options for running an experiment.
+
+    ``runs`` is the number of times to measure each arm. ``seed`` determines the order in which the
+    arms run. If the user chose either of them, stored results must satisfy that choice.
+    """
+
+    folder: Path
+    quick: bool
+    runs: int
+    seed: int
+    chose_runs: bool = False
+    chose_seed: bool = False
+
+    def accepts(self, result: Result) -> bool:
+        """Return whether a stored result was measured at least as thoroughly as requested."""
+        return not (
+            (result.quick and not self.quick)
+            or (self.chose_runs and result.runs < self.runs)
+            or (self.chose_seed and result.seed != self.seed)
+        )
 
 
 def stored(folder: Path, name: str) -> Result | None:
@@ -58,29 +83,22 @@ def answers(result: Result, experiment: Experiment) -> bool:
     )
 
 
-def run(
-    experiment: Experiment,
-    lab: LabCluster,
-    folder: Path,
-    runs: int,
-    seed: int,
-    show: Callable[[str], None],
-) -> Result:
-    """Run an experiment, measuring each arm ``runs`` times.
+def run(experiment: Experiment, lab: LabCluster, plan: Plan, show: Show) -> Result:
+    """Run an experiment, measuring each arm ``plan.runs`` times.
 
     ``show`` is called with progress messages. If a job finishes before a fault can affect it, the
     whole experiment restarts with twice the workload.
 
     Raises CommandError if the experiment is invalid or a run fails.
     """
-    result = stored(folder, experiment.name)
+    result = stored(plan.folder, experiment.name)
     if (
         not result
         or (result.complete and not _is_worth_repeating(result))
         or not answers(result, experiment)
-        or (result.quick, result.seed, result.runs) != (lab.quick, seed, runs)
+        or (result.quick, result.seed, result.runs) != (plan.quick, plan.seed, plan.runs)
     ):
-        result = _new(experiment, lab.quick, seed, runs)
+        result = _new(experiment, plan)
     while True:
         lab.scale = result.scale
         lab.conditions.clear()
@@ -99,28 +117,24 @@ def run(
             for label, values in result.figures.items()
         }
         try:
-            _measure_until_quiet(result, arms, lab, folder, show)
+            _measure_until_quiet(result, arms, lab, plan.folder, show)
         except FaultMissed as missed:
             show(f"{experiment.name}: {missed} Retrying with more input.")
-            result = _new(experiment, lab.quick, seed, runs, scale=2 * result.scale)
+            result = _new(experiment, plan, scale=2 * result.scale)
         else:
             return result
 
 
-def _new(experiment: Experiment, quick: bool, seed: int, runs: int, scale: int = 1) -> Result:
+def _new(experiment: Experiment, plan: Plan, scale: int = 1) -> Result:
     return Result(
-        experiment.name, experiment.lab, experiment.question, experiment.unit, quick, seed, runs,
-        machine(), yes=experiment.yes, speed_up=experiment.speed_up, file=experiment.file,
-        scale=scale, compared=False,
+        experiment.name, experiment.lab, experiment.question, experiment.unit, plan.quick,
+        plan.seed, plan.runs, machine(), yes=experiment.yes, speed_up=experiment.speed_up,
+        file=experiment.file, scale=scale, compared=False,
     )  # fmt: skip
 
 
 def _measure_until_quiet(
-    result: Result,
-    arms: Mapping[str, Measure],
-    lab: LabCluster,
-    folder: Path,
-    show: Callable[[str], None],
+    result: Result, arms: Mapping[str, Measure], lab: LabCluster, folder: Path, show: Show
 ) -> None:
     """Take all measurements, then repeat any that were skewed by background load.
 
@@ -161,11 +175,7 @@ def _becomes_quiet(meter: Meter, seconds: float) -> bool:
 
 
 def _measure(
-    result: Result,
-    arms: Mapping[str, Measure],
-    lab: LabCluster,
-    folder: Path,
-    show: Callable[[str], None],
+    result: Result, arms: Mapping[str, Measure], lab: LabCluster, folder: Path, show: Show
 ) -> None:
     """Take an experiment's remaining measurements.
 

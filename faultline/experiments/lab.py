@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, TypeVar
 from zlib import crc32
 
 from cgroups.common.waiting import attempts, wait_until
@@ -28,7 +28,7 @@ from faultline.dispatch.temporary_cluster import write_inventory
 from faultline.experiments import generated_text
 from faultline.experiments.background_load import Meter
 from faultline.experiments.conclusions import UNKNOWN
-from faultline.experiments.divergence import Divergence, of_timeline
+from faultline.experiments.experiment_result import Divergence, divergence_of
 from faultline.experiments.theory import Expectations
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import Kind
@@ -64,14 +64,7 @@ class FaultMissed(CommandError):
     """The job finished before a fault could affect it, so it needs a larger workload."""
 
 
-class _InjectedFault(NamedTuple):
-    """A fault's command line, without `fab`, and the targets that it hit."""
-
-    command: str
-    targets: list[Answer]
-
-
-class LabCluster:
+class LabCluster(AbstractContextManager["LabCluster"]):
     """A test bed that provisions a cluster on demand and destroys it on exit.
 
     - ``folder``: a world-readable directory for the input files and the inventory.
@@ -110,12 +103,10 @@ class LabCluster:
         self.expected: Expectations = {}
         self._cluster = CoreCluster(self.inventory)
         self._provisioned: dict[str, Any] | None = None
-        self._faults: list[_InjectedFault] = []
+        #: Each fault's command line, without `fab`, and the targets that it hit.
+        self._faults: list[tuple[str, list[Answer]]] = []
         self._jobs = 0
         self._printed: dict[str, bytes] = {}
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.reset()
@@ -266,7 +257,7 @@ class LabCluster:
         """Inject a fault. Call `check_faults` later to confirm that it affected the job."""
         # Commands that heal a fault have no targets.
         if targets := targets_hit(self.fab(*fault.split())):
-            self._faults.append(_InjectedFault(fault, targets))
+            self._faults.append((fault, targets))
 
     def fab_with_faults(
         self, words: Sequence[str], job: str, faults: Sequence[str], codes: Sequence[int] = (0,)
@@ -309,11 +300,11 @@ class LabCluster:
         if not faults:
             return
         run = RunFolders(self.folder / "runs").latest_of(self.name, job.__eq__)
-        for fault in faults:
-            if run and (met := _effect(fault, run, self.workers)):
+        for fault, targets in faults:
+            if run and (met := _effect(fault, targets, run, self.workers)):
                 self.effects.append(met)
             else:
-                self.missed(fault.command)
+                self.missed(fault)
 
     # Jobs and streams.
 
@@ -367,6 +358,17 @@ class LabCluster:
         """Run and verify a job, and return its duration in seconds."""
         return float(self.job(pattern, *options, faults=faults, heal=heal)["seconds"])
 
+    def timed_job(
+        self, pattern: str, *options: str, faults: Sequence[str] = (), **settings: Any
+    ) -> Callable[[], float]:
+        """Return an arm that times a job, on a `cluster` with the given settings."""
+
+        def measure() -> float:
+            self.cluster(**settings)
+            return self.seconds(pattern, *options, faults=faults)
+
+        return measure
+
     def stream(self, rate: float, *options: str, faults: Sequence[str] = ()) -> Answer:
         """Stream small files, verify the counts, and return the output of `stream --json`.
 
@@ -395,7 +397,7 @@ class LabCluster:
         ``isolated`` lists the hosts that were isolated during the job, in order.
         """
         if run := RunFolders(self.folder / "runs").latest_of(self.name, name.__eq__):
-            self.divergence = of_timeline(timeline_chart.read_timeline(run), isolated)
+            self.divergence = divergence_of(timeline_chart.read_timeline(run), isolated)
 
     def new_name(self) -> str:
         self._jobs += 1
@@ -455,7 +457,7 @@ class LabCluster:
             self.wrong.append(f"{answer.get('verdict')}: {answer.get('reason') or answer}")
 
 
-def _effect(fault: _InjectedFault, run: Run, workers: int) -> str:
+def _effect(fault: str, targets: list[Answer], run: Run, workers: int) -> str:
     """Describe how a fault affected a run, or return "" if it came too late to have an effect.
 
     Workers share their queues, so they are all busy as long as there are more splits than workers.
@@ -463,13 +465,13 @@ def _effect(fault: _InjectedFault, run: Run, workers: int) -> str:
     """
     lines = (run.path / "events.jsonl").read_text().splitlines()
     events: list[dict[str, Any]] = [json.loads(line) for line in lines]
-    name = fault.command.partition(" ")[0]
+    name = fault.partition(" ")[0]
     kind = KINDS[name]
     if kind.firings:
-        died = _died(fault, events)
-        text = f"{died} of {plural(len(fault.targets), 'worker')} crashed"
+        died = _died(targets, events)
+        text = f"{died} of {plural(len(targets), 'worker')} crashed"
         return f"{name}: {text}" if died else ""
-    left = min(_left(kind, target, events) for target in fault.targets)
+    left = min(_left(kind, target, events) for target in targets)
     inputs = plural(run.facts["inputs"], UNITS[run.facts["kind"]])
     idle = workers if kind.program == "worker" else 0
     return f"{name}: {left:,} of {inputs} remaining" if left > idle else ""
@@ -491,10 +493,10 @@ def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
     )
 
 
-def _died(fault: _InjectedFault, events: list[dict[str, Any]]) -> int:
+def _died(targets: list[Answer], events: list[dict[str, Any]]) -> int:
     ended = {
         (event["host"], event["text"].partition(" ")[0])
         for event in events
         if event["kind"] in ("worker-gone", "worker-back")
     }
-    return len(ended & {(target["host"], target["target"]) for target in fault.targets})
+    return len(ended & {(target["host"], target["target"]) for target in targets})

@@ -5,17 +5,16 @@ from __future__ import annotations
 import statistics
 from itertools import cycle
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+from matplotlib import rc_context
+from matplotlib.artist import Artist
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure, SubFigure
 
 from faultline.experiments.conclusions import Verdicts, verdicts_by_arm
-from faultline.experiments.divergence import Divergence
-from faultline.experiments.experiment_result import Result
+from faultline.experiments.experiment_result import Divergence, Result
 from faultline.observe import timeline_chart
-
-if TYPE_CHECKING:
-    from matplotlib.artist import Artist
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure, SubFigure
 
 BLUE, DARK, GREY = "#4878a8", "#1f2d3d", "#8a949e"
 #: The colors for correct, wrong and inconclusive runs.
@@ -34,8 +33,6 @@ REPLICA_LINES = (("-", 4.0), ("-", 1.8), ("--", 1.8))
 
 def draw(result: Result, folder: Path) -> None:
     """Save a result's chart as both PNG and SVG."""
-    from matplotlib import rc_context  # noqa: PLC0415 - slow to import
-
     with rc_context(STYLE):
         figure = _speed_up(result) if result.speed_up else _comparison(result)
         for suffix in FORMATS:
@@ -44,8 +41,6 @@ def draw(result: Result, folder: Path) -> None:
 
 def _comparison(result: Result) -> Figure:
     """Draw a bar for each arm, below the replicas' divergence if that was recorded."""
-    from matplotlib.figure import Figure  # noqa: PLC0415 - slow to import
-
     heights = [0.8 + 0.38 * len(result.figures)]
     if result.divergence:
         heights.insert(0, 1.1 + 1.7 * len(result.divergence))
@@ -121,8 +116,6 @@ def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
 
 def _speed_up(result: Result) -> Figure:
     """Plot speed-up and efficiency against the number of workers, alongside the ideal values."""
-    from matplotlib.figure import Figure  # noqa: PLC0415 - slow to import
-
     workers = [int(label.split()[0]) for label in result.figures]
     figure = Figure(figsize=(8, 3.6), dpi=110, layout="constrained")
     panels = {

@@ -12,15 +12,7 @@ from pathlib import Path
 from textwrap import fill
 
 from cgroups.common.wording import plural
-from faultline.experiments import plots
-from faultline.experiments.conclusions import (
-    answer,
-    compare,
-    format_number,
-    format_ratio,
-    format_share,
-    verdicts_by_arm,
-)
+from faultline.experiments import conclusions
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.theory import explanation
 from provision.reporting.formats import format_times
@@ -45,6 +37,8 @@ WIDTH = 115
 
 def write(folder: Path, results: Sequence[Result]) -> None:
     """Write report.html, report.md and each experiment's charts."""
+    from faultline.experiments import plots  # noqa: PLC0415 - matplotlib is slow to import
+
     for result in results:
         plots.draw(result, folder)
     (folder / "report.md").write_text("\n".join(markdown(results)), "utf-8")
@@ -57,7 +51,7 @@ def markdown(results: Sequence[Result]) -> Iterator[str]:
     for lab, of_lab in groupby(results, key=lambda result: result.lab):
         yield f"## {lab}\n"
         for result in of_lab:
-            yield f"### {result.question}\n\n{fill(answer(result), WIDTH)}\n"
+            yield f"### {result.question}\n\n{fill(conclusions.answer(result), WIDTH)}\n"
             if why := explanation(result):
                 yield f"{fill(why, WIDTH)}\n"
             yield f"![{result.name}]({result.name}.png)\n"
@@ -76,7 +70,7 @@ def _html(folder: Path, results: Sequence[Result]) -> Iterator[str]:
         yield f"<h2>{escape(lab)}</h2>"
         for result in of_lab:
             yield f'<h3 id="{escape(result.name)}">{escape(result.question)}</h3>'
-            yield f"<p>{escape(answer(result))}</p>"
+            yield f"<p>{escape(conclusions.answer(result))}</p>"
             if why := explanation(result):
                 yield f"<p>{escape(why)}</p>"
             yield _image(folder / f"{result.name}.svg", result.name)
@@ -99,8 +93,8 @@ def _image(path: Path, text: str) -> str:
 
 def table(result: Result) -> list[list[str]]:
     """Return a results table with a header and one row per arm, omitting empty columns."""
-    ratios = {item.label: item for item in compare(result)}
-    verdicts = verdicts_by_arm(result)
+    ratios = {item.label: item for item in conclusions.compare(result)}
+    verdicts = conclusions.verdicts_by_arm(result)
     rows = [["", "counts", result.unit_name, "individual runs", "ratio", "baseline"]]
     rows[0] += ["background CPU load", "faults in the last run"]
     for label, values in result.figures.items():
@@ -111,11 +105,13 @@ def table(result: Result) -> list[list[str]]:
             [
                 result.arm_name(label),
                 str(verdicts.get(label, "")),
-                format_number(statistics.median(values)),
-                ", ".join(map(format_number, values)) if len(values) > 1 else "",
-                format_ratio(item.ratio) if item else "",
+                conclusions.format_number(statistics.median(values)),
+                ", ".join(map(conclusions.format_number, values)) if len(values) > 1 else "",
+                conclusions.format_ratio(item.ratio) if item else "",
                 result.arm_name(item.base) if item else "",
-                ", ".join("?" if share is None else format_share(share) for share in shares),
+                ", ".join(
+                    "?" if share is None else conclusions.format_share(share) for share in shares
+                ),
                 "; ".join(met[-1]),
             ]
         )
@@ -128,7 +124,7 @@ def method(result: Result) -> str:
     sentences = [
         *([f"The setup was {'; '.join(result.conditions)}"] if result.conditions else []),
         f"The arms ran {format_times(result.runs)} each, in random order (seed {result.seed})",
-        *(["Ratios were computed within each round"] if compare(result) else []),
+        *(["Ratios were computed within each round"] if conclusions.compare(result) else []),
         _background_load(result),
         *(["Every word was checked against a serial count"] if result.compared else []),
         f"Measured on {result.machine}",
@@ -139,7 +135,7 @@ def method(result: Result) -> str:
 def _background_load(result: Result) -> str:
     if not result.shares:
         return "The CPU usage of other programs was not measured"
-    text = f"Other programs used up to {format_share(max(result.shares))} of the CPU"
+    text = f"Other programs used up to {conclusions.format_share(max(result.shares))} of the CPU"
     if result.estimated:
         text += " (estimated from idle time, so the true figure may be higher)"
     if result.repeated:

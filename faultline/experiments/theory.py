@@ -5,18 +5,8 @@ from __future__ import annotations
 import statistics
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import NamedTuple
 
-from faultline.experiments.conclusions import (
-    Finding,
-    compare,
-    differs,
-    format_number,
-    format_ratio,
-    interval,
-    ratio_adjective,
-    verdict_of_counts,
-)
+from faultline.experiments import conclusions
 from faultline.experiments.experiment_result import Expected, Result
 from provision.reporting.formats import format_list
 
@@ -50,25 +40,20 @@ def figure(low: float | None, high: float | None) -> Expected:
     return Expected(kind="figure", low=low, high=high)
 
 
-class _Check(NamedTuple):
-    """A measured value or ratio, and whether it matches the prediction."""
+def _checks(result: Result) -> dict[str, tuple[float, conclusions.Finding]]:
+    """Check each arm of an experiment against its prediction, skipping arms with invalid runs.
 
-    measured: float
-    agrees: Finding
-
-
-def _checks(result: Result) -> dict[str, _Check]:
-    """_Check each arm of an experiment against its prediction, skipping arms with invalid runs.
+    Return each arm's measured value or ratio, and whether that matches the prediction.
 
     The predicted range is first widened by TOLERANCE. An arm agrees with the prediction if its
     median is in that range. It disagrees only if its entire confidence interval is out of range.
     """
     found = {}
-    ratios = {item.label: item for item in compare(result)}
+    ratios = {item.label: item for item in conclusions.compare(result)}
     for label, expected in result.expected.items():
         if expected["kind"] == "figure" and result.counts(label):
             values = result.figures[label]
-            measured, limits = statistics.median(values), interval(values)
+            measured, limits = statistics.median(values), conclusions.interval(values)
         elif label in ratios:
             measured, limits = ratios[label].ratio, ratios[label].interval
         else:
@@ -76,12 +61,12 @@ def _checks(result: Result) -> dict[str, _Check]:
         low = (expected["low"] or 0) * (1 - TOLERANCE)
         high = inf if expected["high"] is None else expected["high"] * (1 + TOLERANCE)
         if expected["kind"] in ("higher", "lower"):
-            found[label] = _Check(measured, differs(expected["kind"], measured, limits))
+            found[label] = measured, conclusions.differs(expected["kind"], measured, limits)
         elif low <= measured <= high:
-            found[label] = _Check(measured, "yes")
+            found[label] = measured, "yes"
         else:
             is_beyond = limits.high < low or limits.low > high
-            found[label] = _Check(measured, "no" if is_beyond else "not clear")
+            found[label] = measured, "no" if is_beyond else "not clear"
     return found
 
 
@@ -92,10 +77,10 @@ def agrees(result: Result) -> bool | None:
     """
     if not result.why or not result.complete or result.is_withheld:
         return None
-    found = [check.agrees for check in _checks(result).values()]
+    found = [finding for _, finding in _checks(result).values()]
     wanted = len(result.expected)
     if result.yes == "right":
-        found.append(verdict_of_counts(result))
+        found.append(conclusions.verdict_of_counts(result))
         wanted += 1
     if "no" in found:
         return False
@@ -106,7 +91,7 @@ def explanation(result: Result) -> str:
     """Describe the theory behind an experiment, and whether the measurements support it."""
     if not result.why or not result.complete:
         return ""
-    verb = "take" if ratio_adjective(result.unit) == "long" else "be"
+    verb = "take" if conclusions.ratio_adjective(result.unit) == "long" else "be"
     parts = [
         f"{_subject(result, label)} should {verb} {_bounds(result, expected)}"
         for label, expected in result.expected.items()
@@ -125,9 +110,9 @@ def explanation(result: Result) -> str:
         return f"Why: {theory} The measurements agree{within}."
     against = [
         f"{_subject(result, label)} {'took' if verb == 'take' else 'was'} "
-        f"{_quantity(result, result.expected[label], check.measured)}"
-        for label, check in _checks(result).items()
-        if check.agrees == "no"
+        f"{_quantity(result, result.expected[label], measured)}"
+        for label, (measured, finding) in _checks(result).items()
+        if finding == "no"
     ]
     chance = (
         " With only one run, this may be due to chance." if against and result.runs == 1 else ""
@@ -138,23 +123,25 @@ def explanation(result: Result) -> str:
 
 def _subject(result: Result, label: str) -> str:
     arm = f'"{result.arm_name(label)}"'
-    return arm if ratio_adjective(result.unit) == "long" else f"the result for {arm}"
+    return arm if conclusions.ratio_adjective(result.unit) == "long" else f"the result for {arm}"
 
 
 def _bounds(result: Result, expected: Expected) -> str:
     low, high = expected["low"], expected["high"]
     if low is None and high is None:
-        is_time = ratio_adjective(result.unit) == "long"
+        is_time = conclusions.ratio_adjective(result.unit) == "long"
         times = {"higher": "longer", "lower": "less time"} if is_time else {}
         return times.get(expected["kind"], expected["kind"])
     if low is None or high is None:
         word = "at most" if low is None else "at least"
         return f"{word} {_quantity(result, expected, low or high or 0)}"
-    number = format_number if expected["kind"] == "figure" else format_ratio
+    number = conclusions.format_number if expected["kind"] == "figure" else conclusions.format_ratio
     return ("" if low == high else f"{number(low)} to ") + _quantity(result, expected, high)
 
 
 def _quantity(result: Result, expected: Expected, value: float) -> str:
     if expected["kind"] != "figure":
-        return f"{format_ratio(value)} times as {ratio_adjective(result.unit)}"
-    return f"{format_number(value)} {result.unit.rpartition(', ')[2]}"
+        return (
+            f"{conclusions.format_ratio(value)} times as {conclusions.ratio_adjective(result.unit)}"
+        )
+    return f"{conclusions.format_number(value)} {result.unit.rpartition(', ')[2]}"

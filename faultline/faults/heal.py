@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from faultline.faults.answers import Gone, Healed
-from faultline.faults.injection import FaultReport, NoEffectError, end_faults, report_vanished
+from faultline.faults.injection import FaultReport, NoEffectError, report_vanished
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
 from faultline.faults.registry import KINDS
@@ -14,7 +14,6 @@ from provision.agent.faults.partition_faults import RemoveRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.agent import ignore_unprovisioned
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
@@ -40,8 +39,8 @@ def heal(
         raise UsageError("--only and --all cannot be used together.")
     report = FaultReport(listener, Healed(healed=[]))
     request = EndFaults(ids=ids or None, kinds=None if ids or every else list(CUTS))
-    with Hosts(inventory) as hosts:
-        by_host = report.succeeded(end_faults(hosts, inventory.hosts, request))
+    with report.connect(inventory):
+        by_host = report.end_faults(inventory.hosts, request)
         report_vanished(report, by_host)
         ended = [(host, fault) for host, ending in by_host.items() for fault in ending["ended"]]
         for host, fault in ended:
@@ -60,23 +59,24 @@ def heal(
             else:
                 report.say(f"{state}, so there is nothing to heal.")
         if not ids and capabilities(inventory).has_firewall:
-            _remove_restored_rules(hosts, report, by_host)
+            _remove_restored_rules(report, by_host)
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
             ports = {port for _, f in ended for port in f["ports"]}
             ports |= {inventory.redis.port} if ports else set()  # without any, use the defaults
-            _check_connectivity(hosts, report, sorted(ports), by_host)
+            _check_connectivity(report, sorted(ports), by_host)
     return report
 
 
-def _remove_restored_rules(hosts: Hosts, report: FaultReport[Healed], names: Iterable[str]) -> None:
+def _remove_restored_rules(report: FaultReport[Healed], names: Iterable[str]) -> None:
+    hosts = report.hosts
+
     def remove(host: Host) -> list[str]:
         with ignore_unprovisioned():
             return hosts.call(host, RemoveRestoredRules(cluster=hosts.inventory.cluster.name))
         return []
 
-    for host, chains in report.succeeded(
-        hosts.each(remove, map(hosts.inventory.host, names))
-    ).items():
+    removed = hosts.each(remove, map(hosts.inventory.host, names))
+    for host, chains in report.succeeded(removed).items():
         if chains:
             report.listener.warn(
                 f"{host}: Removed the rules of an earlier partition, which a saved firewall ruleset"
@@ -85,15 +85,15 @@ def _remove_restored_rules(hosts: Hosts, report: FaultReport[Healed], names: Ite
 
 
 def _check_connectivity(
-    hosts: Hosts, report: FaultReport[Healed], ports: list[int], endings: dict[str, Ending]
+    report: FaultReport[Healed], ports: list[int], endings: dict[str, Ending]
 ) -> None:
     """Check connectivity, without waiting for links that are down because of other faults."""
     active = [(host, fault) for host, ending in endings.items() for fault in ending["left"]]
     stopped = {host for host, fault in active if fault["keeps_down"] in ("redis", ALL_PROGRAMS)}
     if left := sorted({fault["id"] for _, fault in active if fault["fault"] in CUTS}):
-        rows, failed = reachability.matrix(hosts, ports=ports)
+        rows, failed = reachability.matrix(report.hosts, ports=ports)
     else:
-        rows, failed = reachability.await_connectivity(hosts, ports, stopped)
+        rows, failed = reachability.await_connectivity(report.hosts, ports, stopped)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
     for line in reachability.matrix_lines(rows):

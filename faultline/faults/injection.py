@@ -7,17 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Generic, Self, TypeVar
 
 from cgroups.common.wording import sentence
-from faultline.faults.answers import (
-    Answer,
-    Begun,
-    Disappeared,
-    Ended,
-    Failure,
-    Healed,
-    Hit,
-    Killed,
-    Lasting,
-)
+from faultline.faults import answers
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.kind import ANY, HOST, FaultPlan, Kind
 from faultline.faults.targets import Target, select
@@ -26,13 +16,13 @@ from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.agent import AgentError, ignore_unprovisioned
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import Hosts, results_or_raise, split_results
-from provision.inventory.schema import Host
+from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import named_hosts
 from provision.reporting.exit_codes import Interrupted, UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
 
-A = TypeVar("A", bound=Answer)
+A = TypeVar("A", bound=answers.Answer)
 T = TypeVar("T")
 PlanOf = Callable[[Target], FaultPlan]
 
@@ -42,12 +32,32 @@ class NoEffectError(Exception):
 
 
 class FaultReport(Generic[A]):
-    """Collects results and errors, so that one failing target does not stop the others."""
+    """Collects results and errors, so that one failing target does not stop the others.
+
+    To talk to the hosts, call `connect` and use the report as a context manager, which closes the
+    connections.
+    """
 
     def __init__(self, listener: Listener, answer: A) -> None:
         self.listener, self.say, self.answer = listener, listener.say, answer
-        self.errors: list[Failure] = []
+        self.errors: list[answers.Failure] = []
+        self.sent: list[str] = []  # the IDs of the faults that may be active
         self._is_unknown = False
+
+    def connect(self, inventory: Inventory) -> Self:
+        self.hosts = Hosts(inventory)
+        return self
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        self.hosts.close()
+        if isinstance(error, KeyboardInterrupt) and self.sent:
+            raise Interrupted(
+                "Interrupted. The fault may stay active until its deadline. Run `fab heal --only"
+                f" {','.join(dict.fromkeys(self.sent))}` to end it now."
+            ) from None
 
     def fail(self, where: str, error: Exception) -> None:
         """Record an error for a target.
@@ -61,7 +71,7 @@ class FaultReport(Generic[A]):
             reason = error.reason
         elif not isinstance(error, CommandFailed | NoEffectError):
             self._is_unknown = True
-        failure = Failure(target=where, error=reason)
+        failure = answers.Failure(target=where, error=reason)
         if failure not in self.errors:  # an unreachable host fails at every step
             self.errors.append(failure)
             self.answer["errors"] = self.errors
@@ -73,6 +83,16 @@ class FaultReport(Generic[A]):
         for name, error in failed.items():
             self.fail(name, error)
         return results
+
+    def end_faults(self, affected: Iterable[Host], request: EndFaults) -> dict[str, Ending]:
+        """Heal faults on the given hosts, recording errors and returning the successful results."""
+
+        def work(host: Host) -> Ending:
+            with ignore_unprovisioned():
+                return self.hosts.call(host, request)
+            return Ending(ended=[], left=[])
+
+        return self.succeeded(self.hosts.each(work, affected))
 
     def result(self) -> Result[A]:
         reason = " ".join(f"{e['target']}: {sentence(e['error'])}" for e in self.errors)
@@ -95,21 +115,17 @@ class Injection(FaultReport[A]):
             raise UsageError(f"`{kind.name}` cannot target a client. Use `pause` or `kill`.")
         # If word counting is disabled, a program named redis belongs to the user.
         self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
-        self.hosts = Hosts(request.inventory)
-        self.sent: list[str] = []  # the IDs of the faults that may be active
+        self.connect(request.inventory)
+        self.shared_id = self.kind.id(secrets.token_hex(3))  # for a fault that affects whole hosts
         if seed is not None:
             answer["seed"] = seed
             self.say(f"Picked a random target. Use --random --seed {seed} to pick it again.")
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        self.hosts.close()
-        if isinstance(error, KeyboardInterrupt) and self.sent:
-            raise interrupted(self.sent) from None
-
     def order(self, target: Target, plan: FaultPlan, seconds: float) -> StartFault:
+        if self.kind.program == HOST:
+            # The fault's unique ID is used as its target name. Otherwise, it would replace any
+            # earlier fault that has the same target.
+            return plan.request(self.kind, self.shared_id, self.shared_id, seconds)
         fault_id = self.kind.id(target.name, secrets.token_hex(3))
         return plan.request(self.kind, fault_id, target.name, seconds)
 
@@ -157,11 +173,11 @@ class Injection(FaultReport[A]):
             self.say("No job is running, so the workers are idle. Start one with `fab start-job`.")
 
 
-class LastingInjection(Injection[Begun]):
+class LastingInjection(Injection[answers.Begun]):
     """Injects a fault that stays active until a deadline."""
 
     def __init__(self, request: FaultCall, kind: Kind) -> None:
-        super().__init__(request, kind, Begun(faults=[], dry_run=request.dry_run))
+        super().__init__(request, kind, answers.Begun(faults=[], dry_run=request.dry_run))
         self.seconds = request.seconds
         self.begun: dict[Target, Any] = {}  # the return value of `prepare` for each target
 
@@ -176,7 +192,7 @@ class LastingInjection(Injection[Begun]):
             preposition = "within" if self.kind.firings else "for"
             self.say(f"{target.label}: {state} {preposition} {self.seconds:g} s")
 
-    def finish(self) -> Result[Begun]:
+    def finish(self) -> Result[answers.Begun]:
         """Print how to heal the fault early, and return the result."""
         if self.begun:
             first, *more = self.begun
@@ -187,38 +203,30 @@ class LastingInjection(Injection[Begun]):
         return self.result()
 
 
-def interrupted(ids: Iterable[str]) -> Interrupted:
-    """Build the error for a command that was interrupted after it had sent faults to the hosts."""
-    return Interrupted(
-        "Interrupted. The fault may stay active until its deadline. Run `fab heal --only"
-        f" {','.join(dict.fromkeys(ids))}` to end it now."
-    )
-
-
 def heal_hint(seconds: float, command: str) -> str:
     """Return the message that says when a fault expires and how to heal it early."""
     return f"The fault expires in {seconds:g} s. Run `fab {command}` to end it now."
 
 
-def entry(order: StartFault, host: str) -> Lasting:
-    return Lasting(
+def entry(order: StartFault, host: str) -> answers.Lasting:
+    return answers.Lasting(
         id=order.id, fault=order.kind, host=host, target=order.target, seconds_left=order.seconds
     )
 
 
-def begin(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Begun]:
+def begin(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[answers.Begun]:
     """Inject a timed fault into each target."""
     with LastingInjection(request, kind) as fault:
         fault.begin({target: plan(target) for target in fault.targets})
         return fault.finish()
 
 
-def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
+def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[answers.Killed]:
     """Inject a one-shot fault, such as a kill, into each target.
 
     The fault's `prepare` method must return the target's PID and start time.
     """
-    with Injection(request, kind, Killed(killed=[], dry_run=request.dry_run)) as fault:
+    with Injection(request, kind, answers.Killed(killed=[], dry_run=request.dry_run)) as fault:
         orders = {target: fault.order(target, plan(target), 0.0) for target in fault.targets}
         if request.dry_run:
             for target, order in orders.items():
@@ -226,20 +234,22 @@ def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
             return fault.result()
         processes = fault.send(orders)
         for target, (pid, _) in processes.items():
-            fault.answer["killed"].append(Hit(host=target.host.name, target=target.name, pid=pid))
+            fault.answer["killed"].append(
+                answers.Hit(host=target.host.name, target=target.name, pid=pid)
+            )
             fault.say(f"{target.label}: process {pid} {orders[target].text}, restarting")
         if processes:
             fault.show_worker_hint()
         return fault.result()
 
 
-def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
+def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[answers.Ended]:
     """Heal faults of the given kinds on the selected targets (default: all targets).
 
     Each kind includes its program-specific variants. For example, `pause` also covers
     `pause-worker`.
     """
-    report = FaultReport(request.listener, Ended(healed=[]))
+    report = FaultReport(request.listener, answers.Ended(healed=[]))
     affected, names = named_hosts(request.inventory, "--host", request.host), None
     if request.process or request.worker is not None or kind.program not in (ANY, HOST):
         targets, _ = select(request._replace(all=True), kind.program, with_extra=True)
@@ -250,8 +260,8 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
         report.say(f"Would heal {kind.name} faults on {where}.")
         return report.result()
     ending = EndFaults(kinds=[name for one in (kind, *others) for name in one.names], targets=names)
-    with Hosts(request.inventory) as hosts:
-        by_host = report.succeeded(end_faults(hosts, affected, ending))
+    with report.connect(request.inventory):
+        by_host = report.end_faults(affected, ending)
     report_vanished(report, by_host)
     for host, result in by_host.items():
         for fault in result["ended"]:
@@ -272,12 +282,14 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
 
 
 def report_vanished(
-    report: FaultReport[Ended] | FaultReport[Healed], endings: Mapping[str, Ending]
+    report: FaultReport[answers.Ended] | FaultReport[answers.Healed], endings: Mapping[str, Ending]
 ) -> None:
     """Warn about the faults that did not need healing, because they had already disappeared."""
     for host, ending in endings.items():
         for fault in ending.get("vanished", ()):
-            gone = Disappeared(id=fault["id"], host=host, reason=fault["vanished"]["reason"])
+            gone = answers.Disappeared(
+                id=fault["id"], host=host, reason=fault["vanished"]["reason"]
+            )
             report.answer.setdefault("vanished", []).append(gone)
             report.listener.warn(
                 f"{host}: {fault['id']} ({fault['text']}) ended early, after"
@@ -302,16 +314,3 @@ def job_may_be_running(hosts: Hosts) -> bool:
         return hosts.connector(host).run(command).stdout
 
     return any(hosts.each(jobs, hosts.inventory.origins).values())
-
-
-def end_faults(
-    hosts: Hosts, affected: Iterable[Host], request: EndFaults
-) -> dict[str, Ending | Exception]:
-    """Heal faults on the given hosts, and return the result or error for each host name."""
-
-    def work(host: Host) -> Ending:
-        with ignore_unprovisioned():
-            return hosts.call(host, request)
-        return Ending(ended=[], left=[])
-
-    return hosts.each(work, affected)

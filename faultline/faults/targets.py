@@ -15,7 +15,7 @@ from itertools import groupby
 
 from faultline.faults.fault_call import FaultCall, seed_of
 from faultline.faults.kind import ANY, HOST
-from provision.agent.faults.client_signals import running_clients
+from provision.agent.faults.program_faults import running_clients
 from provision.host.layout import program_names
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory

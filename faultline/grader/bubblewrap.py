@@ -12,15 +12,13 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 from cgroups import dispositions
-from faultline.grader.course_environment import Environment, prepare
+from faultline.grader.course_environment import Environment
 from faultline.grader.sandbox.sandbox_messages import LABS, Outcome, Task
-from provision import system_programs
 from provision.build.cache import PACKAGES
 from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import CommandError
@@ -61,17 +59,11 @@ def is_rootless() -> bool:
     return os.geteuid() != 0 or is_only_user()
 
 
-def run(
-    submission: Path, data: Path, task: Task, environment: Environment | None = None
-) -> Outcome:
+def run(submission: Path, data: Path, task: Task, environment: Environment) -> Outcome:
     """Run a submission in a new sandbox, on the files in ``data``.
 
-    Raises CommandError if the sandbox or its environment cannot be set up.
+    Raises CommandError if the sandbox cannot be set up.
     """
-    if not shutil.which("bwrap"):
-        remedy = system_programs.remedy_here(["bwrap"])
-        raise SandboxUnavailable(f"The sandbox requires bwrap, which is not installed. {remedy}")
-    environment = environment or prepare()
     seconds = task.seconds + GRACE_SECONDS
     command = _bwrap_command(submission, data, task, environment)
     if is_rootless():

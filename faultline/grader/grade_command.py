@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from importlib.util import find_spec
 from itertools import chain
@@ -15,11 +14,10 @@ from tempfile import TemporaryDirectory
 from cgroups.common.wording import plural, sentence
 from faultline.grader.bubblewrap import is_rootless
 from faultline.grader.course_environment import prepare
-from faultline.grader.generated_tweets import make_data
-from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.grade_store import (
     FEEDBACK,
     GRADES,
+    GradedRun,
     GradeRecord,
     Settings,
     Store,
@@ -28,14 +26,15 @@ from faultline.grader.grades.grade_store import (
 from faultline.grader.grades.gradebook import grade_rows, write_grades
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import Grades, Progress
-from faultline.grader.grading import Data, GradedRun
+from faultline.grader.grading import grade_all
+from faultline.grader.input_data import Data, make_data
 from faultline.grader.sandbox.sandbox_messages import DEFAULT_FAULTS, FAULTS, LABS
 from faultline.grader.submissions import find
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
-from provision.reporting.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError, handle_hangup
 from provision.reporting.formats import format_list
 from provision.reporting.output import sudo_command
 from provision.reporting.result import Listener, Result
@@ -56,37 +55,9 @@ def grade(
     points: TextOption,
     jobs: int | None,
     as_csv: bool,
-    trusted: bool = False,
+    trusted: bool,
 ) -> Result[Grades]:
-    """Grade the submissions in a directory or archive, with up to ``jobs`` runs in parallel."""
-    values = read_points(points, settings.faults) if points else {}
-    if settings.is_replicated and settings.keep_client:
-        raise UsageError("--keep-client cannot be used with lab 5, where the grader is the driver.")
-    if not system_programs.is_linux():
-        raise UsageError("Grading requires Linux, because submissions run in Linux namespaces.")
-    # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
-    parallel = jobs or len(os.sched_getaffinity(0))
-    _check_machine(needs_hosts=settings.is_replicated)
-    if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:  # unless started by nohup
-        # Treat a closed terminal as an interruption, so that unpacked submissions are cleaned up.
-        signal.signal(signal.SIGHUP, signal.getsignal(signal.SIGTERM))
-    progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
-    result = grade_folder(folder, output, settings, values, parallel, progress, trusted=trusted)
-    where = f"Wrote the grades to {output}/{GRADES} and the feedback to {output}/{FEEDBACK}/."
-    return replace(result, text=() if as_csv else chain(result.text, [where]))
-
-
-def grade_folder(
-    typed: str,
-    output: Path,
-    settings: Settings,
-    points: Mapping[str, float],
-    jobs: int,
-    progress: Progress,
-    *,
-    trusted: bool = False,
-) -> Result[Grades]:
-    """Grade the submissions in a directory or archive and return the results.
+    """Grade the submissions in a directory or archive, with up to ``jobs`` runs in parallel.
 
     Stored runs are normally reused. However, if all runs are complete and grades.csv is up to date,
     we assume that the user wants to regrade everything from scratch.
@@ -94,43 +65,51 @@ def grade_folder(
     Raises CommandError if the submissions cannot be found or the grading environment cannot be set
     up, or if several submissions would run without root although they are not ``trusted``.
     """
+    values = read_points(points, settings.faults) if points else {}
+    if settings.is_replicated and settings.keep_client:
+        raise UsageError("--keep-client cannot be used with lab 5, where the grader is the driver.")
+    _check_machine(needs_hosts=settings.is_replicated)
+    # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
+    jobs = jobs or len(os.sched_getaffinity(0))
+    handle_hangup()  # so that unpacked submissions are cleaned up
+    progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
-        submissions = find(typed, Path(scratch), place)
+        submissions = find(folder, Path(scratch), place)
         if is_rootless():
             if len(submissions) > 1 and not trusted:
                 raise UsageError(
-                    f"{typed} contains {len(submissions)} submissions. {ROOTLESS} Pass --trusted "
+                    f"{folder} contains {len(submissions)} submissions. {ROOTLESS} Pass --trusted "
                     f"if you accept that, or run:\n{sudo_command()}"
                 )
             progress.warn(ROOTLESS)
-        environment = prepare(settings.python, settings.requirements, progress.listener)
-        data = Data(settings.data or _make_data(Path(scratch, "data")), Path(scratch, "copies"))
+        environment = prepare(settings.python, settings.requirements, listener)
+        data = Data(settings.data or make_data(Path(scratch, "data")), Path(scratch, "copies"))
         if settings.is_replicated:
             data.markers  # noqa: B018 - refuses unsuitable files before any work starts
         settings = replace(settings, versions=environment.versions, packages=environment.python)
         store = Store(place, replace(settings, digest=data.digest))
         records = [store.record(submission) for submission in submissions]
-        changed = write_grades(place, store.shown(), points)
+        changed = write_grades(place, store.shown(), values)
         if all(record.complete for record in records) and not changed:
-            progress.listener.warn(
-                f"{output} already has complete results. Regrading from scratch."
-            )
+            listener.warn(f"{output} already has complete results. Regrading from scratch.")
             records = [store.begin(submission) for submission in submissions]
         elif stored := sum(len(record.runs) for record in records):
-            progress.listener.warn(f"Reusing {plural(stored, 'run')} already saved in {output}.")
+            listener.warn(f"Reusing {plural(stored, 'run')} already saved in {output}.")
         progress.begin(records)
 
         def each(run: GradedRun, record: GradeRecord) -> None:
             progress.add(run, record)
             if record.complete:
-                write_grades(place, store.shown(), points)
+                write_grades(place, store.shown(), values)
 
-        with progress.listener.activity() as show:
+        with listener.activity() as show:
             grade_all(submissions, store, data, environment, jobs, show, each)
     names = {record.submission for record in records}
-    rows = [row for row in grade_rows(store.shown(), points) if row["submission"] in names]
-    return progress.end(records, rows, caveats(store.shown(), output))
+    rows = [row for row in grade_rows(store.shown(), values) if row["submission"] in names]
+    result = progress.end(rows, caveats(store.shown(), output))
+    where = f"Wrote the grades to {output}/{GRADES} and the feedback to {output}/{FEEDBACK}/."
+    return replace(result, text=() if as_csv else chain(result.text, [where]))
 
 
 def caveats(records: Sequence[GradeRecord], output: Path) -> list[str]:
@@ -181,6 +160,8 @@ def default_runs(faults: Sequence[str]) -> int:
 
 def _check_machine(*, needs_hosts: bool) -> None:
     """Raise UsageError if this machine cannot run submissions."""
+    if not system_programs.is_linux():
+        raise UsageError("Grading requires Linux, because submissions run in Linux namespaces.")
     if os.geteuid() and (reason := placement.namespace_problem()):
         raise UsageError(
             f"Grading without root requires user namespaces. {sentence(reason)} Alternatively, "
@@ -197,12 +178,3 @@ def _check_machine(*, needs_hosts: bool) -> None:
     if missing:
         remedy = system_programs.remedy_here(missing)
         raise UsageError(f"Grading requires {format_list(missing)}. {remedy}")
-
-
-def _make_data(folder: Path) -> str:
-    """Generate world-readable input files and return a glob for them."""
-    folder.mkdir()
-    pattern = make_data(folder)
-    for path in (folder, *folder.iterdir()):
-        path.chmod(0o755)
-    return pattern

@@ -1,122 +1,36 @@
-"""Grade a submission by running it and comparing its result with a serial count."""
+"""Grade submissions in parallel, by running them and comparing each result with a serial count."""
 
 from __future__ import annotations
 
-import hashlib
-import os
-import shutil
 import socket
+import time
+from collections import defaultdict, deque
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from functools import cached_property
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from runpy import run_path
 
+import psutil
+
+from cgroups.common.wording import plural
 from faultline.grader import bubblewrap
-from faultline.grader.baseline import BaselineChecker
 from faultline.grader.course_environment import Environment
-from faultline.grader.judge import RunVerdict
-from faultline.grader.miscounts import Expected, list_files
-from faultline.grader.replica_causes import markers
-from faultline.grader.sandbox.sandbox_messages import LABS, MIN_FILES, Outcome, Task
-from provision.build.cache import DATA
-from provision.reporting.exit_codes import CommandError, UsageError
-from wc.core.files.user_paths import FILE, escape, is_literal, patterns, unescape
+from faultline.grader.grades.grade_store import GradedRun, GradeRecord, Store
+from faultline.grader.input_data import Data
+from faultline.grader.judge import BaselineChecker, RunVerdict
+from faultline.grader.sandbox.sandbox_messages import LABS, TIMED, Outcome, Task
+from faultline.grader.submissions import Submission
+from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import format_duration
 
-#: The serial word count that produces the expected results.
-SERIAL = run_path(str(DATA / "labs/serial.py"))
 #: User IDs that neither Debian nor systemd assigns. Each concurrent run uses two of them.
 USERS = range(60578, 61178, 2)
 #: A submission's limits on memory (bytes), space per directory (bytes) and processes.
 MEMORY, DISK, PROCESSES = 2 << 30, 256 << 20, 100
-
-
-@dataclass(frozen=True)
-class GradedRun:
-    """One run of a submission, with its verdict.
-
-    ``number`` identifies the run and is also its random seed. ``limit`` is the timeout in seconds.
-    ``words`` is the verdict so far on whether the submission counts correctly without faults.
-    """
-
-    submission: str
-    fault: str
-    number: int
-    limit: float
-    verdict: RunVerdict
-    outcome: Outcome
-    words: RunVerdict | None = None
-
-
-class Data:
-    """The input files and their expected counts.
-
-    ``folder`` is mounted in the sandbox, ``pattern`` is a glob relative to it, and ``digest`` is a
-    hash of the files.
-    """
-
-    def __init__(self, pattern: str, copies: Path | None = None) -> None:
-        """Compute the expected counts. Raises UsageError if no files match.
-
-        Submissions only understand simple globs. If the pattern uses syntax such as `{a,b}`, the
-        matching files are first copied into the ``copies`` directory.
-        """
-        try:
-            globs = patterns([pattern.removeprefix(FILE)])
-        except ValueError as error:
-            raise UsageError(f"--data: {error}") from None
-        paths = [path for glob in globs for path in _files(glob)]
-        if copies and len(globs) > 1:
-            globs = [_copy(paths, copies)]
-            paths = _files(globs[0])
-        parts = Path(globs[0]).parts
-        fixed = next((n for n, part in enumerate(parts) if not is_literal(part)), len(parts) - 1)
-        self.folder = Path(*map(unescape, parts[:fixed]))
-        self.pattern = "/".join(parts[fixed:])
-        self.expected: Expected = {
-            str(path.relative_to(self.folder)): SERIAL["count"](str(path)) for path in paths
-        }
-        total = hashlib.sha256()
-        for name in self.expected:
-            total.update(os.fsencode(name))
-            with (self.folder / name).open("rb") as file:
-                total.update(hashlib.file_digest(file, "sha256").digest())
-        self.digest = total.hexdigest()
-
-    @cached_property
-    def markers(self) -> dict[str, tuple[str, int]]:
-        """The word that identifies each file in lab 5, and its count.
-
-        Raises UsageError if the files are unsuitable for that lab.
-        """
-        remedy = "Leave out --data to use generated files."
-        if len(self.expected) < MIN_FILES:
-            raise UsageError(
-                f"Lab 5 needs at least {MIN_FILES} input files, got {len(self.expected)}. {remedy}"
-            )
-        found = markers(self.expected)
-        if others := [name for name in self.expected if name not in found]:
-            raise UsageError(
-                "In lab 5, the grader recognizes each file by a word that occurs in no other file, "
-                f"but there is no such word in {list_files(others)}. {remedy}"
-            )
-        return found
-
-
-def _files(glob: str) -> list[Path]:
-    """Expand a glob the way a submission would. Raises UsageError if no files match."""
-    if not (paths := SERIAL["files"]([glob])):
-        raise UsageError(f"No files match --data {glob}.")
-    return [Path(path) for path in paths]
-
-
-def _copy(paths: list[Path], folder: Path) -> str:
-    """Copy files to a new world-readable directory and return a glob for the copies."""
-    folder.mkdir()
-    folder.chmod(0o755)
-    for number, path in enumerate(dict.fromkeys(paths), 1):
-        shutil.copyfile(path, folder / f"{number}-{path.name}").chmod(0o644)
-    return f"{escape(str(folder))}/*"
+#: If Ctrl-C arrives just before a wait starts, Python does not notice it until the wait returns.
+WAIT_SECONDS = 1.0
 
 
 def grade(
@@ -126,8 +40,8 @@ def grade(
     number: int,
     seconds: float,
     *,
+    environment: Environment,
     keep_client: bool = False,
-    environment: Environment | None = None,
     own: BaselineChecker | None = None,
 ) -> GradedRun:
     """Run a submission under a fault, using ``number`` as the random seed.
@@ -179,3 +93,120 @@ def _reserve_user(reservation: socket.socket) -> int:
     raise CommandError(
         f"This machine is already running {len(USERS)} submissions. Try again later."
     )
+
+
+def grade_all(
+    submissions: Sequence[Submission],
+    store: Store,
+    data: Data,
+    environment: Environment,
+    jobs: int,
+    show: Callable[[str], None],
+    each: Callable[[GradedRun, GradeRecord], None],
+) -> None:
+    """Perform all remaining grading runs and store their results.
+
+    The ``each`` callback is called after every run. Any exception, including KeyboardInterrupt,
+    kills the runs in progress.
+
+    Raises CommandError if the first run shows that this machine cannot run submissions.
+    """
+    series = [
+        (submission, record, fault)
+        for submission in submissions
+        for record in [store.record(submission)]
+        for fault in record.settings.faults
+    ]
+    waiting = deque(series)
+    running: dict[Future[GradedRun], tuple[Submission, GradeRecord, str]] = {}
+    began, done = time.monotonic(), 0
+    own: defaultdict[str, BaselineChecker] = defaultdict(BaselineChecker)
+
+    def has_room() -> bool:
+        # A student's timings are only meaningful if no other run competes for the CPU. A whole
+        # class would take too long to grade that way.
+        is_timed = any(fault in TIMED for *_, fault in (waiting[0], *running.values()))
+        return len(running) < (1 if is_timed and len(submissions) == 1 else jobs)
+
+    with ThreadPoolExecutor(jobs) as pool:
+        try:
+            while waiting or running:
+                while waiting and has_room():
+                    submission, record, fault = one = waiting.popleft()
+                    if numbers := record.missing(fault):
+                        task = partial(
+                            grade, submission.folder, data, fault, numbers[0],
+                            record.settings.seconds, keep_client=record.settings.keep_client,
+                            environment=environment, own=own[submission.name],
+                        )  # fmt: skip
+                        # Register the run before it starts, so that Ctrl-C can always abort it.
+                        future: Future[GradedRun] = Future()
+                        running[future] = one
+                        pool.submit(_perform, task, future)
+                        left = sum(len(record.missing(fault)) for _, record, fault in series)
+                        seconds = (time.monotonic() - began) / done * left if done else 0
+                        time_left = f" (about {format_duration(seconds)})" if done else ""
+                        show(
+                            f"{submission.name} ({fault}): run {numbers[0]}, "
+                            f"{plural(left, 'run')} left{time_left}"
+                        )
+                for future in wait(running, WAIT_SECONDS, FIRST_COMPLETED).done:
+                    _, record, fault = one = running.pop(future)
+                    run = _result(future, record, fault, first=not done)
+                    store.add(run)
+                    done += 1
+                    each(run, record)
+                    waiting.appendleft(one)
+                    if record.complete:  # free the baseline, which can be large
+                        del own[run.submission]
+        finally:
+            _abort(running)
+
+
+def _perform(task: Callable[[], GradedRun], future: Future[GradedRun]) -> None:
+    """Run a task and store its result or exception in ``future``, unless that was cancelled."""
+    if future.set_running_or_notify_cancel():
+        try:
+            future.set_result(task())
+        except BaseException as error:
+            future.set_exception(error)
+
+
+def _result(
+    future: Future[GradedRun], record: GradeRecord, fault: str, *, first: bool
+) -> GradedRun:
+    """Return a run's result, with the verdict "unknown" if the grader itself failed.
+
+    If the very first run raises CommandError, the error is propagated, because it suggests that
+    this machine cannot run submissions at all.
+    """
+    try:
+        run = future.result()
+    except Exception as error:
+        if first and isinstance(error, CommandError):
+            raise
+        cause = f"The grader failed with {type(error).__name__}: {error}"
+        verdict, outcome = RunVerdict("unknown", 0, {}, cause), Outcome(cause, 0.0)
+        number, limit = record.missing(fault)[0], record.settings.seconds
+        run = GradedRun(record.submission, fault, number, limit, verdict, outcome)
+    return replace(run, submission=record.submission)
+
+
+def _abort(running: Collection[Future[GradedRun]]) -> None:
+    """Abort all runs by killing each bwrap process and its child.
+
+    Killing bwrap alone would orphan a sandbox that is still starting. Each bwrap process is
+    suspended first, so that it cannot fork in the meantime.
+    """
+    for future in running:
+        future.cancel()
+    while not all(future.done() for future in running):
+        for process in psutil.Process().children():
+            with suppress(psutil.Error):
+                if process.name() == "bwrap":
+                    process.suspend()
+                    if process.status() == psutil.STATUS_STOPPED:
+                        for one in (*process.children(), process):
+                            with suppress(psutil.NoSuchProcess):
+                                one.kill()
+        wait(running, timeout=0.1)

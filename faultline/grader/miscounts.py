@@ -65,6 +65,21 @@ def add_up(expected: Expected, files: Iterable[str]) -> Counter[str]:
     return total
 
 
+def markers(expected: Expected) -> dict[str, tuple[str, int]]:
+    """Choose a word that identifies each file, and return {file: (word, count)}.
+
+    Files without a word of their own are left out. Long lowercase words are preferred, because a
+    tokenizing mistake is least likely to change their counts.
+    """
+    spread = Counter(word for words in expected.values() for word in words)
+    found = {}
+    for name, words in expected.items():
+        if own := [word for word in words if spread[word] == 1]:
+            word = min(own, key=lambda word: (word.lower().split() != [word], -len(word), word))
+            found[name] = (word, words[word])
+    return found
+
+
 def miscounted(expected: Expected, differences: Mapping[str, int]) -> list[str]:
     """Report the files that appear to have been skipped or counted more than once.
 

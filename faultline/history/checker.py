@@ -10,12 +10,32 @@ from dataclasses import replace
 from cgroups.common.wording import plural
 from faultline.history import inconclusive
 from faultline.history.counters import check_counter, is_increment_seen
-from faultline.history.evidence import Circumstances, Evidence, Fault, gather, quote_errors
 from faultline.history.linearizability.registers import check_register
-from faultline.history.operation import COUNTERS, FAIL, KINDS, OK, READS, REGISTERS, SETS, Operation
-from faultline.history.operation_values import address_in, canonical
+from faultline.history.operation import (
+    COUNTERS,
+    FAIL,
+    KINDS,
+    OK,
+    READS,
+    REGISTERS,
+    SETS,
+    Operation,
+    address_in,
+    canonical,
+)
 from faultline.history.sets import check_set
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
+from faultline.history.verdict import (
+    INVALID,
+    UNKNOWN,
+    VALID,
+    Circumstances,
+    Evidence,
+    Fault,
+    Verdict,
+    abridged,
+    gather,
+    quote_errors,
+)
 from provision.reporting.formats import format_list
 
 __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]

@@ -20,7 +20,7 @@ from itertools import accumulate, pairwise, takewhile
 from operator import attrgetter
 
 from cgroups.common.wording import plural
-from faultline.history.final_reads import failed_final_reads, format_clients, late_reads
+from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
 from faultline.history.operation import FAIL, OK, READS, Operation, shortened
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 
@@ -62,20 +62,18 @@ def check_counter(
     if not unanswered.is_exact:
         reason = f"{name} has too many possible totals to list, so only its bounds were checked"
         yield Verdict(VALID, reason)
-    if finals and not wrong and unanswered.low < unanswered.high:  # a wide range can hide losses
-        yield Verdict(
-            VALID,
-            f"unanswered increments allow {name} to end between {total + unanswered.low:,} and"
-            f" {total + unanswered.high:,}",
-        )
     if finals and not wrong:
-        yield from _unchecked(name, operations, finals)
+        yield from _unchecked(name, operations, finals, total, unanswered)
 
 
 def _unchecked(
-    name: str, operations: Sequence[Operation], finals: Sequence[Operation]
+    name: str, operations: Sequence[Operation], finals: list[Operation], total: int, sums: Sums
 ) -> Iterator[Verdict]:
     """Yield a caveat for each kind of error that a correct final total does not rule out."""
+    low, high = total + sums.low, total + sums.high
+    if low < high:  # a wide range can hide losses
+        reason = f"unanswered increments allow {name} to end between {low:,} and {high:,}"
+        yield Verdict(VALID, reason)
     amounts = [one.value for one in operations if one.kind not in READS and one.result == OK]
     if amounts and min(amounts) < 0 < max(amounts):
         yield Verdict(VALID, f"lost increments and decrements of {name} could have cancelled out")

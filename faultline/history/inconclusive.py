@@ -2,18 +2,20 @@
 
 None of these rules uses the success rate. Rejected requests return quickly, so they can outnumber
 successful ones even in a healthy run.
+
+A set or counter also needs final reads, which show its state after the last update.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from operator import attrgetter
 
-from faultline.history.evidence import Evidence, Fault, quote_errors
-from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
-from faultline.history.operation_values import canonical
-from provision.reporting.formats import format_times
+from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation, canonical
+from faultline.history.verdict import Evidence, Fault, quote_errors
+from provision.reporting.formats import format_list, format_times
 
 #: How many trailing failures per client, and unobserved updates per key, can be put down to chance.
 LAST_TRIES, UNSEEN_CHANGES = 2, 10
@@ -23,6 +25,8 @@ RENAMED_TRIES = 5
 OUTAGE_SECONDS = 0.2
 #: If the clients ran for longer than this after the last fault, an operation must have succeeded.
 LATE_SECONDS = 5.0
+#: The maximum number of clients to name in a message.
+NAMED = 5
 
 
 def was_served(operation: Operation) -> bool:
@@ -173,3 +177,28 @@ def last_fault(history: Sequence[Operation], evidence: Evidence) -> tuple[str, s
     if answered >= first.began and end - last.began <= min(2 * longest, LATE_SECONDS):
         return "", f"the clients stopped too early to test the last fault ({last.text})"
     return f"no operation succeeded after the last fault started ({last.text})", ""
+
+
+def late_reads(operations: Sequence[Operation]) -> dict[str, list[Operation]]:
+    """Return each client's reads that started after the last update ended, in order."""
+    updates = (one for one in operations if one.kind not in READS and one.result != FAIL)
+    until = max((one.ended for one in updates), default=-math.inf)
+    late = (one for one in operations if one.kind in READS and one.began > until)
+    reads = defaultdict(list)
+    for read in sorted(late, key=attrgetter("ended")):
+        reads[read.process].append(read)
+    return dict(reads)
+
+
+def failed_final_reads(name: str, late: Mapping[str, Sequence[Operation]]) -> str:
+    """Say which clients' final reads failed and why, or return "" if none did."""
+    failed = [reads[-1] for reads in late.values() if reads[-1].result != OK]
+    clients = format_clients([read.process for read in failed])
+    return f"the final read of {name} by {clients} failed{quote_errors(failed)}" if failed else ""
+
+
+def format_clients(clients: Collection[str]) -> str:
+    names = sorted(clients)
+    if len(names) > NAMED:
+        names[NAMED:] = [f"{len(names) - NAMED:,} more"]
+    return format_list(names)

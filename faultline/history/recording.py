@@ -24,9 +24,9 @@ from faultline.history.operation import (
     SETS,
     UNKNOWN,
     Operation,
+    plain,
     read,
 )
-from faultline.history.operation_values import plain
 from faultline.history.verdict import Verdict
 from provision.agent.history import intended_end
 from provision.reporting.exit_codes import CommandError

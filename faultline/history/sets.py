@@ -10,11 +10,9 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from cgroups.common.wording import plural
-from faultline.history.evidence import quote_errors
-from faultline.history.final_reads import failed_final_reads, late_reads
-from faultline.history.operation import FAIL, OK, Operation, shortened
-from faultline.history.operation_values import canonical
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
+from faultline.history.inconclusive import failed_final_reads, late_reads
+from faultline.history.operation import FAIL, OK, Operation, canonical, shortened
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, quote_errors
 
 
 def check_set(name: str, operations: Sequence[Operation]) -> Iterator[Verdict]:

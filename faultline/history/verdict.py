@@ -1,20 +1,210 @@
-"""The verdict of a check, with its reason and supporting evidence."""
+"""The verdict of a check, with its reason and supporting evidence.
+
+The evidence consists of operation counts by client and by fault, and errors to quote.
+"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+import re
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from operator import attrgetter
+from typing import Any, NamedTuple, TypeVar
 
-from faultline.history.evidence import Circumstances, Evidence
-from faultline.history.operation import OK, Operation
+from faultline.history.operation import OK, READS, Operation, shortened
 from provision.reporting.result import Result
 
+#: A fault on one host, as reported by `fab faults` (began, ended, host, target and text).
+Fault = Mapping[str, Any]
+#: How many clients and faults the table lists before it summarizes the rest.
+ROWS = 6
+#: Matches a word that contains a digit, such as a port number, a UUID or "h1-35".
+_ID = re.compile(r"(?<![\w-])[\w-]*\d[\w-]*")
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 #: The maximum number of reasons to list in a verdict.
 REASONS = 5
 A = TypeVar("A", bound=Mapping[str, object])
+
+
+class Tally(NamedTuple):
+    """Operation counts by outcome. ``refused`` counts the ones that were rejected."""
+
+    answered: int = 0
+    refused: int = 0
+    unanswered: int = 0
+
+
+class During(NamedTuple):
+    """Counts of the operations that started during a fault.
+
+    For an instantaneous fault such as a kill, this covers the period until the next fault.
+    """
+
+    text: str
+    began: float
+    ended: float | None
+    tally: Tally
+
+
+@dataclass(frozen=True)
+class Circumstances:
+    """Everything that the checker needs besides the operations themselves.
+
+    This is saved so that a run can be checked again later. ``clients`` lists the clients that must
+    appear in the history, and ``gaps`` describes anything that could not be recorded.
+    """
+
+    faults: Sequence[Fault] = ()
+    clients: Sequence[str] = ()
+    gaps: Sequence[str] = ()
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """Operation counts per client and per fault.
+
+    ``faults`` is sorted by start time. ``notes`` lists caveats that did not affect the verdict.
+    """
+
+    clients: Mapping[str, Tally]
+    faults: Sequence[During]
+    notes: Sequence[str] = ()
+
+    @classmethod
+    def of_json(cls, stored: Mapping[str, Any]) -> Evidence:
+        """Rebuild the evidence from the output of `as_json`."""
+        faults = [
+            During(one["text"], one["began"], one["ended"], Tally(*map(one.get, Tally._fields)))
+            for one in stored["faults"]
+        ]
+        clients = {name: Tally(**tally) for name, tally in stored["clients"].items()}
+        return cls(clients, faults, stored["notes"])
+
+    @property
+    def total(self) -> Tally:
+        return _sum(self.clients.values())
+
+    def lines(self, zero: float) -> list[str]:
+        """Format the evidence as a table and notes. Times are in seconds since ``zero``."""
+        faults = [(_title(fault, zero), fault.tally) for fault in self.faults]
+        rows = [*_fewest([*self.clients.items()], "clients"), *_fewest(faults, "faults")]
+        cells: list[tuple[Sequence[str], str]] = [(Tally._fields, "")] if rows else []
+        cells += [(tuple(f"{number:,}" for number in tally), name) for name, tally in rows]
+        table = ["{:>10} {:>9} {:>11}  {}".format(*row, name).rstrip() for row, name in cells]
+        return [*table, *(f"note: {note}" for note in self.notes)]
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            **self.total._asdict(),
+            "clients": {name: tally._asdict() for name, tally in self.clients.items()},
+            "faults": [
+                {"text": text, "began": began, "ended": ended, **tally._asdict()}
+                for text, began, ended, tally in self.faults
+            ],
+            "notes": list(self.notes),
+        }
+
+
+def _sum(tallies: Iterable[Tally]) -> Tally:
+    return Tally(*map(sum, zip(*tallies, strict=True)))
+
+
+def _title(fault: During, zero: float) -> str:
+    began, text = f"{fault.began - zero:.1f}", shortened(fault.text)
+    if fault.ended == fault.began:
+        return f"after {text}, at {began} s"
+    if fault.ended is None:
+        return f"during {text}, from {began} s"
+    return f"during {text}, {began} to {fault.ended - zero:.1f} s"
+
+
+def _fewest(rows: Sequence[tuple[str, Tally]], unit: str) -> list[tuple[str, Tally]]:
+    """Shorten a long table by keeping only the rows with the fewest responses.
+
+    Those rows stay in their original order, and the rest are summed into a final row.
+    """
+    if len(rows) <= ROWS + 1:
+        return list(rows)
+    places = sorted(range(len(rows)), key=lambda place: rows[place][1].answered)
+    rest = f"{len(rows) - ROWS:,} more {unit}", _sum(rows[place][1] for place in places[ROWS:])
+    return [*(rows[place] for place in sorted(places[:ROWS])), rest]
+
+
+def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
+    """Count operations by client and by fault.
+
+    Faults that ended before the history began are ignored.
+    """
+    counts: dict[str, list[int]] = defaultdict(lambda: [0, 0, 0])
+    counts.update((client, [0, 0, 0]) for client in given.clients)
+    begins: tuple[list[float], ...] = [], [], []
+    for one in history:
+        column = 0 if one.result == OK else 1 if one.was_refused else 2
+        counts[one.process][column] += 1
+        begins[column].append(one.began)
+    for times in begins:
+        times.sort()
+    start = min((times[0] for times in begins if times), default=-math.inf)
+    spans = [span for span in _spans(given.faults) if span.ended is None or span.ended >= start]
+    starts = [*(span.began for span in spans), math.inf]
+    faults = []
+    for span in spans:
+        until = math.inf if span.ended is None else span.ended
+        if until == span.began:
+            until = starts[bisect_left(starts, math.nextafter(until, math.inf))]
+        numbers = (bisect_left(times, until) - bisect_left(times, span.began) for times in begins)
+        faults.append(span._replace(tally=Tally(*numbers)))
+    return Evidence({name: Tally(*counts[name]) for name in sorted(counts)}, faults)
+
+
+def _spans(faults: Sequence[Fault]) -> list[During]:
+    """Return the time span of each fault, sorted by start time.
+
+    A partition or power cut is reported separately by each affected host. These reports are merged
+    into a single fault, using the latest of their start times.
+    """
+    parts: dict[object, list[Fault]] = defaultdict(list)
+    for place, fault in enumerate(sorted(faults, key=lambda fault: fault["host"] or "")):
+        parts[fault["id"] if fault["target"] == fault.get("id") else place].append(fault)
+    spans = []
+    for key, own in parts.items():
+        widest = max(own, key=lambda part: len(part["text"]))  # picks a partition's isolated host
+        host, target, text = (widest[name] for name in ("host", "target", "text"))
+        where = (host, target)
+        if key == target and (kind := widest.get("fault", "partition")):
+            hosts = host if kind == "partition" else ", ".join(part["host"] for part in own)
+            where = (f"{kind},", f"{hosts}:")
+        began, ends = max(part["began"] for part in own), [part["ended"] for part in own]
+        early = [max(began, part["ended"]) for part in own if "vanished" in part]
+        ended = min(early) if early else None if None in ends else max(ends)
+        spans.append(During(" ".join(filter(None, (*where, text))), began, ended, Tally()))
+    return sorted(spans, key=lambda span: span.began)
+
+
+def quote_errors(operations: Sequence[Operation]) -> str:
+    """Format the most frequent error for appending to a message, or return "" if there is none.
+
+    The error of a failed final read is quoted too. It describes the state that the system was left
+    in, but is usually outnumbered by the timeouts during a fault.
+    """
+    if not (usual := _most_frequent(operations)):
+        return ""
+    last = {(one.process, one.of): one for one in sorted(operations, key=attrgetter("began"))}
+    final = _most_frequent(one for one in last.values() if one.kind in READS)
+    return f": {usual}" if final in ("", usual) else f": {usual} (final read: {final})"
+
+
+def _most_frequent(operations: Iterable[Operation]) -> str:
+    """Return the most frequent error. Errors that differ only in numbers or IDs count as one."""
+    errors = Counter(one.error for one in operations if one.error and one.result != OK)
+    groups: dict[str, list[str]] = defaultdict(list)
+    for error, _ in errors.most_common():
+        groups[_ID.sub("0", error)].append(error)
+    largest = max(groups.values(), key=lambda group: sum(errors[e] for e in group), default=[""])
+    return largest[0].removesuffix(": ")  # an exception may have no message
 
 
 def abridged(reasons: Sequence[str]) -> list[str]:

@@ -36,11 +36,6 @@ def of_inventory(inventory: Inventory) -> list[str]:
         raise UsageError(f"{inventory.path}: [job] input = {error}") from None
 
 
-def of_folder(folder: str) -> list[str]:
-    """Return a glob that matches the files in a directory."""
-    return [f"{escape(folder)}/*"]
-
-
 def is_same(first: str, second: str) -> bool:
     """Return True if two sets of globs are the same apart from escaping.
 

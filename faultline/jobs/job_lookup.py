@@ -75,8 +75,10 @@ def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]
     if spec := _find(cluster, name):
         return spec, None
     names = list_names(cluster)
-    later = _successor(name, names)
-    return (_find(cluster, later) if later else None), names
+    reused = [job for job in names.jobs if is_named(job, name)]
+    if name in names.deleted and reused:  # choose the latest job that reused the name
+        return _find(cluster, reused[-1]), names
+    return None, names
 
 
 def _find(cluster: JobHosts, name: str) -> JobSpec | None:
@@ -97,13 +99,6 @@ def list_names(cluster: JobHosts) -> Names:
     deleted = {name for answer in reached.values() for name in answer["deleted"]}
     jobs = dict.fromkeys(name for answer in reached.values() for name in answer["jobs"])
     return Names([name for name in jobs if name not in deleted], deleted, tuple(silent))
-
-
-def _successor(name: str, names: Names) -> str | None:
-    """Return the latest job that reused a deleted job's name, or None."""
-    if name not in names.deleted:
-        return None
-    return next((job for job in reversed(names.jobs) if job != name and is_named(job, name)), None)
 
 
 def is_named(job: str, name: str) -> bool:

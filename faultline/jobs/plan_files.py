@@ -1,22 +1,34 @@
-"""List a job's input files on the hosts, and decide which host will count each of them."""
+"""List a job's input files on the hosts, and decide which host will count each of them.
+
+A job's files are listed on one host if the files are shared, or if the cluster has a single
+replica. That is only right if the other hosts have no matching files, or have identical copies, so
+planning also makes sure that a job does not skip files that only some SSH hosts have.
+"""
 
 from __future__ import annotations
 
 import gc
 import heapq
+import json
 import os
+import shlex
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from urllib.parse import urlsplit
 from zlib import crc32
 
-from cgroups.common.wording import plural
-from faultline.jobs import input_patterns, other_hosts
+from cgroups.common.wording import plural, sentence
+from faultline.jobs import input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise, split_results
-from provision.inventory.schema import Host
+from provision.inventory.schema import Host, Inventory
+from provision.reporting.formats import format_list
+from wc.core.files.redaction import is_link, printable
+from wc.core.files.user_paths import FILE
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.tasks import Tasks
@@ -35,12 +47,23 @@ MANY, FILES_PER_SPLIT = 2000, 64
 #: The corresponding limits for map tasks, which each start a process.
 MANY_MAPS, FILES_PER_MAP = 16, 1024
 
+#: Reading a shared file system in full on every host would take longer than the job. If the
+#: inventory says that files are shared, only the beginnings of this many files are compared.
+SAMPLE_FILES, SAMPLE_BYTES = 1000, 1 << 16
+IF_SHARED = "If all hosts see the same files, set shared_files = true under [job]."
+#: Prints a digest of each file, or of its first bytes. It only needs the standard library.
+DIGESTS = """
+import hashlib, json, sys
+paths, limit = json.load(sys.stdin)
+for path in paths:
+    with open(path, "rb") as file:
+        digest = hashlib.sha256(file.read(limit)) if limit else hashlib.file_digest(file, "sha256")
+    print(digest.hexdigest())
+"""
+
 
 def files_by_origin(
-    cluster: JobHosts,
-    request: JobRequest,
-    report: Callable[[str], None] = lambda _: None,
-    findings: Findings | None = None,
+    cluster: JobHosts, request: JobRequest, report: Callable[[str], None], findings: Findings
 ) -> dict[str, list[Row]]:
     """Decide which files each host will count.
 
@@ -54,7 +77,7 @@ def files_by_origin(
     if request.stream and request.stream.watch:
         if not request.shared:
             watcher = cluster.inventory.host(min(origins))
-            other_hosts.require_one_folder(cluster, watcher, request.stream.watch)
+            _require_one_folder(cluster, watcher, request.stream.watch)
         return {name: [] for name in origins}  # the first origin watches the directory
     if request.rows is not None:
         return assign_files(request.rows, origins)
@@ -63,7 +86,7 @@ def files_by_origin(
         request.input,
         request.reading,
         request.shared,
-        findings or Findings(),
+        findings,
         records=request.records,
         report=report,
     )
@@ -121,16 +144,14 @@ def plan(
             else:
                 answered = results_or_raise(cluster.call_each(origins, request))
             first, *_ = listed = [cluster.inventory.host(name) for name in answered]
-            if others := other_hosts.unlisted(cluster.inventory, listed, pattern):
+            if others := _unlisted(cluster.inventory, listed, pattern):
                 request_any = request.replace(none_ok=True)
                 theirs = cluster.on_all(lambda h: cluster.call(h, request_any)["files"], others)
                 known = {row[0] for row in answered[first.name]["files"]}
                 if any(r[0] not in known for rs in split_results(theirs)[0].values() for r in rs):
                     answered[first.name] = cluster.call(first, request)  # it may be a new file
                 rows = answered[first.name]["files"]
-                other_hosts.require_copies(
-                    cluster, first, rows, theirs, shared=shared, report=report
-                )
+                _require_copies(cluster, first, rows, theirs, shared=shared, report=report)
         for answer in answered.values():
             findings.merge(answer["findings"])
         listings = {name: answer["files"] for name, answer in answered.items()}
@@ -144,7 +165,7 @@ def _urls_once(listings: dict[str, list[Row]]) -> dict[str, list[Row]]:
     """Keep each URL in only one host's list, and choose the same host again in an update."""
     seen_by: dict[str, list[str]] = {}
     for name in sorted(listings):
-        for url in filter(other_hosts.is_remote, {row[0] for row in listings[name]}):
+        for url in filter(_is_remote, {row[0] for row in listings[name]}):
             seen_by.setdefault(url, []).append(name)
     owner = {url: names[crc32(os.fsencode(url)) % len(names)] for url, names in seen_by.items()}
     return {
@@ -163,9 +184,8 @@ def _reporting(
         wait, reported = FIRST_SECONDS, False
         while not stop.wait(wait):
             wait = REPORT_SECONDS
-            results = cluster.call_each(hosts, CountScannedFiles())
-            numbers = [a["files"] for a in results.values() if not isinstance(a, HostError)]
-            counts = [count for count in numbers if count is not None]
+            answers, _ = split_results(cluster.call_each(hosts, CountScannedFiles()))
+            counts = [one["files"] for one in answers.values() if one["files"] is not None]
             # A host stops reporting a count once it starts sending the list.
             progress = (
                 f"{plural(sum(counts), 'file')} so far" if counts else "receiving the file list"
@@ -174,8 +194,7 @@ def _reporting(
                 reported = True
                 report(f"planning: {progress}")
 
-    thread = threading.Thread(target=poll, name="planning", daemon=True)
-    thread.start()
+    threading.Thread(target=poll, name="planning", daemon=True).start()
     try:
         yield
     finally:
@@ -219,3 +238,125 @@ def files_per_split(rows: Sequence[Row], reading: Reading, tasks: Tasks | None =
     # The `most_bad` limit is per task, so grouping files would allow fewer bad records in total.
     shares = tasks.kind == "map" and not tasks.most_bad and len(rows) >= MANY_MAPS
     return FILES_PER_MAP if shares else 1
+
+
+def _is_remote(path: str) -> bool:
+    """Return True if a path or glob is a URL that means the same on every host."""
+    if is_link(path):
+        return urlsplit(path).hostname not in ("localhost", "127.0.0.1", "::1")
+    return "://" in path and not path.startswith(FILE)
+
+
+def _unlisted(inventory: Inventory, listed: Sequence[Host], globs: str) -> list[Host]:
+    """Return the hosts that may have matching files which the ``listed`` hosts cannot see."""
+    own = f"{inventory.folder(listed[0])}/"  # where the sample job's text is
+    if capabilities(inventory).is_local or all(
+        _is_remote(glob) or glob.startswith(own) for glob in globs.split("\n")
+    ):
+        return []
+    return [host for host in inventory.hosts if host not in listed]
+
+
+def _require_copies(
+    cluster: JobHosts,
+    first: Host,
+    rows: list[Row],
+    listings: dict[str, list[Row] | HostError],
+    *,
+    shared: bool,
+    report: Callable[[str], None],
+) -> None:
+    """Raise JobError unless each file in ``listings`` is identical to one of ``first``'s ``rows``.
+
+    If the files are ``shared``, a host that could not list them is ignored, because jobs must be
+    able to start while a host is down.
+    """
+    inventory, (answered, failed) = cluster.inventory, split_results(listings)
+    if failed and not shared:
+        name, error = next(iter(failed.items()))
+        reason = sentence(str(error).removeprefix(f"{name}: "))
+        raise JobError(
+            f"Cannot tell whether {name} has files that the job would skip. {reason} {IF_SHARED}"
+        )
+
+    def refuse(name: str, path: str, problem: str) -> JobError:
+        advice = _advice(inventory, first, shared=shared)
+        return JobError(f"{printable(path)} on {name} {problem} {first.name}. {advice}")
+
+    sizes = {path: size for path, size, *_ in rows}
+    copies = {}
+    for name, listing in answered.items():
+        theirs = {path: size for path, size, *_ in listing if not _is_remote(path)}
+        for path, size in theirs.items():
+            if size != sizes.get(path):
+                raise refuse(
+                    name, path, "differs from the copy on" if path in sizes else "is not on"
+                )
+        if paths := [path.removeprefix(FILE) for path in theirs if not is_link(path)]:
+            copies[name] = paths[:: 1 + len(paths) // SAMPLE_FILES] if shared else paths
+    if not copies:
+        return
+    # Different files can have the same size and even the same mtime, so compare their contents.
+    wanted = copies | {first.name: sorted({path for paths in copies.values() for path in paths})}
+    digests = cluster.on_all(
+        lambda host: _digests(cluster, host, wanted[host.name], SAMPLE_BYTES if shared else 0),
+        map(inventory.host, wanted),
+    )
+    found = split_results(digests)[0] if shared else results_or_raise(digests)
+    originals = found.pop(first.name, {})
+    for name, theirs_by_path in found.items():
+        for path, digest in theirs_by_path.items():
+            if digest != originals.get(path, digest):
+                raise refuse(name, path, "differs from the copy on")
+    if not shared:
+        report(
+            f"Files on {format_list(copies)} are identical to {first.name}'s, so they count once."
+        )
+
+
+def _require_one_folder(cluster: JobHosts, watcher: Host, folder: str) -> None:
+    """Raise JobError if another host has its own directory named ``folder``, or may have one."""
+    if not _unlisted(cluster.inventory, [watcher], folder):
+        return
+    # A shared directory has the same inode and time of birth on every host.
+    command = f"stat -L -c '%i %W' -- {shlex.quote(folder)} || :"
+    user = cluster.inventory.worker_user
+    results = cluster.on_all(lambda host: cluster.connector(host).run(command, user=user).stdout)
+    identities = results_or_raise(results)
+    if names := [
+        name for name, one in identities.items() if one not in ("", identities[watcher.name])
+    ]:
+        raise JobError(
+            f"Only {watcher.name} would watch {printable(folder)}, so files that arrive on"
+            f" {format_list(names)} would not be counted. Watch a directory that exists only on"
+            f" {watcher.name}. {IF_SHARED}"
+        )
+
+
+def _digests(cluster: JobHosts, host: Host, paths: list[str], limit: int) -> dict[str, str]:
+    python = f"{cluster.inventory.folder(host)}/env/bin/python"
+    done = cluster.connector(host).run(
+        shlex.join([python, "-I", "-c", DIGESTS]),
+        user=cluster.inventory.worker_user,
+        stdin=json.dumps([paths, limit]),
+        check=False,
+        timeout=None,
+    )
+    if done.exit_code != 0:
+        reason = done.stderr.strip().rpartition("\n")[2]
+        raise HostError(host.name, f"Cannot compare the input files with other hosts. {reason}")
+    return dict(zip(paths, done.stdout.split(), strict=True))
+
+
+def _advice(inventory: Inventory, first: Host, *, shared: bool) -> str:
+    if shared:
+        return (
+            "The inventory sets shared_files = true, so only one host's files would be counted."
+            " Give all hosts the same files, or remove the setting."
+        )
+    if (mode := inventory.redis.replication) != "crdt":
+        return (
+            f'With replication = "{mode}", only the files on {first.name} are counted. Collect the'
+            ' files there, or set replication = "crdt" so that each host counts its own.'
+        )
+    return "This job does not count files on that host. Start a new job to include them."

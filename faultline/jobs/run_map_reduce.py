@@ -1,4 +1,4 @@
-"""Run a map-reduce app, either on the cluster's workers or with a local engine."""
+"""Run a map-reduce app with a local engine. See mapreduce/ for the cluster's workers."""
 
 from __future__ import annotations
 
@@ -7,14 +7,11 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, TypedDict, cast
+from typing import Any, TypedDict
 
-from cgroups.common.wording import plural
 from faultline.jobs.option_values import parse_options
-from faultline.wc_client.job_hosts import JobHosts
 from provision.build.cache import DATA, PACKAGES
-from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import Detached, UsageError
+from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
@@ -22,9 +19,6 @@ from wc.mapreduce import job_errors
 from wc.mapreduce.apps.app_environment import missing_packages
 from wc.mapreduce.apps.app_source import AppSource
 from wc.requests.word_count_request import fits_argument, option_name
-
-if TYPE_CHECKING:  # slow to import, and only the cluster engine needs it
-    from faultline.jobs.mapreduce.cluster_request import MapReduceRequest
 
 
 class Output(TypedDict, total=False):
@@ -128,26 +122,3 @@ def _environment() -> dict[str, str]:
         paths = (os.environ.get("PYTHONPATH"), str(PACKAGES))
         environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
     return environment
-
-
-def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:
-    from faultline.jobs.mapreduce import cluster_engine  # noqa: PLC0415 - as above
-
-    begun: list[bool] = []
-    with JobHosts(inventory) as cluster:
-        try:
-            summary = cluster_engine.run(cluster, job, listener, lambda: begun.append(True))
-        except KeyboardInterrupt:
-            if not begun:
-                raise
-            raise Detached(
-                f"The job is still running. Run the same command with --name {job.name} to follow "
-                "its progress and get the output."
-            ) from None
-    for warning in summary["warnings"]:
-        listener.warn(warning)
-    text = (
-        f"{summary['output']}: {plural(summary['lines'], 'line')} in {summary['seconds']:.1f} s "
-        f"({plural(summary['maps'], 'map task')}, {plural(summary['reduces'], 'reduce task')})"
-    )
-    return Result(cast(Output, summary), [text])

@@ -1,36 +1,53 @@
-"""Start, follow and stop streams, and read their windows."""
+"""Start, follow and stop streams, read their windows, and find their highest sustainable rate."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, TypedDict, cast
 
-from cgroups.common.wording import sentence
-from faultline.jobs import input_notes, job_lookup, max_rate
+from msgspec import structs
+
+from cgroups.common.wording import plural, sentence
+from faultline.jobs import input_notes, job_lookup, list_and_delete
 from faultline.jobs.job_lookup import JobError
-from faultline.jobs.job_request import JobRequest
-from faultline.jobs.progress import stream_results, stream_view
+from faultline.jobs.job_request import TRIAL_SECONDS, JobRequest
+from faultline.jobs.progress import stream_results
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import Progress, follow
 from faultline.jobs.progress.run_recording import try_to_record
 from faultline.jobs.progress.top_words import table
 from faultline.jobs.start_job import final_words, incomplete
-from faultline.jobs.stream_request import TRIAL_SECONDS
 from faultline.jobs.submit_job import submit_stream
 from faultline.runs import recorded
 from faultline.runs.run_folders import SHED
+from faultline.runs.seconds import Row
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Interrupted
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 from wc.requests.input_requests import ExamineFiles
 from wc.requests.stream_requests import EndStream, ReadWindows
+
+#: The initial rate in files per second, and the ratio between the upper and lower bounds at which
+#: the search stops.
+FIRST_RATE, PRECISION = 500.0, 1.1
+#: The backlog allowed at the end of a trial, in seconds' worth of input.
+LAG_SECONDS = 0.25
+
+
+class Trial(TypedDict):
+    rate: float
+    kept_up: bool
+    why: str
+    p99_ms: float | None
 
 
 class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=False):
@@ -45,7 +62,7 @@ class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=F
     workers: list[worker_figures.Worker]
     repairs: list[dict[str, Any]]
     run: str | None
-    trials: list[max_rate.Trial]
+    trials: list[Trial]
 
 
 class EndedStream(TypedDict):
@@ -80,10 +97,8 @@ def stream(
         data = recorded.ask(cluster, spec.name, spec.created)
         figures = stream_results.figures(spec, progress, data)
         workers = worker_figures.of_run(cluster, spec.name, data)
-        for line in (
-            *worker_figures.lines(workers),
-            *stream_results.lines(spec.name, figures, progress),
-        ):
+        summary = stream_results.lines(spec.name, figures, progress)
+        for line in worker_figures.lines(workers) + summary:
             listener.say(line)
         run = try_to_record(cluster, spec, figures, listener, recorded_data=data)
         if run and figures["shed"]:
@@ -92,12 +107,10 @@ def stream(
     answer = cast(StreamResult, {"job": spec.name, **figures, "workers": workers, "words": words})
     answer |= {"repairs": drift.repairs(progress.outcomes), "run": run}
     answer |= cast(StreamResult, notes)
-    shed = (
-        ""
-        if figures["complete"]
-        else f"Stream {spec.name} is incomplete because some files were dropped."
-    )
-    return Result(answer, table(words) if top else (), incomplete(spec.name, progress) or shed)
+    failed = incomplete(spec.name, progress)
+    if figures["shed"] and not failed:
+        failed = f"Stream {spec.name} is incomplete because some files were dropped."
+    return Result(answer, table(words) if top else (), failed)
 
 
 def _watched_findings(cluster: JobHosts, spec: JobSpec) -> Findings:
@@ -107,21 +120,6 @@ def _watched_findings(cluster: JobHosts, spec: JobSpec) -> Findings:
     return findings
 
 
-def highest_rate(
-    inventory: Inventory, request: JobRequest, listener: Listener
-) -> Result[StreamResult]:
-    with JobHosts(inventory) as cluster:
-        kept_up, too_much, trials = max_rate.find(cluster, request, listener)
-    text = (
-        f"highest rate sustained for {TRIAL_SECONDS:g} s: "
-        f"{kept_up:,.0f} files/s (fell behind at {too_much:,.0f} files/s)"
-    )
-    failed = (
-        "" if kept_up else f"The cluster fell behind even at the lowest rate: {trials[-1]['why']}."
-    )
-    return Result(StreamResult(rate=kept_up, trials=trials), [text], failed)
-
-
 def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
     """Follow a stream's progress.
 
@@ -129,7 +127,7 @@ def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
     """
 
     def to_the_end() -> Progress:
-        with listener.live(partial(stream_view.reporter, cluster, spec)) as report:
+        with listener.live(partial(stream_results.reporter, cluster, spec)) as report:
             return follow(cluster, spec, report)
 
     try:
@@ -204,3 +202,75 @@ def _window_text(answer: Windows) -> Iterator[object]:
     yield stream_results.window_table(answer["windows"]) if answer["windows"] else none
     for host, reason in answer["silent"].items():
         yield f"{host} is unreachable, so some windows may be missing: {reason}"
+
+
+def highest_rate(
+    inventory: Inventory, request: JobRequest, listener: Listener
+) -> Result[StreamResult]:
+    """Find the highest rate that a cluster can sustain, for `fab stream --rate max`.
+
+    Each trial is a short open-loop stream at a constant rate. A trial passes if sending was never
+    blocked and at most LAG_SECONDS worth of files are still in flight at the end. The rate doubles
+    until a trial fails, and a binary search then narrows down the highest passing rate.
+    """
+    trials: list[Trial] = []
+
+    def keeps_up(rate: float) -> bool:
+        trials.append(trial := _try_rate(cluster, request, rate))
+        latency = stream_results.in_ms(trial["p99_ms"])
+        how = f"kept up, p99 {latency}" if trial["kept_up"] else f"fell behind ({trial['why']})"
+        listener.say(f"{rate:,.0f} files/s: {how}")
+        return trial["kept_up"]
+
+    with JobHosts(inventory) as cluster:
+        kept_up, too_much = search(keeps_up)
+    text = (
+        f"highest rate sustained for {TRIAL_SECONDS:g} s: "
+        f"{kept_up:,.0f} files/s (fell behind at {too_much:,.0f} files/s)"
+    )
+    failed = (
+        "" if kept_up else f"The cluster fell behind even at the lowest rate: {trials[-1]['why']}."
+    )
+    return Result(StreamResult(rate=kept_up, trials=trials), [text], failed)
+
+
+def search(keeps_up: Callable[[float], bool]) -> tuple[float, float]:
+    """Return the highest passing rate (0 if none passed) and the lowest failing rate."""
+    kept_up, too_much, rate = 0.0, 0.0, FIRST_RATE
+    while not too_much or too_much > max(1.0, kept_up) * PRECISION:
+        if keeps_up(rate):
+            kept_up = rate
+        else:
+            too_much = rate
+        rate = (kept_up + too_much) / 2 if too_much else 2 * rate
+    return kept_up, too_much
+
+
+def _try_rate(cluster: JobHosts, request: JobRequest, rate: float) -> Trial:
+    assert request.stream  # noqa: S101 - narrows the type
+    stream = structs.replace(request.stream, policy="block")
+    stream = stream.rescheduled(rate=rate, seconds=TRIAL_SECONDS, loop=True)
+    spec = submit_stream(cluster, replace(request, name="", stream=stream)).spec
+    progress = follow(cluster, spec, lambda _: None)
+    run_data = recorded.ask(cluster, spec.name, spec.created)
+    list_and_delete.delete(cluster, list_and_delete.list_jobs(cluster), [spec.name])
+    errors = [why["error"] for end in progress.outcomes.values() for why in end["dead"].values()]
+    if errors:
+        splits = plural(len(errors), "split")
+        raise JobError(f"Cannot measure --rate max because {splits} failed. {errors[0]}")
+    figures = stream_results.figures(spec, progress, run_data)
+    end = (spec.stream or stream).schedule.begins + TRIAL_SECONDS
+    lag = sum(_in_flight(rows, end) for rows in run_data.rows.values())
+    reason = ""
+    if figures["unmeasured"]:
+        reason = f"{format_list(figures['unmeasured'])} did not respond"
+    elif figures["waited"]:
+        reason = f"sending was blocked for {figures['waited']:.1f} s"
+    elif lag > LAG_SECONDS * rate:
+        reason = f"{plural(lag, 'file was', 'files were')} still in flight at the end"
+    return Trial(rate=rate, kept_up=not reason, why=reason, p99_ms=figures["latency"]["p99_ms"])
+
+
+def _in_flight(rows: list[Row], at: float) -> int:
+    """Return how many files were in flight when first measured after the time ``at``."""
+    return next((int(row["in_flight"]) for row in rows[1:] if row["at"] >= at), 0)

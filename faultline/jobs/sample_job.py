@@ -6,9 +6,8 @@ import re
 from dataclasses import replace
 
 from faultline.jobs import job_lookup
-from faultline.jobs.job_request import JobRequest
+from faultline.jobs.job_request import DEFAULT_BYTES, JobRequest
 from faultline.jobs.progress.job_state import ask, facts_of, job_state
-from faultline.jobs.stream_request import DEFAULT_BYTES
 from faultline.jobs.submit_job import submit_stream
 from faultline.wc_client.job_hosts import JobHosts
 from provision.connect.factory import capabilities
@@ -27,9 +26,7 @@ def running(cluster: JobHosts) -> str:
 
     Raises HostError if the hosts cannot be queried.
     """
-    for name in reversed(
-        [name for name in job_lookup.list_names(cluster).jobs if NAME.fullmatch(name)]
-    ):
+    for name in filter(NAME.fullmatch, reversed(job_lookup.list_names(cluster).jobs)):
         if "/.sample/" in job_lookup.require(cluster, name).input:  # skip user jobs with such names
             state = job_state(name, answers := ask(cluster, name))
             # A finished sample looks unfinished while a replica that lost it is being repaired.

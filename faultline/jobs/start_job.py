@@ -1,24 +1,24 @@
-"""Start or attach to a job, and follow it until it finishes."""
+"""Start, attach to or revise a job, and follow it until it finishes."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
 from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
 from cgroups.common.wording import plural
-from faultline.jobs import input_notes, list_and_delete, revisions, sample_job
+from faultline.jobs import input_notes, list_and_delete, sample_job
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest, warn_of_ignored
-from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
-from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
-from faultline.jobs.progress.job_results import Figures, figures, outdated_line, summary_lines
+from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow, progress_bar
+from faultline.jobs.progress.job_results import Figures, dead_lines, figures, summary_lines
 from faultline.jobs.progress.top_words import read_top_words, table
+from faultline.jobs.revise_job import Revision, changes_since
 from faultline.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client import drift
@@ -27,6 +27,7 @@ from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Detached
 from provision.reporting.result import Listener, Result
 from wc.core.replies import Words
+from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 
 
@@ -79,16 +80,14 @@ def start_job(
             listener.say(f"job {job.headline(request.name)}")
             if job.attached:
                 warn_of_ignored(request, job.spec, listener.warn)
-            answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
-            answer |= cast(JobResult, input_notes.report(job.findings, listener))
+            answer = JobResult(job=job.name, attached=job.attached)
+            answer |= _notes(job.spec, job.findings, listener)
             if not wait:
                 return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
             # Import the reporting modules in the background while the hosts are working.
             for module in ("faultline.jobs.progress.run_recording", "rich.table"):
                 Thread(target=import_module, args=(module,), daemon=True).start()
-            with listener.live(progress_bar.reporter) as report:
-                to_end = partial(follow, cluster, job.spec, report, is_new=not job.attached)
-                progress, found = final_words(cluster, job.name, to_end, top, listener)
+            progress, counts = _wait(cluster, job.spec, top, listener, is_new=not job.attached)
         except KeyboardInterrupt:
             if not begun:  # nothing has started on any host
                 raise
@@ -98,7 +97,6 @@ def start_job(
             ) from None
         from faultline.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - see above
 
-        answer |= ended(progress, found)
         if job.attached and progress.had_ended and request.input:  # the user may expect a recount
             listener.say(
                 f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
@@ -106,11 +104,11 @@ def start_job(
             )
         data = recorded.ask(cluster, job.name, job.spec.created)
         workers = worker_figures.of_run(cluster, job.name, data)
-        worker_table = worker_figures.lines(workers, listener.out)
-        for text in (*worker_table, *summary_lines(job.spec, progress)):
+        for text in worker_figures.lines(workers, listener.out) + summary_lines(job.spec, progress):
             listener.say(text)
         results = cast(JobResult, {"complete": progress.complete, **figures(job.spec, progress)})
-        answer |= {**results, "workers": workers, "repairs": drift.repairs(progress.outcomes)}
+        answer |= counts | results
+        answer |= {"workers": workers, "repairs": drift.repairs(progress.outcomes)}
         answer["commit"] = job.spec.commit
         outdated = _outdated(cluster, request, job, answer, listener)
         answer["run"] = try_to_record(cluster, job.spec, results, listener, recorded_data=data)
@@ -129,6 +127,47 @@ def start_sample(
                 JobResult(job=spec.name, attached=False, sample=True), sample_job.lines(spec)
             )
     return start_job(inventory, replace(request, name=name), listener, top=top, wait=wait)
+
+
+def revise(
+    inventory: Inventory,
+    change: Callable[[JobHosts], tuple[JobSpec, Revision, Findings]],
+    listener: Listener,
+    *,
+    top: int = 0,
+    wait: bool,
+) -> Result[JobResult]:
+    """Apply a revision, then follow the job until every replica has the new counts."""
+    start = time.time()
+    with JobHosts(inventory) as cluster:
+        spec, changes, findings = change(cluster)
+        listener.say(changes.summary(spec.name))
+        answer = JobResult(job=spec.name, files=asdict(changes)) | _notes(spec, findings, listener)
+        if not wait:
+            return Result(answer)
+        progress, counts = _wait(cluster, spec, top, listener, is_new=False)
+        answer |= counts
+        listener.say(f"job {spec.name}: {'up to date' if progress.complete else 'incomplete'}")
+        for text in dead_lines(progress):
+            listener.say(text)
+        if changes != Revision():
+            from faultline.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - slow
+
+            results = {"complete": progress.complete, **figures(spec, progress)}
+            splits = changes.counted + changes.retracted_splits
+            answer["run"] = try_to_record(cluster, spec, results, listener, start, inputs=splits)
+    return Result(answer, table(answer["words"]) if top else (), incomplete(spec.name, progress))
+
+
+def _wait(
+    cluster: JobHosts, spec: JobSpec, top: int, listener: Listener, *, is_new: bool
+) -> tuple[Progress, JobResult]:
+    """Show a progress bar until a job finishes, and return its progress and final counts."""
+    with listener.live(progress_bar) as report:
+        to_end = partial(follow, cluster, spec, report, is_new=is_new)
+        progress, words = final_words(cluster, spec.name, to_end, top, listener)
+    counts = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
+    return progress, counts | {"host": words["host"], "complete": progress.complete}
 
 
 def final_words(
@@ -153,37 +192,28 @@ def final_words(
         time.sleep(RETRY_SECONDS)
 
 
-def ended(progress: Progress, words: Words) -> JobResult:
-    """Build the result for a finished job."""
-    found = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
-    return found | {"host": words["host"], "complete": progress.complete}
-
-
 def incomplete(job: str, progress: Progress) -> str:
     """Return the reason a finished job is incomplete, or an empty string if it is complete."""
     if progress.complete:
         return ""
-    errors = {
-        dot: why["error"] for o in progress.outcomes.values() for dot, why in o["dead"].items()
-    }
-    if not errors:
+    if not progress.dead:
         return f"Job {job} is incomplete because some files were dropped."
-    dot, error = min(errors.items())
-    splits = plural(len(errors), "split")
+    dot, error = min(progress.dead.items())
+    splits = plural(len(progress.dead), "split")
     return f"Job {job} is incomplete because {splits} failed. Split {dot}: {error}"
 
 
-def warning(spec: JobSpec, listener: Listener) -> JobResult:
-    """Warn if a job's counts may be wrong."""
-    if spec.commit not in NOT_ATOMIC:
-        return {}
-    reason = (
-        f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant for "
-        "comparison. If a worker or Redis crashes during a commit, some words will be counted "
-        "twice. Run `fab verify` to check the counts (see docs/labs.md)."
-    )
-    listener.warn(f"warning: {reason}")
-    return {"warning": reason}
+def _notes(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
+    """Warn if a job's counts may be wrong, and report what the hosts noticed about its files."""
+    notes = JobResult()
+    if spec.commit in NOT_ATOMIC:
+        notes["warning"] = (
+            f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant "
+            "for comparison. If a worker or Redis crashes during a commit, some words will be "
+            "counted twice. Run `fab verify` to check the counts (see docs/labs.md)."
+        )
+        listener.warn(f"warning: {notes['warning']}")
+    return notes | cast(JobResult, input_notes.report(findings, listener))
 
 
 def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
@@ -214,13 +244,13 @@ def _outdated(
     if not job.attached or not request.input:
         return ""
     try:
-        changes = revisions.changes_since(cluster, job.spec)
+        changes = changes_since(cluster, job.spec)
     except (HostError, JobError) as error:
         listener.warn(f"Cannot check whether the files in job {job.name} have changed. {error}")
         answer["files"] = None
         return ""
-    if changes != revisions.Revision():
-        listener.warn(outdated_line(job.name, changes))
+    if changes != Revision():
+        listener.warn(changes.outdated_warning(job.name))
     keys = ("new", "changed", "deleted", "maybe_changed")
     answer["files"] = {key: vars(changes)[key] for key in keys}
-    return outdated_line(job.name, changes) if changes.is_certain else ""
+    return changes.outdated_warning(job.name) if changes.is_certain else ""

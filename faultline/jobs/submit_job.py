@@ -105,9 +105,8 @@ def submit(
     if (spec := existing) and not delete:
         require_same(request, spec)
         begun(spec.name)
-        results = activate(cluster, spec)
-        if all(isinstance(answer, HostError) for answer in results.values()):
-            results_or_raise(results)
+        activation = ActivateJob(job=spec.name, created=spec.created)
+        cluster.call_reachable(cluster.origins(spec), activation)
         return SubmittedJob(spec, attached=True)  # one reachable host is enough
     if not request.input:
         unknown = f"There is no job {request.name!r} to attach to. " if request.name else ""
@@ -219,7 +218,7 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
     max_splits = STREAM_SPLITS if request.stream else BATCH_SPLITS
     # Leave enough time for all hosts to receive a stream before it starts sending.
     begins = time.time() + START_DELAY + len(sizes) * START_DELAY_PER_INPUT
-    # A watched directory may receive UTF-16 files later (see wc/jobs/old_specs.py).
+    # A watched directory may receive UTF-16 files later (see wc/jobs/old_formats.py).
     is_exposed = bool(request.stream and request.stream.watch) and reading.errors != "strict"
     return JobSpec(
         name=request.name or job_lookup.automatic_name("stream" if request.stream else "job"),

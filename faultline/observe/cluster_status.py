@@ -11,12 +11,13 @@ from dataclasses import asdict
 from typing import Any, NotRequired, TypedDict
 
 from faultline.faults.network import reachability
-from faultline.jobs.progress import job_results, workers
+from faultline.jobs.progress import workers
 from faultline.jobs.progress.job_state import (
     StateFigures,
     facts_of,
     job_state,
     latest,
+    losses,
     recheck,
     unanswered,
 )
@@ -354,7 +355,7 @@ def _job(
         "origins": job_status.origins,
         # Each replica only keeps statistics for its own host's queue.
         "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
-        "losses": job_results.losses(jobs),
+        "losses": losses(jobs),
         "stream": job_status.stream,
         "missing": {host: holes(row) for host, row in rows["replicas"].items()},
         "repair": "manual" if job_status.manual_repair else "auto",

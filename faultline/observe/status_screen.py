@@ -15,8 +15,7 @@ from rich.text import Text
 
 from cgroups.common.wording import plural
 from faultline.jobs.progress import workers
-from faultline.jobs.progress.job_results import events
-from faultline.jobs.progress.job_state import format_wait
+from faultline.jobs.progress.job_state import events, format_wait
 from faultline.observe.cluster_status import HostStatus, ReplicaStatus, Status, is_down
 from faultline.observe.drift_explanation import explain
 from faultline.wc_client import split_rows
@@ -376,7 +375,6 @@ def published(replica: ReplicaStatus) -> str:
 
 def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
     """Describe how much data each host's background repair process has copied so far."""
-    text = _line("background repair: ")
     parts = []
     for name, figures in repairs.items():
         if figures["missing"]:
@@ -386,7 +384,7 @@ def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
             if figures["dropped"]:
                 part += f", deferred {figures['dropped']:,} to later rounds"
             parts.append(part)
-    return text.append("; ".join(parts) or "nothing copied so far")
+    return _line(f"background repair: {'; '.join(parts) or 'nothing copied so far'}")
 
 
 def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:

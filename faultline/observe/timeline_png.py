@@ -108,17 +108,10 @@ def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
     for at in chart.kills(timeline):
         axes.axvline(at, color=chart.RED, linewidth=1.2, linestyle=":")
     for line, dashes in zip(panel.lines, cycle(chart.DASHES)):
-        axes.plot(
-            *chart.steps(line, timeline),
-            color=line.colour,
-            dashes=dashes,
-            label=line.label,
-            drawstyle="steps-pre",
-        )
+        x, y = chart.steps(line, timeline)
+        axes.plot(x, y, color=line.colour, dashes=dashes, label=line.label, drawstyle="steps-pre")
         if line.is_filled:
-            axes.fill_between(
-                *chart.steps(line, timeline), step="pre", color=line.colour, alpha=0.6
-            )
+            axes.fill_between(x, y, step="pre", color=line.colour, alpha=0.6)
     if panel.logarithmic:
         axes.set_yscale("log")
         axes.yaxis.set_major_locator(_log_ticks(*axes.get_ylim()))

@@ -13,8 +13,7 @@ from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline.jobs import job_lookup
 from faultline.replicas.read_repair_command import repair_replicas
 from faultline.replicas.repair_report import Repair, unreachable_lines
-from faultline.wc_client.host_file import host_file
-from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts, host_file
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
@@ -97,9 +96,7 @@ def _stored_name(cluster: JobHosts, job: str) -> str:
 
     The stored name has a numeric suffix if a deleted job had the same name.
     """
-    if not job:
-        return job
-    spec = job_lookup.find(cluster, job)
+    spec = job_lookup.find(cluster, job) if job else None
     return spec.name if spec else job  # the job may exist only in the state file
 
 

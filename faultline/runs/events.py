@@ -74,7 +74,7 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
         yield from _workers(host, before.get("workers", {}), row.get("workers", {}), row["at"])
     yield from _redis(host, recorded)
     for before, row in pairwise(rows):
-        if (taken := _increase(before, row, "stats", "takeovers")) > 0:
+        if (taken := _increase(before.get("stats", {}), row.get("stats", {}), "takeovers")) > 0:
             text = plural(int(taken), "split taken over", "splits taken over")
             yield event(host, "takeover", text, row["at"])
     for first, last in _spans(rows, lambda before, row: _increase(before, row, "waited") > 0):
@@ -90,15 +90,11 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
     can match briefly by chance. A match therefore only counts if the digest appears in two
     consecutive measurements or in a host's final measurement.
     """
-    digests = (
-        (row["at"], host, row["replica"]["digest"])
-        for host, recorded in rows.items()
-        for row in recorded
-        if row.get("replica")
-    )
-    lasting = set()
-    for recorded in rows.values():
-        own = [row["replica"]["digest"] for row in recorded if row.get("replica")]
+    digests, lasting = [], set()
+    for host, recorded in rows.items():
+        measured = [row for row in recorded if row.get("replica")]
+        digests += [(row["at"], host, row["replica"]["digest"]) for row in measured]
+        own = [row["replica"]["digest"] for row in measured]
         lasting |= {one for one, later in pairwise(own + own[-1:]) if one == later}
     latest: dict[str, str] = {}
     together, were_apart = None, False
@@ -128,12 +124,9 @@ def _redis(host: str, rows: Sequence[Row]) -> Iterator[Event]:
             yield event(host, "redis-back", "Redis restarted", row["at"])
 
 
-def _increase(before: Row, row: Row, *path: str) -> float:
+def _increase(before: Row, row: Row, counter: str) -> float:
     """Return how much a counter increased between two rows."""
-    first, last = before, row
-    for key in path[:-1]:
-        first, last = first.get(key, {}), last.get(key, {})
-    return float(last.get(path[-1], 0) - first.get(path[-1], 0))
+    return float(row.get(counter, 0) - before.get(counter, 0))
 
 
 def _spans(rows: Sequence[Row], holds: Callable[[Row, Row], bool]) -> Iterator[tuple[Row, Row]]:

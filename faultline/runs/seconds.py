@@ -62,7 +62,7 @@ class _Host:
 
     def counter(self, key: str, at: float) -> float:
         """Return how much a counter has increased since the start of the run."""
-        return self._value(lambda row: row.get(key, 0), at) - float(self._rows[0].get(key, 0))
+        return self._value(key, at) - float(self._rows[0].get(key, 0))
 
     def applied(self, at: float) -> dict[str, float]:
         """Return how many splits this host's replica had applied at the given time.
@@ -74,16 +74,14 @@ class _Host:
         def splits(row: Row) -> dict[str, int]:
             return row.get("replica", {}).get("applied", {})  # type: ignore[no-any-return]
 
-        return {
-            origin: self._value(lambda row, o=origin: splits(row).get(o, 0), at)  # type: ignore[misc]
-            for origin in splits(self._rows[-1])
-        }
+        return {origin: self._value(origin, at, splits) for origin in splits(self._rows[-1])}
 
-    def _value(self, read: Callable[[Row], float], at: float) -> float:
+    def _value(self, key: str, at: float, within: Callable[[Row], Row] = lambda row: row) -> float:
         index = min(bisect_left(self._times, at, lo=1), len(self._rows) - 1)
         before, row = self._rows[index - 1], self._rows[index]
         share = 1.0 if at >= row["at"] else (at - before["at"]) / (row["at"] - before["at"])
-        return read(before) + share * (read(row) - read(before))
+        first, last = within(before).get(key, 0), within(row).get(key, 0)
+        return float(first + share * (last - first))
 
     def until(self, at: float) -> int:
         """Return how many rows had been recorded by the given time, with a tolerance of 0.5 s."""
@@ -176,9 +174,8 @@ def _missing_splits(applied: Mapping[str, Mapping[str, float]]) -> dict[str, flo
     """Return how many splits each replica is missing compared with the most complete replica."""
     maximum: dict[str, float] = {}
     for splits in applied.values():
-        maximum |= {
-            origin: max(number, maximum.get(origin, 0)) for origin, number in splits.items()
-        }
+        for origin, number in splits.items():
+            maximum[origin] = max(number, maximum.get(origin, 0))
     return {
         f"lacks_{name}": round(sum(maximum[o] - splits[o] for o in splits)) if splits else None
         for name, splits in applied.items()

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
 from faultline.faults.fault_call import FaultCall
 from faultline.tasks.command import Commands, alias, command, own_process
-from faultline.tasks.lasting import lasting
+from faultline.tasks.lasting import lasting_command
 from faultline.tasks.option_types import (
     DryRun,
     Duration,
@@ -138,9 +138,7 @@ class Shape(TypedDict, total=False):
 class FaultCommands(Commands):
     """Faults"""
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def kill(
         self,
         *,
@@ -174,9 +172,7 @@ class FaultCommands(Commands):
         request = FaultCall(self._open(), self._listener, for_=for_, **options)
         return kill(request, primary=primary, every=every, off=off)
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def pause(self, **options: Unpack[LastingProcess]) -> "Result[Begun]":
         """Pause a process temporarily with SIGSTOP.
 
@@ -200,9 +196,7 @@ class FaultCommands(Commands):
 
         return end(FaultCall(self._open(), self._listener, **options), PAUSE)
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def slow(
         self,
         *,
@@ -234,9 +228,7 @@ class FaultCommands(Commands):
 
         return end(FaultCall(self._open(), self._listener, **options), SLOW)
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def stop(self, **options: Unpack[LastingProcess]) -> "Result[Begun]":
         """Stop a process temporarily.
 
@@ -271,9 +263,7 @@ class FaultCommands(Commands):
     start_redis = alias(start, "start-redis", process="redis", example="--host h2")
     kill_driver = alias(kill, "kill-driver", process="driver", example="--random --seed 7")
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def crash_worker(
         self,
         *,
@@ -319,9 +309,7 @@ class FaultCommands(Commands):
 
         return wipe_redis(FaultCall(self._open(), self._listener, **options), yes=yes)
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def partition(
         self,
         *,
@@ -343,9 +331,7 @@ class FaultCommands(Commands):
         request = FaultCall(self._open(), self._listener, for_=for_, dry_run=dry_run)
         return partition(request, PartitionOptions(**shape), unmeasured)
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def power_cut(
         self,
         *,
@@ -378,9 +364,7 @@ class FaultCommands(Commands):
 
         return end(FaultCall(self._open(), self._listener, host), POWER_CUT)
 
-    @lasting
-    @own_process
-    @command
+    @lasting_command
     def fill_disk(
         self,
         *,

@@ -122,7 +122,7 @@ class JobCommands(Commands):
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
-        from faultline.jobs import input_patterns, revise_job, revisions, start_job
+        from faultline.jobs import input_patterns, revise_job, start_job
         from faultline.jobs.job_request import job_request
 
         inventory, listener, wait = self._open(), self._listener, not no_wait
@@ -149,8 +149,8 @@ class JobCommands(Commands):
                 "--replace requires --name and --input, and cannot be used with --update."
             )
         if update:
-            change = partial(revisions.update, request=request, warn=listener.warn)
-            return revise_job.revise(inventory, change, listener, top=words, wait=wait)
+            change = partial(revise_job.update, request=request, warn=listener.warn)
+            return start_job.revise(inventory, change, listener, top=words, wait=wait)
         return start_job.start_job(
             inventory, request, listener, top=words, wait=wait, from_scratch=replace
         )
@@ -173,7 +173,7 @@ class JobCommands(Commands):
         Example: fab stream --input '/data/*.txt' --rate 50 --loop --duration 60
         """
         from faultline.jobs import run_stream
-        from faultline.jobs.stream_request import stream_request
+        from faultline.jobs.job_request import stream_request
 
         inventory, is_search = self._open(), options.get("rate") == "max"
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
@@ -244,11 +244,12 @@ class JobCommands(Commands):
         if engine != "cluster":
             values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
             return run_map_reduce.on_this_machine(values | {"engine": engine}, self._listener)
+        from faultline.jobs.mapreduce.cluster_engine import on_cluster
         from faultline.jobs.mapreduce.cluster_request import cluster_request
 
         inventory = self._open()
         job = cluster_request(inventory, file, inputs, str(output), arguments, options)
-        return run_map_reduce.on_cluster(inventory, job, self._listener)
+        return on_cluster(inventory, job, self._listener)
 
     @command
     def retract(
@@ -266,15 +267,15 @@ class JobCommands(Commands):
 
         Example: fab retract --input '/data/books/draft-*.txt' --job books
         """
-        from faultline.jobs import input_patterns, revisions
-        from faultline.jobs.revise_job import revise
+        from faultline.jobs import input_patterns, revise_job
+        from faultline.jobs.start_job import revise
 
         inventory = self._open()
         if not (inputs := listed(input, None)):
             raise UsageError(
                 "--input is missing. Specify the files to retract, as in --input '/path/*.txt'."
             )
-        change = partial(revisions.retract, name=job or "", pattern=input_patterns.joined(inputs))
+        change = partial(revise_job.retract, name=job or "", pattern=input_patterns.joined(inputs))
         return revise(inventory, change, self._listener, wait=not no_wait)
 
     @command

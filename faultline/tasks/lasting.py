@@ -3,10 +3,10 @@
 import time
 from collections.abc import Callable, Mapping
 from functools import wraps
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self
 
-from faultline.tasks.command import Error
+from faultline.tasks.command import Error, command, own_process
+from provision.reporting.result import Result
 
 if TYPE_CHECKING:
     from faultline.faults.answers import Lasting
@@ -50,9 +50,7 @@ class InjectedFault(dict[Key, Any]):
         _held[id(self)] = self
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
         """Heal the fault.
 
         Raises Error if that fails, or if the fault expired, disappeared or was ended by someone
@@ -128,14 +126,15 @@ def _place(cluster: Any, part: "Lasting") -> tuple[object, ...]:
     return cluster._path, part["fault"], part["host"], part["target"]
 
 
-def lasting(
-    method: Callable[Concatenate[Any, P], Mapping[str, object]],
+def lasting_command(
+    body: Callable[Concatenate[Any, P], Result[Any]],
 ) -> Callable[Concatenate[Any, P], InjectedFault]:
-    """Make a command return an `InjectedFault` to Python callers.
+    """Declare a command that runs in its own process and gives Python callers an `InjectedFault`.
 
     If injection fails on any target, the fault is rolled back on the other targets. The command
     raises `Error` rather than replace a fault that a `with` block is still using.
     """
+    method = own_process(command(body))
 
     @wraps(method)
     def run(self: Any, /, *values: P.args, **options: P.kwargs) -> InjectedFault:

@@ -33,15 +33,12 @@ def inside(namespace: Path) -> Iterator[None]:
         with _python_sockets(namespace):
             yield
         return
-    before = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with open("/proc/thread-self/ns/net", "rb") as before:
         enter(namespace)
         try:
             yield
         finally:
-            enter(Path(f"/proc/self/fd/{before}"))
-    finally:
-        os.close(before)
+            enter(Path(f"/proc/self/fd/{before.fileno()}"))
 
 
 class _Thread(threading.local):

@@ -2,6 +2,13 @@
 
 The first process gets the cluster that the inventory names. Any other process gets a temporary copy
 with a different name, or waits for its turn if a copy would interfere with the original.
+
+Lock files coordinate one user's pytest processes on this machine. Unlike sockets and /run, the
+temporary directory looks the same from every namespace, so these locks also work under `fab exec`.
+
+A temporary local cluster is destroyed even if its pytest process is killed. The cluster's lock file
+holds a minimal inventory, so cleaning up does not depend on the user's files. A watchdog process
+shares the lock, and takes over if pytest dies.
 """
 
 from __future__ import annotations
@@ -10,17 +17,24 @@ import os
 import pwd
 import re
 import secrets
+import subprocess
 import sys
-from collections.abc import Callable, Iterable
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
 from zlib import crc32
 
+import toml
+
+from cgroups import dispositions, scopes
+from cgroups.common import file_locks
+from cgroups.common.waiting import wait_until
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import destroy, is_absent
-from faultline.testing import cleanup
-from faultline.testing.locks import Lock, lock_path, try_lock, wait_for_lock
+from faultline.imports import PREAMBLE
+from provision import own_namespaces
 from provision.agent.programs.process_tree import descendants
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
@@ -30,11 +44,18 @@ from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.renaming import renamed
 from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
+from provision.reporting.exit_codes import CommandError
 
 #: Absolute paths in the directories where programs usually keep their state.
 STATE_PATH = re.compile(r"(?<![\w.}~])/(?:tmp|var|run|srv|mnt|dev/shm)/[^\s'\",;:]+")
 #: The socket tables in /proc/net, each with the state of a socket that is waiting for clients.
 LISTENING = {"tcp": "0A", "tcp6": "0A", "udp": "07", "udp6": "07"}
+#: The suffix of the lock files for extra copies of a cluster.
+COPY = ".copy"
+#: The watchdog retries, because a command that pytest started may still be shutting down.
+ATTEMPTS = 10
+WATCHDOG = f"{PREAMBLE} sys.stdin.read(); from {__name__} import take_over; take_over(sys.argv[1:])"
+WAIT_SECONDS, SILENT_SECONDS, POLL_SECONDS = 600, 3, 0.1
 
 
 class Reservation:
@@ -46,9 +67,8 @@ class Reservation:
 
     def __init__(self, stack: ExitStack, path: Path | None, say: Callable[[str], None]) -> None:
         self._stack, self._say = stack, say
-        self._path = open_inventory(
-            str(path) if path else None, reaches_hosts=False
-        ).path.absolute()
+        named = open_inventory(str(path) if path else None, reaches_hosts=False)
+        self._path = named.path.absolute()
         self._name = load(self._path).cluster.name
         self._ports: Lock | None = None
         self._use(self._name)  # ignore a name inherited from a parent pytest process
@@ -69,7 +89,7 @@ class Reservation:
                 self._ports.release()
 
     def _reserve_local(self) -> None:
-        cleanup.destroy_abandoned_copies()
+        _destroy_abandoned_copies()
         if reason := obstacle(self.inventory):
             lock = self._wait(f"{self._name}.lock", reason)
         else:
@@ -80,7 +100,7 @@ class Reservation:
         os.ftruncate(lock.descriptor, 0)  # a killed process may have left its inventory there
         if is_absent(self.inventory):
             locks = [lock, self._ports] if self._ports else [lock]
-            self._stack.enter_context(cleanup.destroyed_afterwards(self.inventory, locks))
+            self._stack.enter_context(_destroyed_afterwards(self.inventory, locks))
 
     def _reserve_remote(self) -> None:
         hosts = list(self.inventory.hosts)
@@ -108,7 +128,7 @@ class Reservation:
         """Lock and use the inventory's cluster name if it is free, or else a random one."""
         name, suffix = self._name, ".lock"
         while not (lock := try_lock(lock_path(name + suffix))):
-            name, suffix = f"{self._name[:6]}-{secrets.randbits(20):05x}", cleanup.COPY
+            name, suffix = f"{self._name[:6]}-{secrets.randbits(20):05x}", COPY
         self._stack.enter_context(closing(lock))
         self._use(name)
         return lock
@@ -122,7 +142,9 @@ class Reservation:
             f"Another pytest process is using cluster {self._name}, which cannot be copied because"
             f" {cause}."
         )
-        return self._stack.enter_context(closing(wait_for_lock(lock_path(file), reason, self._say)))
+        return self._stack.enter_context(
+            closing(_wait_for_lock(lock_path(file), reason, self._say))
+        )
 
 
 def obstacle(inventory: Inventory) -> str:
@@ -164,3 +186,129 @@ def _uses_shared_ports(inventory: Inventory, pids: Iterable[int]) -> bool:
                 if os.readlink(link) in owners:
                     return True
     return False
+
+
+@contextmanager
+def _destroyed_afterwards(inventory: Inventory, locks: Sequence[Lock]) -> Iterator[None]:
+    """Destroy the cluster when the block exits or this process dies, keeping `locks` until then.
+
+    The first lock must be the one for the cluster's name.
+    """
+    locks[0].path.write_text(_minimal_inventory(inventory))
+    with subprocess.Popen(
+        [sys.executable, "-P", "-c", WATCHDOG, *(f"{one.descriptor}:{one.path}" for one in locks)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        pass_fds=[lock.descriptor for lock in locks],
+        cwd="/",
+        start_new_session=True,
+        preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
+    ) as watchdog:
+        try:
+            # The cluster survives a logout, so its watchdog must too.
+            scopes.leave_login(watchdog.pid, inventory.cluster.name, "watchdog")
+            yield
+        finally:
+            _destroy(locks[0])
+            watchdog.kill()
+
+
+def take_over(arguments: Sequence[str]) -> None:
+    """Clean up after a killed pytest process. Each argument is a lock, as DESCRIPTOR:PATH."""
+    pairs = (argument.split(":", 1) for argument in arguments)
+    locks = [Lock(Path(path), int(descriptor)) for descriptor, path in pairs]
+    for _ in range(ATTEMPTS):
+        _destroy(locks[0])
+    for lock in locks:
+        lock.close()
+
+
+def _destroy_abandoned_copies() -> None:
+    """Destroy any copies whose watchdog died too, for example in a reboot.
+
+    A cluster that has its inventory's name is left alone, because the user may be using it by now.
+    """
+    pattern = lock_path(f"*{COPY}")
+    for path in pattern.parent.glob(pattern.name):
+        with suppress(CommandError):
+            if lock := try_lock(path):
+                with closing(lock):
+                    _destroy(lock)
+
+
+def _destroy(lock: Lock) -> None:
+    """Destroy the cluster that a lock file describes, if any, and empty the file on success."""
+    if os.fstat(lock.descriptor).st_size and destroy(lock.path, load(lock.path).cluster.name):
+        os.ftruncate(lock.descriptor, 0)
+
+
+def _minimal_inventory(inventory: Inventory) -> str:
+    settings = {key: getattr(inventory.cluster, key) for key in ("name", "connection", "python")}
+    cluster = {key: value for key, value in settings.items() if value}
+    return toml.dumps(
+        {
+            "cluster": cluster | {"subnet": str(inventory.cluster.subnet)},
+            "workers": {"user": inventory.workers.user},
+            "hosts": [{"name": host.name, "address": host.address} for host in inventory.hosts],
+        }
+    )
+
+
+@dataclass(frozen=True)
+class Lock:
+    """A locked file. Deleting the file releases the lock, even if a child process inherited it."""
+
+    path: Path
+    descriptor: int
+
+    @property
+    def is_held(self) -> bool:
+        with suppress(FileNotFoundError):
+            return os.path.samestat(os.fstat(self.descriptor), self.path.lstat())
+        return False
+
+    def release(self) -> None:
+        if self.is_held:
+            self.path.unlink()
+
+    def close(self) -> None:
+        """Close the file. Delete it too, unless it still describes a cluster to clean up."""
+        if not os.fstat(self.descriptor).st_size:
+            self.release()
+        os.close(self.descriptor)
+
+
+def lock_path(name: str) -> Path:
+    directory = "/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp"  # noqa: S108
+    return Path(directory, f"faultline-pytest-{own_namespaces.owner().rstrip('/') or 0}-{name}")
+
+
+def try_lock(path: Path) -> Lock | None:
+    """Lock a file, or return None if it is busy. Raises CommandError if it cannot be used."""
+    try:
+        lock = Lock(path, os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600))
+    except OSError as error:
+        raise CommandError(
+            f"Cannot open the lock file {path}: {error.strerror}. Check its permissions."
+        ) from None
+    if os.fstat(lock.descriptor).st_uid != os.geteuid():
+        os.close(lock.descriptor)
+        raise CommandError(f"The lock file {path} belongs to another user. Remove it.")
+    if file_locks.try_lock(lock.descriptor) and lock.is_held:
+        return lock
+    os.close(lock.descriptor)
+    return None
+
+
+def _wait_for_lock(path: Path, reason: str, say: Callable[[str], None]) -> Lock:
+    """Lock a file, and show `reason` if that takes a while. Raises CommandError on timeout."""
+    if lock := wait_until(lambda: try_lock(path), SILENT_SECONDS, POLL_SECONDS):
+        return lock
+    say(f"{reason} Waiting for up to {WAIT_SECONDS} s.")
+    if lock := wait_until(lambda: try_lock(path), WAIT_SECONDS - SILENT_SECONDS, POLL_SECONDS):
+        return lock
+    raise CommandError(
+        f"{reason} Gave up after {WAIT_SECONDS} s. Try again when it has finished. With"
+        " pytest-xdist, pass `--dist loadgroup` to run these tests in one process."
+    )

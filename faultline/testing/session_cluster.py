@@ -82,10 +82,9 @@ class SessionCluster:
         """Return the faults and program exits since the test started, plus any lookup errors."""
         last = wall_clock() - self._began + MARGIN_SECONDS
         past = self._forking.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+        errors = past["errors"] if "errors" in past else {"all hosts": past["error"]["message"]}
         return {
-            "errors": past["errors"]
-            if "errors" in past
-            else {"all hosts": past["error"]["message"]},
+            "errors": errors,
             "faults": [f for f in past.get("faults", ()) if (f["ended"] or inf) >= self._began],
             **{
                 key: [one for one in past.get(key, ()) if one["at"] >= self._began]

@@ -7,15 +7,18 @@ not need a Redis connection or password.
 from __future__ import annotations
 
 import json
+import secrets
 import shlex
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from faultline.wc_client import local_fork_server, old_hosts
 from faultline.wc_client.local_fork_server import NoServer
 from provision.agent.protocol import OUTDATED, Request
 from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
-from provision.connect.contract import CommandFailed, ConnectorError, ShellResult, run_as
+from provision.connect.contract import CommandFailed, Connector, ConnectorError, ShellResult, run_as
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import require_counting
@@ -31,6 +34,8 @@ T = TypeVar("T")
 
 #: argparse's exit code for usage errors. `python -m wc` exits with 1 for all other errors.
 UNKNOWN_COMMAND = 2
+#: The timeout for removing a temporary file.
+REMOVE_SECONDS = 30
 
 
 class HostError(ConnectorError):
@@ -74,7 +79,7 @@ class JobHosts(Hosts):
         self, host: Host, request: WordCountRequest[T], report: Callable[[int, int], None]
     ) -> T:
         """Like `call`, but call ``report(done, total)`` during the request. The total may be 0."""
-        for line in self._lines(host, request):
+        for line in self.follow(host, cast(WordCountRequest[Iterator[Any]], request)):
             if "done" not in line:
                 reply: T = line
             else:
@@ -88,7 +93,26 @@ class JobHosts(Hosts):
 
         Raises HostError if the host is unreachable or the request fails.
         """
-        return self._lines(host, request)
+        connector, (words, _) = self.connector(host), request.command_line()
+
+        def lines() -> Iterator[str]:
+            try:
+                yield from local_fork_server.stream(self.inventory, connector, words)
+            except NoServer:
+                yield from connector.stream(self._command(host, *words))
+
+        try:
+            for line in (output := lines()):
+                if line.startswith("{"):
+                    try:
+                        yield old_hosts.upgrade(request.command, json.loads(line))
+                    except json.JSONDecodeError:
+                        next(output, None)  # if the command has died, this raises the reason
+                        raise HostError(host.name, "The response was cut short.") from None
+        except CommandFailed as error:
+            raise _failure(host, error.result) from error
+        except ConnectorError as error:
+            raise HostError(host.name, error) from error
 
     def on_all(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
@@ -132,19 +156,18 @@ class JobHosts(Hosts):
         by_name = {host.name: host for host in self.inventory.hosts}
         return [by_name[name] for name in spec.origins if name in by_name]
 
-    def first(self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None) -> T:
+    def first(self, work: Callable[[Host], T], hosts: Iterable[Host]) -> T:
         """Call `work` on each host in turn, and return the first successful result.
 
         If every call fails, raise the first HostError.
         """
-        failed: HostError | None = None
-        for host in self.inventory.hosts if hosts is None else hosts:
+        errors = []
+        for host in hosts:
             try:
                 return work(host)
             except HostError as error:
-                failed = failed or error
-        assert failed is not None  # an inventory has hosts  # noqa: S101
-        raise failed
+                errors.append(error)
+        raise errors[0]
 
     def _run(self, host: Host, request: WordCountRequest[Any]) -> ShellResult:
         connector, (words, stdin) = self.connector(host), request.command_line()
@@ -156,28 +179,6 @@ class JobHosts(Hosts):
             except NoServer:
                 command = self._command(host, *words)
                 return connector.run(command, stdin=stdin, check=False, timeout=request.timeout)
-        except ConnectorError as error:
-            raise HostError(host.name, error) from error
-
-    def _lines(self, host: Host, request: WordCountRequest[Any]) -> Generator[Any, None, None]:
-        connector, (words, _) = self.connector(host), request.command_line()
-
-        def lines() -> Iterator[str]:
-            try:
-                yield from local_fork_server.stream(self.inventory, connector, words)
-            except NoServer:
-                yield from connector.stream(self._command(host, *words))
-
-        try:
-            for line in (output := lines()):
-                if line.startswith("{"):
-                    try:
-                        yield old_hosts.upgrade(request.command, json.loads(line))
-                    except json.JSONDecodeError:
-                        next(output, None)  # if the command has died, this raises the reason
-                        raise HostError(host.name, "The response was cut short.") from None
-        except CommandFailed as error:
-            raise _failure(host, error.result) from error
         except ConnectorError as error:
             raise HostError(host.name, error) from error
 
@@ -200,3 +201,38 @@ def _failure(host: Host, result: ShellResult) -> HostError:
         text = text.splitlines()[-1]
     known = {NO_PYTHON: NOT_PROVISIONED, UNKNOWN_COMMAND: OUTDATED}
     return HostError(host.name, known.get(result.exit_code, text), result.exit_code)
+
+
+@dataclass(frozen=True)
+class HostFile:
+    """A temporary file for transferring large amounts of data to or from a host.
+
+    The worker user owns the directory and could replace a file with a symlink at any time. The file
+    is therefore always written, read and removed as that user, never as root. `put` and `get` raise
+    ConnectorError.
+    """
+
+    connector: Connector
+    user: str
+    path: str
+
+    def put(self, content: bytes) -> None:
+        self.connector.put(content, self.path, user=self.user, mode=0o600, timeout=None)
+
+    def get(self) -> bytes:
+        return self.connector.get(self.path, user=self.user, timeout=None)
+
+
+@contextmanager
+def host_file(cluster: JobHosts, host: Host, purpose: str) -> Iterator[HostFile]:
+    """Yield a uniquely named temporary file on a host, and remove it afterwards."""
+    path = f"{cluster.inventory.folder(host)}/jobs/{purpose}-{secrets.token_hex(4)}.tmp"
+    file = HostFile(cluster.connector(host), cluster.inventory.worker_user, path)
+    try:
+        yield file
+    finally:
+        # Also remove partial files left by a killed command. If the host is unreachable, an earlier
+        # error has already reported that.
+        with suppress(ConnectorError):
+            command = f"rm -f {path} {path}.part {path}.*.new"
+            file.connector.run(command, user=file.user, timeout=REMOVE_SECONDS)

@@ -19,6 +19,7 @@ from cgroups.common.file_locks import try_lock
 from cgroups.common.waiting import wait_until
 from cgroups.processes import Process
 from provision.agent import durable_files, history
+from provision.agent.legacy_records import upgrade_record
 
 # After this long, proceed without the lock. Healing is idempotent and must not be late.
 LOCK_SECONDS = 5.0
@@ -66,12 +67,12 @@ class Records:
     """The directory of fault records. Methods raise OSError, including CorruptRecordError."""
 
     def __init__(self, data: str) -> None:
-        self.folder = Path(data, "run", "faults")
+        self._data, self.folder = data, Path(data, "run", "faults")
 
     def write(self, record: Record) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
         content = record._asdict() | {"heal": ""}  # see legacy.py for why the key is needed
-        durable_files.replace(self.folder / f"{record.id}.json", json.dumps(content, indent=1))
+        durable_files.replace(self._file(record.id, "json"), json.dumps(content, indent=1))
 
     def write_timer(self, record: Record, timer: Process) -> None:
         """Record which process is acting as a fault's timer.
@@ -79,9 +80,7 @@ class Records:
         The file is not synced to disk, because the timer would not survive a power cut anyway.
         """
         content = {"pid": timer.pid, "start": timer.start, "boot": record.boot}
-        durable_files.replace(
-            self.folder / f"{record.id}.timer", json.dumps(content), durably=False
-        )
+        durable_files.replace(self._file(record.id, "timer"), json.dumps(content), durably=False)
 
     def all(self) -> list[Record]:
         """Return all records, oldest first."""
@@ -91,40 +90,40 @@ class Records:
     def timer(self, fault: str) -> Process | None:
         """Return a fault's timer, or None if it is not running."""
         with suppress(FileNotFoundError, ValueError):  # a power cut may leave the file empty
-            content = json.loads((self.folder / f"{fault}.timer").read_text())
+            content = json.loads(self._file(fault, "timer").read_text())
             timer = processes.find(content["pid"], content["start"])
             if timer.is_alive and content["boot"] == boot_id():
                 return timer
         return None
 
     def exists(self, fault: str) -> bool:
-        return (self.folder / f"{fault}.json").exists()
+        return self._file(fault, "json").exists()
 
     def watch(self, record: Record) -> None:
         with suppress(OSError):  # the disk may be full
-            self._seen(record).touch(0o600)
+            self._file(record.id, "seen").touch(0o600)
         self.mark_seen(record, time.time())
 
     def unwatch(self, record: Record) -> None:
-        self._seen(record).unlink(missing_ok=True)
+        self._file(record.id, "seen").unlink(missing_ok=True)
 
     def mark_seen(self, record: Record, at: float) -> None:
         with suppress(OSError):  # the fault is not being watched
-            os.utime(self._seen(record), (at, at))
+            os.utime(self._file(record.id, "seen"), (at, at))
 
     def last_seen(self, record: Record) -> float | None:
         """Return the Unix time at which a fault was last seen, or None if it is not watched."""
         with suppress(FileNotFoundError):
-            return self._seen(record).stat().st_mtime
+            return self._file(record.id, "seen").stat().st_mtime
         return None
 
-    def _seen(self, record: Record) -> Path:
-        return self.folder / f"{record.id}.seen"
+    def _file(self, fault: str, suffix: str) -> Path:
+        return self.folder / f"{fault}.{suffix}"
 
     def note(self, record: Record, **fields: Any) -> None:
         """Append an entry to the fault history log."""
         names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
-        history.add(self.folder, names | {"began": record.started, "ended": None} | fields)
+        history.add(self._data, names | {"began": record.started, "ended": None} | fields)
 
     def close(self, record: Record, **fields: Any) -> None:
         """Log the end of a fault, kill its timer, and remove its record."""
@@ -135,8 +134,8 @@ class Records:
             time.sleep(POLL_SECONDS)
         self.unwatch(record)
         # Remove the record last, because a timer file without a record would never be found.
-        (self.folder / f"{record.id}.timer").unlink(missing_ok=True)
-        (self.folder / f"{record.id}.json").unlink(missing_ok=True)
+        self._file(record.id, "timer").unlink(missing_ok=True)
+        self._file(record.id, "json").unlink(missing_ok=True)
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -152,10 +151,7 @@ class Records:
     def _read(self, path: Path) -> Record | None:
         try:
             content = json.loads(path.read_text())
-            if not _is_current(content):
-                from provision.agent import legacy  # noqa: PLC0415 - slow, and rarely needed
-
-                content |= legacy.upgrade_record(content)
+            content |= upgrade_record(content)
             # Ignore extra fields from newer versions. Every version writes the fields needed to
             # heal.
             return Record(*(content[name] for name in Record._fields))
@@ -167,14 +163,6 @@ class Records:
                 f"The fault record {path} is damaged. Undo the fault by hand, then remove the"
                 f" file. The error was: {reason}"
             ) from None
-
-
-def _is_current(content: dict[str, Any]) -> bool:
-    """Return True if a stored record needs no conversion."""
-    if "effect" not in content:
-        return False
-    effect = content["effect"]
-    return effect["action"] != "Partition" or "shared_chains" in effect["arguments"]
 
 
 def boot_id() -> str:

@@ -42,8 +42,8 @@ def summarize_losses(shortened: dict[str, int]) -> Lost:
     return Lost(files=len(shortened), largest=dict(largest))
 
 
-def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
-    """Append an entry to a history log. `records` is the directory of active fault records.
+def add(folder: str, entry: dict[str, Any], name: str = "faults") -> None:
+    """Append an entry to a history log. `folder` is the host's data directory.
 
     A fault entry is {"id", "fault", "target", "text", "began", "ended"}. The times are Unix
     timestamps, and "ended" is None while the fault is active. An optional "stage" marks the fault
@@ -51,28 +51,26 @@ def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
     "vanished" (see `Vanished`), "ended" is when it was last seen in place. An exit entry is
     {"process", "at", "text"}.
     """
-    path, earlier = _files(records, name)
+    path, earlier = _files(folder, name)
     with suppress(OSError):
         if path.exists() and path.stat().st_size >= LARGEST:
             path.replace(earlier)
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-        try:
-            os.write(file, json.dumps(entry).encode() + b"\n")
-        finally:
-            os.close(file)
+        with open(file, "wb", buffering=0) as log:
+            log.write(json.dumps(entry).encode() + b"\n")
 
 
-def add_losses(records: Path, fault_id: str, shortened: dict[str, int]) -> None:
+def add_losses(folder: str, fault_id: str, shortened: dict[str, int]) -> None:
     """Log what a power cut lost. This works even if the fault has already expired."""
-    for fault in since(read(records), 0):
+    for fault in since(read(folder), 0):
         if fault["id"] == fault_id:
-            add(records, fault | {"lost": summarize_losses(shortened)})
+            add(folder, fault | {"lost": summarize_losses(shortened)})
 
 
-def read(records: Path, name: str = "faults") -> str:
+def read(folder: str, name: str = "faults") -> str:
     """Return the contents of the rotated log followed by the current log."""
     text = ""
-    for file in reversed(_files(records, name)):
+    for file in reversed(_files(folder, name)):
         with suppress(FileNotFoundError):
             text += file.read_text()
     return text
@@ -113,6 +111,6 @@ def parse(lines: str) -> Iterator[dict[str, Any]]:
             yield json.loads(line.rpartition("\0")[2])  # a hard reset can leave zeros
 
 
-def _files(records: Path, name: str) -> tuple[Path, Path]:
+def _files(folder: str, name: str) -> tuple[Path, Path]:
     """Return the paths of the current log and the rotated log."""
-    return records.with_name(f"{name}.history"), records.with_name(f"{name}.history.1")
+    return Path(folder, "run", f"{name}.history"), Path(folder, "run", f"{name}.history.1")

@@ -1,8 +1,8 @@
-"""Everything that the agent does for the sake of older versions. Other requests never import it.
+"""The faults and commands that the agent keeps for older versions. Other requests never import it.
 
 A fault that was injected before an upgrade must still heal, which takes three things:
 
-- Its record is converted when it is read (`upgrade_record`).
+- Its record is converted when it is read (legacy_records.py).
 - Hosts still provide the `python -m faults.host...` commands that its shell scripts call (`main`,
   and provision/build/wheels.py). A program's reaper may also still run under that name.
 - Its timer reads all records and requires the "heal" key, so new records have an empty one.
@@ -13,7 +13,6 @@ leaves out of its replies are marked `NotRequired`.
 
 import json
 import os
-import re
 import runpy
 import sys
 from collections.abc import Sequence
@@ -31,60 +30,6 @@ from provision.agent.faults.partition_faults import Hold, Partition
 from provision.agent.probe import MeasureRoundTrips, Probe, describe
 from provision.agent.programs import lifecycle, process_tree
 from provision.agent.programs.ready import AwaitReady
-
-
-def upgrade_record(record: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that must change to bring an old fault record up to date."""
-    if "effect" in record:
-        return {"effect": record["effect"] | {"action": "SharedChainPartition"}}
-    return _from_shell_commands(record)
-
-
-def _from_shell_commands(record: dict[str, Any]) -> dict[str, Any]:
-    """Upgrade a record that stores a shell command to heal its fault.
-
-    Faults that can interact with other faults, such as pauses and power cuts, are converted to the
-    current `Fault` classes. So are partitions, whose scripts fail on hosts with native nftables
-    rules. Any other fault is still healed by the shell command in its record.
-    """
-    kind, before, program = record["fault"], record["before"], {"program": record["target"]}
-    arguments: dict[str, Any] = {}
-    if kind in ("pause", "pause-worker"):
-        action, arguments, before = "Pause", program, [*map(int, before.split())]
-    elif kind in ("stop", "stop-redis", "kill"):
-        action, arguments, before = "Stop", program, [*map(int, before.split())]
-    elif kind in ("power-cut", "fill-disk"):
-        action = "PowerCut" if kind == "power-cut" else "FillDisk"
-    else:
-        # The first line of a partition's script lists the affected ports.
-        heading, _, ports = record["heal"].partition("\n")[0].partition(":")
-        numbers = [*map(int, ports.split())] if heading == "# ports" else []
-        action, arguments = "ShellFault", {"undo": record["heal"], "ports": numbers}
-        if partition := _partition(record["heal"]):
-            action, arguments = "SharedChainPartition", partition | {"ports": numbers}
-            before = _holder(record)
-    return {"before": before, "effect": {"version": 1, "action": action, "arguments": arguments}}
-
-
-def _partition(script: str) -> dict[str, Any]:
-    """Return the chains and queue that a script removes. Old records name them nowhere else."""
-    if not (jumps := re.findall(r"iptables -w -t (\w+) -D (\w+) -j FL-(\S+)-(?:in|out);", script)):
-        return {}
-    handle = re.search(r"tc qdisc del dev \S+ root handle (\w+):", script)
-    return {
-        "cluster": jumps[0][2],
-        "rules": [{"table": table, "hook": hook, "text": ""} for table, hook, _ in jumps],
-        "queue": handle and {"handle": handle[1], "rate": "", "delay": 0, "jitter": 0},
-    }
-
-
-def _holder(record: dict[str, Any]) -> list[int] | None:
-    """Return the queue number, PID and start time of a partition's NFQUEUE daemon, if any."""
-    if record["before"]:
-        pid, number = map(int, record["before"].split())
-        if record["id"].encode() in processes.read(pid, "cmdline").split(b"\0"):
-            return [number, pid, processes.look(pid).start]
-    return None
 
 
 class SharedChainPartition(Partition):
@@ -192,10 +137,10 @@ def _run(words: list[Any]) -> Any:
             ended = EndFaults(ids=None if ids == ["--all"] else ids).run(data)["ended"]
             return {"healed": [one["id"] for one in ended], "failed": {}}
         case ["history", "--data", data, "--since", since]:
-            return history.since(history.read(Records(data).folder), float(since))
+            return history.since(history.read(data), float(since))
         case ["note", "--data", data, fault, target, text, at]:
             names = {"id": f"{fault}-{target}-{at}", "fault": fault, "target": target, "text": text}
-            history.add(Records(data).folder, names | dict.fromkeys(("began", "ended"), float(at)))
+            history.add(data, names | dict.fromkeys(("began", "ended"), float(at)))
         case ["identify", pid]:
             return f"{pid} {processes.look(int(pid)).start}"
         case ["identify", name, "--data", data]:

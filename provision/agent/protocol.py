@@ -14,8 +14,7 @@ VERSION = 1
 #: All messages, by module. Fault records contain these names, so they must never change.
 MESSAGES = {
     "faults.engine": ("StartFault", "EndFaults", "ListFaults", "CheckFaults"),
-    "faults.program_faults": ("Kill", "Pause", "Stop"),
-    "faults.client_signals": ("KillClient", "PauseClient"),
+    "faults.program_faults": ("Kill", "Pause", "Stop", "KillClient", "PauseClient"),
     "faults.cpu": ("LimitCpu", "MeasureCpu"),
     "faults.word_count_faults": ("ArmCrashPoint", "WipeRedis"),
     "faults.partition_faults": ("Partition", "StallClients", "RemoveRestoredRules"),

@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from provision.agent import accounts, history
-from provision.agent.fault_records import Records
 from provision.agent.faults.engine import CheckFaults, ListFaults
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord
@@ -103,7 +102,7 @@ class Observer:
             if state["job"] and state["job"]["name"] == earlier["name"]:
                 state["job"]["earlier_dots"] = earlier.get("dots", {})
         processes = processes or self._processes()
-        records, log = Records(folder), self._log()
+        log = self._log()
         not_ready = request.ready.run(folder) if processes else {}
         reasons = {name: why["reason"] for name, why in not_ready.items()}
         loops = crash_loops.find(folder, processes)
@@ -120,7 +119,7 @@ class Observer:
             "starts": list(self._starts),
             "not_ready": reasons,
             "faults": [dict(fault) for fault in ListFaults().run(folder)],
-            "past_faults": history.since(history.read(records.folder), time.time() - PAST_SECONDS),
+            "past_faults": history.since(history.read(folder), time.time() - PAST_SECONDS),
             "reaches": reaches,
             "state": state,
             "work": work,

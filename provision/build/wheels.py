@@ -70,7 +70,7 @@ class Bundle:
 
 def bundle(platform: Platform) -> Bundle:
     """Return the runnable bundle for a platform. Raises WheelError if a download fails."""
-    project = _project()
+    project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
     wheels = {path.name: path.read_bytes() for path in dependency_wheels(platform)}
     compiled = extension(platform.machine)
     sources = {"installer": INSTALLER.read_bytes(), **wheels, **_sources()}
@@ -144,12 +144,6 @@ def dependency_wheels(platform: Platform) -> list[Path]:
     if not folder.is_dir():
         download(requirements, version, platform.machine, folder, "--no-deps", "--require-hashes")
     return sorted(folder.glob("*.whl"))
-
-
-def _project() -> dict[str, Any]:
-    text = (DATA / "pyproject.toml").read_text()
-    project: dict[str, Any] = tomllib.loads(text)["project"]
-    return project
 
 
 def locked(platform: Platform) -> str:

@@ -52,9 +52,11 @@ class CommandFailed(ConnectorError):
     def __init__(self, host: str, result: ShellResult) -> None:
         self.host, self.result = host, result
         output = (result.stderr.strip() or result.stdout.strip())[-OUTPUT_CHARACTERS:]
+        line = " ".join(result.command.split())
+        if len(line) > COMMAND_CHARACTERS:
+            line = f"{line[:COMMAND_CHARACTERS]}..."
         super().__init__(
-            f"{host}: `{shorten(result.command)}` failed with exit code {result.exit_code}:"
-            f" {output or '(no message)'}"
+            f"{host}: `{line}` failed with exit code {result.exit_code}: {output or '(no message)'}"
         )
 
 
@@ -172,16 +174,28 @@ class Connector(ABC):
         Raises ConnectionFailed if the host is unreachable, CommandTimedOut if the command times
         out, or CommandFailed if `check` is true and the exit code is nonzero.
         """
-        result = self._raw(command, user, stdin, timeout, outside).decode(command)
+        result = self.run_bytes(command, stdin, user, timeout, outside).decode(command)
         if check and result.exit_code != 0:
             raise CommandFailed(self.host.name, result)
         return result
 
-    def run_bytes(self, command: str, stdin: str | bytes | None = None) -> RawResult:
-        """Run a shell command as root with no timeout, and return its output as bytes."""
-        return self._raw(command, None, stdin, None, False)
+    def run_bytes(
+        self,
+        command: str,
+        stdin: str | bytes | None = None,
+        user: str | None = None,
+        timeout: float | None = None,
+        outside: bool = False,
+    ) -> RawResult:
+        """Run a shell command, by default as root with no timeout. Return its output as bytes."""
+        self._require_not_ended()
+        content = stdin.encode() if isinstance(stdin, str) else stdin
+        raw = self._execute(script(command, user), content, timeout, outside)
+        if raw is None:
+            raise CommandTimedOut(self.host.name, command, timeout or 0)
+        return raw
 
-    def stream(self, command: str, *, user: str | None = None) -> Generator[str, None, None]:
+    def stream(self, command: str) -> Generator[str, None, None]:
         """Run a shell command and yield its stdout and stderr lines as they arrive.
 
         Closing the generator or pressing Ctrl-C kills the command and its children. Raises
@@ -189,7 +203,7 @@ class Connector(ABC):
         """
         self._require_not_ended()
         last = ""
-        for item in self._follow(script(command, user)):
+        for item in self._follow(script(command)):
             if isinstance(item, int):
                 if item != 0:
                     raise CommandFailed(self.host.name, ShellResult(command, item, "", last))
@@ -239,26 +253,11 @@ fi
         If a non-root user can write to the file's directory, pass that user as `user`.
         """
         command = f"cat -- {shlex.quote(path)}"
-        raw = self._raw(command, user, None, timeout, False)
+        raw = self.run_bytes(command, user=user, timeout=timeout)
         if raw.exit_code != 0:
             # Keep the content out of the error, because it may be a secret.
             raise CommandFailed(self.host.name, replace(raw, stdout=b"").decode(command))
         return raw.stdout
-
-    def _raw(
-        self,
-        command: str,
-        user: str | None,
-        stdin: str | bytes | None,
-        timeout: float | None,
-        outside: bool,
-    ) -> RawResult:
-        self._require_not_ended()
-        content = stdin.encode() if isinstance(stdin, str) else stdin
-        raw = self._execute(script(command, user), content, timeout, outside)
-        if raw is None:
-            raise CommandTimedOut(self.host.name, command, timeout or 0)
-        return raw
 
     def __enter__(self) -> Connector:
         return self
@@ -272,7 +271,7 @@ def host_environment() -> dict[str, str]:
     return ENVIRONMENT | ({INHERITED: os.environ[INHERITED]} if INHERITED in os.environ else {})
 
 
-def script(command: str, user: str | None) -> str:
+def script(command: str, user: str | None = None) -> str:
     """Wrap `command` in a script that sets ENVIRONMENT and switches to `user`, if given."""
     exports = " ".join(f"{key}={shlex.quote(value)}" for key, value in host_environment().items())
     if user is not None:
@@ -286,12 +285,6 @@ def run_as(user: str) -> str:
     The prefix is empty for root, because `runuser` fails when root is the only user.
     """
     return "" if user == "root" else f"runuser -u {shlex.quote(user)} -- "
-
-
-def shorten(command: str) -> str:
-    """Collapse a command to one line and truncate it for use in a message."""
-    line = " ".join(command.split())
-    return line if len(line) <= COMMAND_CHARACTERS else f"{line[:COMMAND_CHARACTERS]}..."
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:

@@ -47,7 +47,7 @@ class Session:
         )
         pipes = self._process.stdin, self._process.stdout, self._process.stderr
         self._stdin, self.stdout, self.stderr = cast("tuple[IO[bytes], ...]", pipes)
-        self.send(os.fsencode(script(command, None)))
+        self.send(os.fsencode(script(command)))
 
     def exit_code(self) -> int | None:
         """Return the script's exit code, or None if it is still running.

@@ -75,12 +75,8 @@ class Hosts:
                     while wait([future], SIGNAL_SECONDS).not_done:
                         pass
                     error = future.exception()
-                    if error is None:
-                        results[name] = future.result()
-                    elif isinstance(error, Exception):
-                        results[name] = error
-                    else:
-                        raise error
+                    # `result` re-raises anything else, such as SystemExit.
+                    results[name] = error if isinstance(error, Exception) else future.result()
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
                 self._connectors = self._connect()
@@ -101,9 +97,7 @@ def split_results(
 
 def results_or_raise(results: Mapping[str, T | Exception]) -> dict[str, T]:
     """Return the per-host results, or raise the first exception if any host failed."""
-    values: dict[str, T] = {}
-    for name, result in results.items():
-        if isinstance(result, Exception):
-            raise result
-        values[name] = result
-    return values
+    good, failed = split_results(results)
+    if failed:
+        raise next(iter(failed.values()))
+    return good

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import os
 import signal
@@ -10,7 +9,9 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 from cgroups import dispositions
 from provision import own_namespaces
@@ -43,9 +44,11 @@ class LoopbackConnector(Connector):
     def enter(self) -> list[str]:
         return []
 
-    def _start(
-        self, script: str, stdin: int, stderr: int, outside: bool
-    ) -> subprocess.Popen[bytes]:
+    @contextmanager
+    def _started(
+        self, script: str, stdin: int | BinaryIO, stderr: int, outside: bool
+    ) -> Iterator[subprocess.Popen[bytes]]:
+        """Run a script during the block, and kill it if it is still running afterward."""
         process = subprocess.Popen(
             [*([] if outside else self.enter()), "sh", "-c", script],
             stdin=stdin,
@@ -58,42 +61,33 @@ class LoopbackConnector(Connector):
             preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
         self._running.add(process)
-        return process
+        try:
+            self._require_not_ended()  # another thread may have called `end`
+            yield process
+        finally:
+            kill(process)
+            self._running.discard(process)
 
     def _execute(
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
     ) -> RawResult | None:
-        if stdin is None:
-            process = self._start(script, subprocess.DEVNULL, subprocess.PIPE, outside)
-        else:
-            with unnamed_file(stdin) as source:  # a pipe would transfer only 4 KB at a time
-                process = self._start(script, source.fileno(), subprocess.PIPE, outside)
-        try:
-            self._require_not_ended()  # another thread may have called `end`
-            stdout, stderr = process.communicate(timeout=timeout)
-        except subprocess.TimeoutExpired:
-            kill(process)
-            return None
-        except BaseException:
-            kill(process)
-            raise
-        finally:
-            self._running.discard(process)
+        # Pass the input in a file, because a pipe would transfer only 4 KB at a time.
+        opened = nullcontext(subprocess.DEVNULL) if stdin is None else unnamed_file(stdin)
+        with opened as source, self._started(script, source, subprocess.PIPE, outside) as process:
+            try:
+                stdout, stderr = process.communicate(timeout=timeout)
+            except subprocess.TimeoutExpired:
+                return None
         return RawResult(process.returncode, stdout, stderr)
 
     def _follow(self, script: str) -> Iterator[str | int]:
-        process = self._start(script, subprocess.DEVNULL, subprocess.STDOUT, outside=False)
-        assert process.stdout is not None  # noqa: S101 - narrows the type
-        try:
-            self._require_not_ended()
+        with self._started(script, subprocess.DEVNULL, subprocess.STDOUT, outside=False) as process:
+            assert process.stdout is not None  # noqa: S101 - narrows the type
             for line in process.stdout:
                 yield line.decode("utf-8", "replace").rstrip("\n")
             yield process.wait()
-        finally:
-            kill(process)
-            self._running.discard(process)
 
-    @contextlib.contextmanager
+    @contextmanager
     def connected(self, server: socket.socket) -> Iterator[None]:
         """Register a socket so that closing the connector also shuts the socket down.
 
@@ -109,12 +103,12 @@ class LoopbackConnector(Connector):
 
     def close(self) -> None:
         for server in list(self._sockets):
-            with contextlib.suppress(OSError):
+            with suppress(OSError):
                 server.shutdown(socket.SHUT_RDWR)
         for process in list(self._running):
             if process.returncode is None:
                 # The thread that started the process is in communicate() and will reap it.
-                with contextlib.suppress(ProcessLookupError):
+                with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
 
 
@@ -173,9 +167,6 @@ def enter(namespace: Path) -> None:
 
     Raises OSError if the namespace cannot be opened or joined.
     """
-    file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        if LIBC.setns(file, CLONE_NEWNET) != 0:
+    with open(namespace, "rb", buffering=0) as file:
+        if LIBC.setns(file.fileno(), CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(namespace))
-    finally:
-        os.close(file)

@@ -20,21 +20,13 @@ from threading import Lock, Thread
 
 from cgroups.common.wording import sentence
 from provision import system_programs
+from provision.connect import ssh_config
 from provision.connect.contract import (
     OUTPUT_CHARACTERS,
     ConnectionFailed,
     Connector,
     RawResult,
     kill,
-)
-from provision.connect.ssh_config import (
-    Target,
-    config,
-    file_option,
-    login_command,
-    options,
-    revoked_keys,
-    target,
 )
 from provision.inventory.schema import Host
 
@@ -108,9 +100,9 @@ class SshConnector(Connector):
         self._opening = Lock()
         self._streams: set[str] = set()
 
-    def _target(self) -> Target:
+    def _target(self) -> ssh_config.Target:
         try:
-            return target(self.host)
+            return ssh_config.target(self.host)
         except FileNotFoundError:
             fix = system_programs.remedy_here(["ssh"])
             raise ConnectionFailed(f"ssh is not installed. {fix}") from None
@@ -174,7 +166,7 @@ class SshConnector(Connector):
 
     def _host_key(self, message: str, fingerprint: str) -> str:
         path = self._known_hosts
-        accept = f"{login_command(self.host, path)} true"
+        accept = f"{ssh_config.login_command(self.host, path)} true"
         if " host key is known for " in message:
             return (
                 f"The host key {fingerprint} is not in {path}. Verify the fingerprint by running"
@@ -209,7 +201,7 @@ class SshConnector(Connector):
         stdout = _after(mark, output)
         if stdout is None:
             raise self._login_error(errors or output, process.returncode)
-        stderr, code = self._result(mark, _after(mark, errors) or b"")
+        stderr, code = self._result(mark, errors)
         return RawResult(code, stdout, stderr)
 
     def _follow(self, script: str) -> Iterator[str | int]:
@@ -220,26 +212,23 @@ class SshConnector(Connector):
             stack.callback(self._streams.discard, mark)
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
-            before: list[str] | None = []
-            for line in process.stdout:
-                text = line.decode("utf-8", "replace").rstrip("\n")
-                if before is None:
-                    yield text
-                elif text.endswith(mark):
-                    before = None
-                else:
-                    before.append(text)
-            errors = process.stderr.read()
-            if before is not None:
-                raise self._login_error(errors or "\n".join(before).encode(), process.wait())
-            yield self._result(mark, _after(mark, errors) or b"")[1]
+            lines = (line.decode("utf-8", "replace").rstrip("\n") for line in process.stdout)
+            before = []
+            for line in lines:
+                if line.endswith(mark):
+                    yield from lines
+                    yield self._result(mark, process.stderr.read())[1]
+                    return
+                before.append(line)
+            errors = process.stderr.read() or "\n".join(before).encode()
+            raise self._login_error(errors, process.wait())
 
     def _result(self, mark: str, errors: bytes) -> tuple[bytes, int]:
         """Extract a command's standard error and exit code from `errors`.
 
         Raises ConnectionFailed if the connection was lost before the exit code arrived.
         """
-        stderr, separator, code = errors.rpartition(f"{mark} ".encode())
+        stderr, separator, code = (_after(mark, errors) or b"").rpartition(f"{mark} ".encode())
         if not separator:
             raise ConnectionFailed(
                 f"{self._where()}: The connection was lost while a command was running. The command"
@@ -254,7 +243,7 @@ class SshConnector(Connector):
         where, user = self._where(), self._target().user
         if (connection := self._connection) and connection.is_lost():
             return ConnectionFailed(f"{where}: The connection was lost. Try again.")
-        login = login_command(self.host, self._known_hosts)
+        login = ssh_config.login_command(self.host, self._known_hosts)
         advice = f"Run `{login} true` to check that {user}'s login shell can run commands."
         if user != "root":
             advice = (
@@ -282,12 +271,13 @@ class _Connection:
     def __init__(self, host: Host, known_hosts: Path) -> None:
         self._folder = tempfile.TemporaryDirectory(prefix="faultline-ssh-")
         folder = Path(self._folder.name)
-        (folder / "config").write_bytes(os.fsencode(config()))
-        (folder / "revoked").write_text(revoked_keys(known_hosts), "utf-8")
-        files = f"{file_option(known_hosts)} {file_option(folder / 'revoked')}"
+        (folder / "config").write_bytes(os.fsencode(ssh_config.config()))
+        (folder / "revoked").write_text(ssh_config.revoked_keys(known_hosts), "utf-8")
+        files = " ".join(map(ssh_config.file_option, (known_hosts, folder / "revoked")))
         socket = f"-oControlPath={folder}/socket"
         settings = OPTIONS | {"UserKnownHostsFile": files, "ControlMaster": "yes"}
-        words = [*options(host), *(f"-o{key}={value}" for key, value in settings.items()), socket]
+        words = ssh_config.options(host)
+        words += [*(f"-o{key}={value}" for key, value in settings.items()), socket]
         first = f"sh -c {shlex.quote(FIRST)}"
         self._process = subprocess.Popen(
             ["ssh", "-F", folder / "config", *words, "--", host.ssh_address, first],
@@ -366,11 +356,9 @@ def _run_with_input(command: list[str], content: bytes) -> Iterator[subprocess.P
 
 
 def _send(pipe: int, content: bytes) -> None:
-    rest = memoryview(content)
     # Writing fails if the command exits early. Its exit code reports the cause.
-    with suppress(OSError):
-        while rest:
-            rest = rest[os.write(pipe, rest) :]
+    with suppress(OSError), open(pipe, "wb", closefd=False) as file:
+        file.write(content)
 
 
 def _frame(mark: str, script: str, content: bytes, timeout: float | None) -> bytes:

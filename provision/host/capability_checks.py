@@ -34,16 +34,13 @@ class CapabilityCheck:
 
     subject: str
     command: str
-    needed: bool
-    fix: str
+    needed: bool = True
+    fix: str = MODULE
 
 
 PARTITIONS = (
     CapabilityCheck(
-        "iptables in a namespace",
-        "unshare -n iptables -w -A INPUT -s 198.18.0.1 -j DROP",
-        True,
-        MODULE,
+        "iptables in a namespace", "unshare -n iptables -w -A INPUT -s 198.18.0.1 -j DROP"
     ),
     CapabilityCheck(
         "packets by chance",
@@ -99,12 +96,8 @@ def namespace_checks(tag: str) -> tuple[list[CapabilityCheck], str]:
         CapabilityCheck(
             "network namespaces",
             f"unshare --net sh -c 'ip netns add {first} && ip netns add {second}'",
-            True,
-            MODULE,
         ),
-        CapabilityCheck(
-            "veth", f"ip -n {first} link add v type veth peer name w netns {second}", True, MODULE
-        ),
-        CapabilityCheck("bridge", f"ip -n {first} link add br0 type bridge", True, MODULE),
+        CapabilityCheck("veth", f"ip -n {first} link add v type veth peer name w netns {second}"),
+        CapabilityCheck("bridge", f"ip -n {first} link add br0 type bridge"),
     ]
     return trials, f"ip netns del {first}; ip netns del {second}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import asdict
-from functools import cache
 from typing import Any
 
 import jinja2
@@ -22,21 +21,18 @@ SOONEST_CHECKPOINT = 10
 #: Fail over when the primary is unresponsive for this long. Busy machines can stall for a second.
 DOWN_AFTER_SECONDS = 2.0
 
-
-@cache
-def _environment() -> jinja2.Environment:
-    return jinja2.Environment(  # noqa: S701 - configuration files, not HTML
-        loader=jinja2.FileSystemLoader(DATA / "supervisor"),
-        undefined=jinja2.StrictUndefined,
-        keep_trailing_newline=True,
-        trim_blocks=True,
-        lstrip_blocks=True,
-    )
+_TEMPLATES = jinja2.Environment(  # noqa: S701 - configuration files, not HTML
+    loader=jinja2.FileSystemLoader(DATA / "supervisor"),
+    undefined=jinja2.StrictUndefined,
+    keep_trailing_newline=True,
+    trim_blocks=True,
+    lstrip_blocks=True,
+)
 
 
 def render(name: str, values: dict[str, Any]) -> bytes:
     """Render supervisor/`name`.j2. Raises jinja2.UndefinedError for a missing value."""
-    return _environment().get_template(f"{name}.j2").render(values).encode()
+    return _TEMPLATES.get_template(f"{name}.j2").render(values).encode()
 
 
 def wc_json(inventory: Inventory, host: Host) -> bytes:

@@ -15,8 +15,8 @@ from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
 from provision.connect import agent
 from provision.host import server_commands
-from provision.host.actions import Action, Command, PreconditionError
 from provision.host.facts import Facts
+from provision.host.operations import Action, Command, PreconditionError
 from provision.host.supervision import RELOAD, terminate
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.output import sudo_command

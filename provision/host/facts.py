@@ -11,7 +11,7 @@ import json
 import re
 import shlex
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -22,7 +22,7 @@ from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.placement import MARK
 from provision.host import server_commands
-from provision.host.layout import ROSTER, tls_files
+from provision.host.layout import ROSTER, managed_paths, tls_files
 from provision.host.server_commands import exposed_script
 from provision.inventory.schema import Host, Inventory
 
@@ -157,12 +157,11 @@ class Fact:
     parse: Callable[[str], Any]
 
 
-def gather(connector: Connector, facts: Iterable[Fact], *, outside: bool = False) -> Facts:
+def gather(connector: Connector, facts: Sequence[Fact], *, outside: bool = False) -> Facts:
     """Gather facts from a host in one round trip.
 
     Raises ConnectorError if the host is unreachable or does not respond in time.
     """
-    facts = list(facts)
     lines = []
     for fact in facts:
         lines.append(f"printf '\\n%s\\n' {shlex.quote(MARKER + fact.name)}")
@@ -197,24 +196,25 @@ def machine_facts(inventory: Inventory) -> list[Fact]:
         Fact("package_manager", system_programs.MANAGER, str.strip),
         Fact("missing", missing, lines),
         Fact("server", f"echo {server}", str.strip),
-        Fact("redis", server_commands.version_command(inventory), version),
+        Fact("redis", f"{server_commands.run_server(inventory)} --version", version),
         Fact("server_problems", server_commands.problems_script(inventory), lines),
-        Fact("systemd", "[ -d /run/systemd/system ] && echo yes", is_yes),
+        Fact("systemd", "[ -d /run/systemd/system ] && echo yes", bool),
     ]
 
 
-def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list[Fact]:
-    """Return the facts to gather from a host. `managed` lists the paths to inspect."""
-    folder = inventory.folder(host)
-    quoted = " ".join(shlex.quote(path) for path in managed)
+def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
+    """Return the facts to gather from a host."""
+    cluster, folder = inventory.cluster_folder(host), inventory.folder(host)
+    quoted = " ".join(shlex.quote(path) for path in managed_paths(inventory, host))
     etc = f"{folder}/etc"
     base = server_commands.python(inventory)
     owners = "root|root" if inventory.cluster.one_user else "%u|%g"
+    foreign = f"for f in {cluster} {folder}; do [ ! -d $f ] || ours $f || echo $f; done"
     return [
         *machine_facts(inventory),
         Fact("python_path", f"echo {base}", str.strip),
         Fact("python", f"{base} -V", version),
-        Fact("server_version", server_commands.version_command(inventory), product),
+        Fact("server_version", f"{server_commands.run_server(inventory)} --version", product),
         Fact("is_root", "id -u", lambda text: text.strip() == "0"),
         Fact("machine", "uname -m", str.strip),
         Fact("memory", MEMORY, least),
@@ -232,14 +232,14 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         ),
         Fact(
             "environments",
-            f"for e in {inventory.cluster_folder(host)}/env/*/.complete;"
+            f"for e in {cluster}/env/*/.complete;"
             ' do [ -e "$e" ] && basename "$(dirname "$e")"; done',
             words,
         ),
-        Fact("unused_environments", unused_script(inventory.cluster_folder(host)), words),
-        Fact("foreign", _foreign_script(inventory.cluster_folder(host), folder), words),
+        Fact("unused_environments", unused_script(cluster), words),
+        Fact("foreign", f"{OURS}\n{foreign}", words),
         Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),
-        Fact("roster", f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER}", roster),
+        Fact("roster", f"cat {cluster}/*/etc/{ROSTER}", roster),
         Fact("config", f"cat {etc}/wc.json", json_object),
         Fact("ca_certificate", f"base64 {tls_files(folder)['ca']}", b64decode),
         Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
@@ -252,7 +252,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         ),
         Fact("disk", disk_script(folder), words),
         Fact("pending", f"ls {folder}/run/pending", words),
-        Fact("damaged", f"{is_damaged(folder)} && echo yes", is_yes),
+        Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
         Fact("library", _library_command(inventory, host), json_object),
     ]
 
@@ -281,14 +281,6 @@ def disk_script(folder: str) -> str:
         f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
         f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
     )
-
-
-def _foreign_script(*folders: str) -> str:
-    """Return a script that prints each directory in `folders` not created by faultline.
-
-    Directories that do not exist are skipped.
-    """
-    return f"{OURS}\nfor f in {' '.join(folders)}; do [ ! -d $f ] || ours $f || echo $f; done"
 
 
 def is_damaged(folder: str) -> str:
@@ -359,10 +351,6 @@ def product(text: str) -> str:
     """
     match = re.search(r"v=(\d+\.\d+)", text)
     return f"{'Redis' if text.startswith('Redis') else 'Valkey'} {match[1]}" if match else ""
-
-
-def is_yes(text: str) -> bool:
-    return "yes" in text
 
 
 def lines(text: str) -> tuple[str, ...]:

@@ -37,32 +37,20 @@ def cuts_folder(folder: str) -> str:
     return f"{folder}/run/cuts"
 
 
-def program_folder(folder: str, name: str) -> str:
-    """Return a user program's writable working directory."""
-    return f"{folder}/programs/{name}"
+class ProgramPaths:
+    """The paths of a user program's files, on the host whose data directory is `folder`."""
 
-
-def start_files(folder: str, name: str) -> tuple[str, str]:
-    """Return the paths of a program's start script and file archive."""
-    return f"{folder}/etc/{name}.sh", f"{folder}/etc/{name}.tar"
-
-
-def check_script(folder: str, name: str) -> str:
-    """Return the path of the script that runs a program's `ready = "run:..."` check."""
-    return f"{folder}/etc/{name}.ready.sh"
-
-
-def state_folder(folder: str, name: str) -> str:
-    """Return a program's state directory.
-
-    It records which files were installed and whether the program's `init` command has run.
-    """
-    return f"{program_folder(folder, name)}.state"
-
-
-def packages_link(folder: str, name: str) -> str:
-    """Return the path of the symlink to a program's virtual environment."""
-    return f"{folder}/etc/{name}.env"
+    def __init__(self, folder: str, name: str) -> None:
+        #: The program's writable working directory.
+        self.work = f"{folder}/programs/{name}"
+        #: Records which files were installed and whether the program's `init` command has run.
+        self.state = f"{self.work}.state"
+        #: The start script and the file archive.
+        self.start, self.archive = f"{folder}/etc/{name}.sh", f"{folder}/etc/{name}.tar"
+        #: The script that runs the program's `ready = "run:..."` check.
+        self.check = f"{folder}/etc/{name}.ready.sh"
+        #: The symlink to the program's virtual environment.
+        self.packages = f"{folder}/etc/{name}.env"
 
 
 def managed_paths(inventory: Inventory, host: Host) -> list[str]:
@@ -77,7 +65,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
         "programs",
         *(f"disk/{name}" for name in ON_DISK),
     )
-    programs = [program.name for program in inventory.programs_of(host)]
+    programs = [ProgramPaths(folder, program.name) for program in inventory.programs_of(host)]
     return [
         host.data,
         cluster,
@@ -89,12 +77,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
         *(f"{folder}/etc/{name}" for name in etc),
         *(secret_path(folder, user) for user in (*USERS, CREDENTIALS)),
         *tls_paths(folder),
-        *(path for name in programs for path in start_files(folder, name)),
-        *(
-            path(folder, name)
-            for name in programs
-            for path in (program_folder, state_folder, check_script, packages_link)
-        ),
+        *(path for paths in programs for path in vars(paths).values()),
         unit_path(inventory.cluster.name),
     ]
 

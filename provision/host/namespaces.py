@@ -13,7 +13,7 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from cgroups import processes
@@ -28,35 +28,32 @@ KILL_SECONDS = 30  # large processes are slow to exit on a busy machine
 POLL_SECONDS = 0.02
 
 
-def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) -> set[str]:
+def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) -> set[str]:
     """Create or repair the namespaces for the hosts and the virtual switch.
 
     Return the names of the hosts that changed. If `check` is true, only report which hosts would
     change. Raises ConnectorError if the kernel rejects a change.
     """
-    hosts = list(hosts)
     switch = inventory.switch_namespace
+    address = _with_prefix(inventory, str(switch_address(inventory.cluster.subnet)))
     ports = _links(switch)
-    changed = {host.name for host in hosts if not _is_configured(inventory, host, ports)}
+    has_bridge = _is_configured(ports, BRIDGE, address)
+    changed = {
+        host.name for host in hosts if not (has_bridge and _is_attached(inventory, host, ports))
+    }
     if check or not changed:
         return changed
-    missing = [name for name in (switch, *_names(inventory, hosts)) if not _usable(name)]
+    missing = [name for name in (switch, *map(inventory.namespace, hosts)) if not _usable(name)]
     for name in missing:
         (NAMESPACES / name).unlink(missing_ok=True)
     # After each `netns add`, `ip` switches back to its original namespace. A rootless user cannot
     # re-enter the machine's namespace, so run `ip` in a temporary one.
     _batch(None, [f"netns add {name}" for name in missing], "unshare", "--net")
     lines = []
-    if not _is_switch(inventory, ports):
+    if not has_bridge:
         if BRIDGE in ports:
             lines.append(f"link del {BRIDGE}")
-        lines += [
-            f"link add {BRIDGE} type bridge",
-            f"addr add {_with_prefix(inventory, str(switch_address(inventory.cluster.subnet)))}"
-            f" dev {BRIDGE}",
-            f"link set {BRIDGE} up",
-            "link set lo up",
-        ]
+        lines += [f"link add {BRIDGE} type bridge", *_configure(BRIDGE, address)]
         # A new bridge has no ports, so reattach the other hosts too.
         lines += [f"link set {port} master {BRIDGE}" for port in ports if port.startswith("p-")]
     rebuilt = [host for host in hosts if host.name in changed]
@@ -70,14 +67,7 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
         ]
     _batch(switch, lines)
     for host in rebuilt:
-        _batch(
-            inventory.namespace(host),
-            [
-                f"addr add {_with_prefix(inventory, host.address)} dev eth0",
-                "link set eth0 up",
-                "link set lo up",
-            ],
-        )
+        _batch(inventory.namespace(host), _configure("eth0", _with_prefix(inventory, host.address)))
     return changed
 
 
@@ -90,7 +80,7 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
     """
     existing_names = of_cluster(inventory.cluster.name)
     switch = inventory.switch_namespace
-    selected = existing_names if hosts is None else _names(inventory, hosts)
+    selected = existing_names if hosts is None else map(inventory.namespace, hosts)
     names = [name for name in selected if name in existing_names and name != switch]
     if set(existing_names) <= {*names, switch} and switch in existing_names:
         names.append(switch)
@@ -123,20 +113,15 @@ def existing() -> list[str]:
 
 def pids(names: Iterable[str]) -> list[int]:
     """Return the PIDs of the processes in the given namespaces."""
-    inodes = set()
-    for name in names:
-        with contextlib.suppress(FileNotFoundError):
-            status = os.stat(NAMESPACES / name)
-            inodes.add((status.st_dev, status.st_ino))
-    return [pid for pid in processes.all_pids() if _network(pid) in inodes]
+    inodes = {_inode(f"{NAMESPACES}/{name}") for name in names} - {None}
+    return [pid for pid in processes.all_pids() if _inode(f"/proc/{pid}/ns/net") in inodes]
 
 
-def kill_processes(names: Iterable[str]) -> None:
+def kill_processes(names: Sequence[str]) -> None:
     """Kill all processes in the namespaces and wait for them to exit.
 
     Raises ConnectorError if the processes do not exit within KILL_SECONDS.
     """
-    names = list(names)
     for _ in attempts(KILL_SECONDS, POLL_SECONDS):
         if not (remaining := [pid for pid in pids(names) if pid != os.getpid()]):
             return
@@ -154,16 +139,12 @@ def _port_name(host: Host) -> str:
     return f"p-{host.name}"
 
 
-def _network(pid: int) -> tuple[int, int] | None:
+def _inode(path: str) -> tuple[int, int] | None:
     try:
-        status = os.stat(f"/proc/{pid}/ns/net")
-    except OSError:  # the process has exited or is a zombie
+        status = os.stat(path)
+    except OSError:  # the namespace is gone, or the process has exited or is a zombie
         return None
     return status.st_dev, status.st_ino
-
-
-def _names(inventory: Inventory, hosts: Iterable[Host]) -> list[str]:
-    return [inventory.namespace(host) for host in hosts]
 
 
 def _with_prefix(inventory: Inventory, address: str) -> str:
@@ -182,29 +163,29 @@ def _links(namespace: str) -> dict[str, dict[str, Any]]:
     return {link["ifname"]: link for link in json.loads(done.stdout or "[]")}
 
 
-def _addresses(link: dict[str, Any] | None) -> list[str]:
-    info = (link or {}).get("addr_info", [])
-    return [f"{a['local']}/{a['prefixlen']}" for a in info if a["family"] == "inet"]
+def _configure(device: str, address: str) -> list[str]:
+    """Return the `ip` commands that give a namespace its address and bring its interfaces up."""
+    return [f"addr add {address} dev {device}", f"link set {device} up", "link set lo up"]
+
+
+def _is_configured(links: dict[str, dict[str, Any]], device: str, address: str) -> bool:
+    """Return True if a namespace's interfaces are as `_configure` leaves them."""
+    if not (_is_up(links.get(device)) and _is_up(links.get("lo"))):
+        return False
+    info = links[device].get("addr_info", [])
+    return [f"{a['local']}/{a['prefixlen']}" for a in info if a["family"] == "inet"] == [address]
+
+
+def _is_attached(inventory: Inventory, host: Host, ports: dict[str, dict[str, Any]]) -> bool:
+    port = ports.get(_port_name(host), {})
+    if not _is_up(port) or port.get("master") != BRIDGE:
+        return False
+    links = _links(inventory.namespace(host))
+    return _is_configured(links, "eth0", _with_prefix(inventory, host.address))
 
 
 def _is_up(link: dict[str, Any] | None) -> bool:
     return "UP" in (link or {}).get("flags", [])
-
-
-def _is_switch(inventory: Inventory, links: dict[str, dict[str, Any]]) -> bool:
-    address = _with_prefix(inventory, str(switch_address(inventory.cluster.subnet)))
-    bridge = links.get(BRIDGE)
-    return _is_up(bridge) and _addresses(bridge) == [address] and _is_up(links.get("lo"))
-
-
-def _is_configured(inventory: Inventory, host: Host, ports: dict[str, dict[str, Any]]) -> bool:
-    port = ports.get(_port_name(host))
-    if not _is_switch(inventory, ports) or not _is_up(port) or (port or {}).get("master") != BRIDGE:
-        return False
-    links = _links(inventory.namespace(host))
-    eth0 = links.get("eth0")
-    joined = _is_up(eth0) and _is_up(links.get("lo"))
-    return joined and _addresses(eth0) == [_with_prefix(inventory, host.address)]
 
 
 def _usable(name: str) -> bool:

@@ -10,16 +10,17 @@ from __future__ import annotations
 import hashlib
 import shlex
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from provision import system_programs
 from provision.connect.placement import MARK
-from provision.host.actions import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.facts import Facts, unused_script
+from provision.reporting.exit_codes import ProvisionError
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
 # lock file behind.
 MACHINE_LOCK = "flock /var/lib"
+MOVE_IT = "Move it out of the way and try again."
 APT_SECONDS = 600
 # apt waits for the dpkg lock, but not for its list and archive locks, which a daily update can hold
 # for minutes.
@@ -46,6 +47,53 @@ fi
 apt update && apt install -y --no-install-recommends {names} || exit 1
 {after}
 """
+
+
+@dataclass(frozen=True)
+class NoOp:
+    reason: str
+
+
+@dataclass(frozen=True)
+class StepHeading(NoOp):
+    """The start of a new step. All actions in a step share one row of the progress table."""
+
+
+@dataclass(frozen=True)
+class Command:
+    """A shell command to run on the host.
+
+    `stdin` is never displayed, and `timeout` is in seconds. Set `outside` if the command needs
+    network access beyond the cluster.
+    """
+
+    reason: str
+    command: str
+    stdin: str | None = None
+    outside: bool = False
+    timeout: float = 300  # generous, because emulated machines are very slow
+    notify: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class WriteFile:
+    """A file to write. If `secret` is set, its content is never shown, even with `--diff`."""
+
+    reason: str
+    path: str
+    content: bytes
+    owner: str = "root"
+    group: str = "root"
+    mode: int = 0o644
+    secret: bool = False
+    notify: tuple[str, ...] = ()
+
+
+Action = NoOp | Command | WriteFile
+
+
+class PreconditionError(ProvisionError):
+    """The host cannot be provisioned in its current state."""
 
 
 def packages(facts: Facts) -> Iterator[Action]:
@@ -148,12 +196,11 @@ def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterat
     This also creates the shared `base` directory, in case it was just removed when another cluster
     was destroyed.
     """
-    for action in marked_folder(facts, path, kind):
-        if isinstance(action, Command):
-            script = f"{_create_base_script(facts, base)} && {action.command}"
-            yield replace(action, command=f"{MACHINE_LOCK} sh -c {shlex.quote(script)}")
-        else:
-            yield action
+    (action,) = marked_folder(facts, path, kind)
+    if isinstance(action, Command):
+        script = f"{_create_base_script(facts, base)} && {action.command}"
+        action = replace(action, command=f"{MACHINE_LOCK} sh -c {shlex.quote(script)}")
+    yield action
 
 
 def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action]:
@@ -187,9 +234,7 @@ def _create_base_script(facts: Facts, base: str) -> str:
 def directory(facts: Facts, path: str, owner: str, group: str, mode: int) -> Iterator[Action]:
     current = facts.paths.get(path)
     if current and current.kind != "directory":
-        raise PreconditionError(
-            f"{path} exists but is not a directory. Move it out of the way and try again."
-        )
+        raise PreconditionError(f"{path} exists but is not a directory. {MOVE_IT}")
     if current and (current.mode, current.owner, current.group) == (f"{mode:o}", owner, group):
         yield NoOp(f"{path} is up to date")
         return
@@ -219,9 +264,7 @@ def file(
         sha256 = hashlib.sha256(content).hexdigest()
     current = facts.paths.get(path)
     if current and current.kind == "directory":
-        raise PreconditionError(
-            f"{path} is a directory, not a file. Move it out of the way and try again."
-        )
+        raise PreconditionError(f"{path} is a directory, not a file. {MOVE_IT}")
     if not current or current.kind != "file" or current.sha256 != sha256:
         reason = f"change {path}" if current else f"create {path}"
         data = content if isinstance(content, bytes) else content()
@@ -238,9 +281,7 @@ def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
     """Point a symlink at `target`, atomically replacing any existing link."""
     current = facts.paths.get(path)
     if current and current.kind == "directory":
-        raise PreconditionError(
-            f"{path} is a directory, not a link. Move it out of the way and try again."
-        )
+        raise PreconditionError(f"{path} is a directory, not a link. {MOVE_IT}")
     if current and current.target == target:
         yield NoOp(f"{path} points to {target}")
         return

@@ -13,11 +13,12 @@ from provision.connect.contract import (
     OUTPUT_CHARACTERS,
     CommandFailed,
     CommandTimedOut,
-    Connector,
     ConnectorError,
 )
-from provision.host.actions import Action, Command, NoOp, StepHeading, WriteFile
+from provision.connect.hosts import Hosts
 from provision.host.facts import Facts
+from provision.host.operations import Action, Command, NoOp, StepHeading, WriteFile
+from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
 
 
@@ -45,24 +46,16 @@ class Options:
 class Plan:
     """Applies provisioning stages to one host.
 
-    `gather` fetches the host's facts. Pending restarts are recorded as files in `pending_folder`.
+    Pending restarts are recorded as files in `pending_folder`.
     """
 
-    def __init__(
-        self,
-        connector: Connector,
-        gather: Callable[[], Facts],
-        pending_folder: str,
-        options: Options,
-        reporter: Reporter,
-    ) -> None:
-        self.connector, self.gather, self.options = connector, gather, options
-        self.pending_folder = pending_folder
-        self.reporter = reporter
-        self.name = connector.host.name
+    def __init__(self, cluster: Hosts, host: Host, options: Options, reporter: Reporter) -> None:
+        self.host, self.name, self.connector = host, host.name, cluster.connector(host)
+        self.options, self.reporter = options, reporter
+        self.pending_folder = f"{cluster.inventory.folder(host)}/run/pending"
 
-    def apply(self, stages: Sequence[Stage], facts: Facts) -> None:
-        """Apply all stages, and report their actions.
+    def apply(self, stages: Sequence[Stage], facts: Facts, gather: Callable[[Host], Facts]) -> None:
+        """Apply all stages, and report their actions. `gather` fetches the host's facts.
 
         Raises ConnectorError or PreconditionError at the first action that fails.
         """
@@ -81,7 +74,7 @@ class Plan:
                 elif not isinstance(action, NoOp):
                     self._perform(action)
             if todo and stage.gather_again and not self.options.check:
-                facts = self.gather()
+                facts = gather(self.host)
             elif todo:
                 facts = replace(facts, pending=facts.pending | restarts, stale=True)
 

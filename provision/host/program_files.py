@@ -19,17 +19,10 @@ from provision.agent.programs.ready import NOT_FOUND
 from provision.build.wheels import Bundle
 from provision.connect.contract import run_as
 from provision.host import isolation_prefix, operations
-from provision.host.actions import Action, Command, PreconditionError
 from provision.host.facts import Facts
-from provision.host.layout import (
-    check_script,
-    packages_link,
-    program_folder,
-    start_files,
-    state_folder,
-)
-from provision.inventory.command_lines import fill, split
-from provision.inventory.programs import UserProgram
+from provision.host.layout import ProgramPaths
+from provision.host.operations import Action, Command, PreconditionError
+from provision.inventory.programs import UserProgram, fill, split
 from provision.inventory.schema import Host, Inventory
 from wc.core.files.archive import ArchiveError, pack
 
@@ -44,34 +37,34 @@ def install(
     root = inventory.folder(host)
     for program in inventory.programs_of(host):
         name, bundle = program.name, packages.get(program.name)
-        link, environments = packages_link(root, name), f"{inventory.cluster_folder(host)}/env"
+        paths, environments = ProgramPaths(root, name), f"{inventory.cluster_folder(host)}/env"
         python = f"{environments}/{bundle.name}" if bundle else ""
         if bundle:
             # Create the link first, or another local host could remove the environment as unused.
-            yield from operations.link(facts, link, python)
+            yield from operations.link(facts, paths.packages, python)
             yield from operations.environment(
                 facts, bundle.name, bundle.content, environments, f"{root}/run"
             )
-        elif link in facts.paths:
-            yield Command(f"remove {link}", f"rm -f {link}")
+        elif paths.packages in facts.paths:
+            yield Command(f"remove {paths.packages}", f"rm -f {paths.packages}")
         scripts = _Scripts(program, inventory, host, python)
-        folder, (start, archive) = program_folder(root, name), start_files(root, name)
-        yield from operations.directory(facts, os.path.dirname(folder), "root", "root", 0o755)
-        for path in (folder, state_folder(root, name)):
+        yield from operations.directory(facts, f"{root}/programs", "root", "root", 0o755)
+        for path in (paths.work, paths.state):
             yield from operations.directory(facts, path, inventory.worker_user, group, 0o700)
         words = [word for line in scripts.words.values() for word in line]
         words += scripts.environment.values()
         contents = {
-            archive: pack_files(name, words, scripts.files, inventory.path.parent, folder),
-            start: scripts.start(archive),
+            paths.archive: pack_files(
+                name, words, scripts.files, inventory.path.parent, paths.work
+            ),
+            paths.start: scripts.start(),
         }
         for path, content in contents.items():
             yield from operations.file(
                 facts, path, content, group=group, mode=0o640, notify=(name,)
             )
         if "ready" in scripts.words:
-            path = check_script(root, name)
-            yield from operations.file(facts, path, scripts.check(), group=group, mode=0o640)
+            yield from operations.file(facts, paths.check, scripts.check(), group=group, mode=0o640)
 
 
 class _Scripts:
@@ -82,24 +75,23 @@ class _Scripts:
     """
 
     def __init__(self, program: UserProgram, inventory: Inventory, host: Host, python: str) -> None:
-        self._python = python
-        self._name, self._root = program.name, inventory.folder(host)
-        self._folder = program_folder(self._root, program.name)
+        self._python, self._root = python, inventory.folder(host)
+        self._paths = ProgramPaths(self._root, program.name)
         self._inventory, self._host = inventory, host
         everyone = {one.name: one.address for one in inventory.hosts}
         addresses = {name: everyone[name] for name in program.hosts}
 
         def filled(text: str) -> str:
-            return fill(text, host.name, addresses, self._folder, everyone)
+            return fill(text, host.name, addresses, self._paths.work, everyone)
 
         lines = program.on(host.name).lines
         self.words = {key: [*map(filled, split(line))] for key, line in lines.items()}
-        self.files = [filled(path).removeprefix(f"{self._folder}/") for path in program.files]
+        self.files = [filled(path).removeprefix(f"{self._paths.work}/") for path in program.files]
         self.environment = {name: filled(value) for name, value in program.environment}
 
-    def start(self, archive: str) -> bytes:
+    def start(self) -> bytes:
         words = [f"{self._root}/env/bin/python", "-I", "-m", prepare.__name__]
-        words += [state_folder(self._root, self._name), archive, *self.words.get("init", ())]
+        words += [self._paths.state, self._paths.archive, *self.words.get("init", ())]
         return self._file(self._run(self.words["command"], f"{shlex.join(words)} || exit 1"))
 
     def check(self) -> bytes:
@@ -121,9 +113,9 @@ class _Scripts:
     def _run(self, words: list[str], *before: str) -> str:
         first = shlex.quote(words[0])
         lines = (
-            f"cd {self._folder} || exit 1",
+            f"cd {self._paths.work} || exit 1",
             # The last PATH entry provides python3 on systems that do not have it.
-            f"export HOME={self._folder} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
+            f"export HOME={self._paths.work} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
             *(f"export {name}={shlex.quote(value)}" for name, value in self.environment.items()),
             *([f"export PATH={self._python}/bin:$PATH"] if self._python else []),
             *before,

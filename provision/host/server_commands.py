@@ -92,12 +92,8 @@ def admin_command(inventory: Inventory, host: Host, action: str) -> str:
     return f"{folder}/env/bin/python -P -m {module} {action} --config {folder}/etc/wc.json"
 
 
-def version_command(inventory: Inventory) -> str:
-    """Return a command that prints the version of the hosts' Redis server."""
-    return f"{_run_server(inventory)} --version"
-
-
-def _run_server(inventory: Inventory) -> str:
+def run_server(inventory: Inventory) -> str:
+    """Return the command that runs the hosts' Redis server, without any arguments."""
     before = _as_nobody(inventory) if named_server(inventory) else ""
     return f"{before} {server(inventory)}"
 
@@ -162,7 +158,7 @@ def _tls_problem_script(inventory: Inventory) -> str:
         " built with BUILD_TLS=yes, such as Debian's or conda-forge's."
     )
     return (
-        f"LC_ALL=C {_run_server(inventory)} --port 0 --tls-replication yes 2>&1"
+        f"LC_ALL=C {run_server(inventory)} --port 0 --tls-replication yes 2>&1"
         f" | grep -q {NO_TLS} && echo {server(inventory)} {problem}"
     )
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from threading import Lock
 from zlib import crc32
@@ -25,28 +25,19 @@ from provision.host import (
     config_files,
     disk_image,
     isolation_prefix,
+    layout,
     operations,
     program_files,
     server_commands,
     supervision,
 )
-from provision.host.actions import Action, Command, NoOp, PreconditionError, StepHeading
 from provision.host.config_files import render
 from provision.host.facts import REDIS_AT_LEAST, Facts, dotted, redis_failure
-from provision.host.layout import (
-    ROSTER,
-    SERVER_KEY,
-    program_names,
-    scales,
-    tls_files,
-    unit_name,
-    unit_path,
-    user_comment,
-)
+from provision.host.operations import Action, Command, NoOp, PreconditionError, StepHeading
 from provision.host.plan import Stage
 from provision.host.redis_users import USERS, commands
-from provision.host.secrets import host_tls, passwords, secret_files
-from provision.host.secrets.passwords import Secrets
+from provision.host.secrets import host_tls
+from provision.host.secrets.secret_files import Identity, Key, Reader, install_passwords
 from provision.host.supervision import DRIVER, REDIS, RELOAD, REPAIR, SENTINEL, UPDATE, WORKERS
 from provision.inventory.schema import Host, Inventory
 from wc.core.versions import FORMAT
@@ -59,9 +50,9 @@ JOIN_SECONDS = 120
 MEMORY_SHARE, MEMORY_STEP = 0.6, 64 << 20
 
 _building = Lock()
-_cached_bundle = lru_cache(maxsize=8)(bundle)
 
 
+@dataclass
 class Site:
     """The provisioning stages for one host.
 
@@ -69,16 +60,14 @@ class Site:
     has the host's keys and certificates, or is None if TLS is off.
     """
 
-    def __init__(
-        self,
-        inventory: Inventory,
-        host: Host,
-        secrets: Secrets,
-        orphans: Sequence[Host] = (),
-        identity: secret_files.Identity | None = None,
-    ) -> None:
-        self.inventory, self.host, self.secrets = inventory, host, secrets
-        self.orphans, self.identity = orphans, identity
+    inventory: Inventory
+    host: Host
+    secrets: Mapping[str, Key]
+    orphans: Sequence[Host] = ()
+    identity: Identity | None = None
+
+    def __post_init__(self) -> None:
+        inventory, host = self.inventory, self.host
         self.folder = inventory.folder(host)
         self.environments = f"{inventory.cluster_folder(host)}/env"
         self.counting = inventory.cluster.counting
@@ -123,7 +112,7 @@ class Site:
             port = self.inventory.redis.sentinel_port
             yield from operations.port_is_free(facts, self.folder, port, "sentinel_port")
         yield from operations.base_folder(facts, self.host.data)
-        comment = user_comment(self.inventory.cluster.name)
+        comment = layout.user_comment(self.inventory.cluster.name)
         if self.counting:
             yield from operations.cluster_user(facts, self.inventory.redis_user, comment)
         if self.inventory.workers.user:
@@ -160,20 +149,20 @@ class Site:
 
     def files(self, facts: Facts) -> Iterator[Action]:
         """Set up the Python environment, secrets and configuration."""
-        name, content = self._environment(facts), self._bundle(facts).content
+        built = _bundle(facts)
         yield from operations.environment(
-            facts, name, content, self.environments, f"{self.folder}/run"
+            facts, built.name, built.content, self.environments, f"{self.folder}/run"
         )
-        environment = f"{self.environments}/{name}"
+        environment = f"{self.environments}/{built.name}"
         yield from operations.link(facts, f"{self.folder}/env", environment)
         group = self._worker_group(facts)
         driver = (DRIVER,) if self.is_origin else ()
         repair = (REPAIR,) if self.repairs else ()
         readers = (*driver, *repair, WORKERS)
-        clients = secret_files.Reader(self.inventory.worker_user, group, readers)
+        clients = Reader(self.inventory.worker_user, group, readers)
         if self.counting:
             yield StepHeading("secrets")
-            yield from passwords.install(facts, self.inventory, self.host, self.secrets, clients)
+            yield from install_passwords(facts, self.inventory, self.host, self.secrets, clients)
         if self.identity:
             yield StepHeading("certificates")
             yield from host_tls.install(facts, self.inventory, self.host, self.identity, clients)
@@ -194,13 +183,13 @@ class Site:
             yield from self._redis_files(facts, values)
         yield from config
         names = rosters.roster_file([*self.inventory.hosts, *self.orphans])
-        yield from operations.file(facts, f"{etc}/{ROSTER}", names)
+        yield from operations.file(facts, f"{etc}/{layout.ROSTER}", names)
         for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
             content = render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
         if self._unit(facts):
             content = render("faultline.service", values)
-            path = unit_path(self.inventory.cluster.name)
+            path = layout.unit_path(self.inventory.cluster.name)
             yield from operations.file(facts, path, content, notify=(RELOAD,))
 
     def programs(self, facts: Facts) -> Iterator[Action]:
@@ -218,7 +207,7 @@ class Site:
             replace(facts, pending=_pending(facts)),
             self.folder,
             [self.inventory.worker_user, self.inventory.redis_user],
-            program_names(self.inventory, self.host),
+            layout.program_names(self.inventory, self.host),
             self._unit(facts),
             self._save_redis(),
             self.own_programs,
@@ -227,7 +216,7 @@ class Site:
             yield from host_tls.remove(facts, self.folder)
         yield from supervision.no_stale_faults(facts, self.folder)
         cluster_folder = self.inventory.cluster_folder(self.host)
-        current = self._environment(facts)
+        current = _bundle(facts).name
         linked = [bundle.name for bundle in self._packages(facts).values()]
         yield from operations.unused_environments(facts, cluster_folder, current, linked)
 
@@ -312,7 +301,7 @@ class Site:
     def _unit(self, facts: Facts) -> str | None:
         """Return the systemd unit name, or None if the host is local or does not use systemd."""
         one_host = facts.systemd and not self.shares_machine
-        return unit_name(self.inventory.cluster.name) if one_host else None
+        return layout.unit_name(self.inventory.cluster.name) if one_host else None
 
     def _max_memory(self, facts: Facts) -> int:
         """Return the Redis memory limit in bytes, or 0 for no limit.
@@ -332,13 +321,6 @@ class Site:
         user = facts.users.get(self.inventory.worker_user)
         return user.group if user else self.inventory.worker_user
 
-    def _bundle(self, facts: Facts) -> Bundle:
-        with _building:  # hosts of the same platform share one bundle
-            return _cached_bundle(Platform(facts.python, facts.machine))
-
-    def _environment(self, facts: Facts) -> str:
-        return _for_python(self._bundle(facts).name, facts)
-
     def _packages(self, facts: Facts) -> dict[str, Bundle]:
         """Build a package bundle for each program that sets `pip`.
 
@@ -347,19 +329,18 @@ class Site:
         bundles = {}
         for program in (one for one in self.inventory.programs_of(self.host) if one.pip):
             try:
-                with _building:
-                    made = _cached_packages(program.pip, Platform(facts.python, facts.machine))
+                bundles[program.name] = _bundle(facts, program.pip)
             except WheelError as error:
                 raise PreconditionError(
                     f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}: {error}\n"
                     "Check the names and versions. Each package must be available as a wheel,"
                     " because hosts do not build from source."
                 ) from None
-            bundles[program.name] = replace(made, name=_for_python(made.name, facts))
         return bundles
 
     def _values(self, facts: Facts, environment: str) -> dict[str, object]:
         """Return the template context."""
+        needs_password = self.is_raft and self.has_redis
         return {
             **vars(self),
             **vars(self.inventory.redis),
@@ -370,9 +351,9 @@ class Site:
             "environment": environment,
             "redis_server": shlex.quote(facts.server).replace("%", "%%"),
             "is_root": facts.is_root,
-            "peer_password": self.secrets.value("peer").decode() if self.is_raft else "",
+            "peer_password": self.secrets["peer"].read().decode() if needs_password else "",
             "max_memory": self._max_memory(facts),
-            "scales": scales(self.inventory, self.host),
+            "scales": layout.scales(self.inventory, self.host),
             "down_after": config_files.DOWN_AFTER_SECONDS,
             "servers": len(self.inventory.redis_hosts),
             "programs": self.own_programs,
@@ -380,8 +361,8 @@ class Site:
             "isolation": shlex.join(isolation_prefix.for_programs(self.inventory, self.host)),
             "worker_user": self.inventory.worker_user,
             "redis_user": self.inventory.redis_user,
-            "tls_files": tls_files(self.folder, SERVER_KEY),
-            "hashes": self.secrets.hashes,
+            "tls_files": layout.tls_files(self.folder, layout.SERVER_KEY),
+            "hashes": {user: password.sha256 for user, password in self.secrets.items()},
             "commands": {
                 user: commands(user, facts.redis, self.inventory.redis.replication)
                 for user in USERS
@@ -390,20 +371,26 @@ class Site:
         }
 
 
-@lru_cache(maxsize=8)
-def _cached_packages(requirements: tuple[str, ...], platform: Platform) -> Bundle:
+def _bundle(facts: Facts, pip: tuple[str, ...] = ()) -> Bundle:
+    """Return the bundle for a host's own Python environment, or for a program's `pip` packages.
+
+    Unless the host uses the system Python, a hash of the interpreter's path is appended to the
+    bundle's name.
+    """
+    with _building:  # hosts of the same platform share one bundle
+        built = _build(pip, Platform(facts.python, facts.machine))
+    if facts.python_path.startswith("/usr/bin/"):
+        return built
+    return replace(built, name=f"{built.name}-{crc32(facts.python_path.encode()):x}")
+
+
+@lru_cache(maxsize=16)
+def _build(pip: tuple[str, ...], platform: Platform) -> Bundle:
+    if not pip:
+        return bundle(platform)
     from provision.build import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
 
-    return pip_bundles.bundle(requirements, platform)
-
-
-def _for_python(name: str, facts: Facts) -> str:
-    """Return the name to use for a Python environment.
-
-    Unless the host uses the system Python, a hash of the interpreter's path is appended to `name`.
-    """
-    python = facts.python_path
-    return name if python.startswith("/usr/bin/") else f"{name}-{crc32(python.encode()):x}"
+    return pip_bundles.bundle(pip, platform)
 
 
 def _pending(facts: Facts) -> frozenset[str]:

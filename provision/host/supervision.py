@@ -15,9 +15,9 @@ from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, St
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.shared_names import EXTRA_WORKERS
 from provision.connect import agent
-from provision.host.actions import Action, Command, NoOp
 from provision.host.facts import Facts, redis_failure
 from provision.host.layout import SCALER
+from provision.host.operations import Action, Command, NoOp
 
 RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf changed
 REDIS, DRIVER, REPAIR, WORKERS = "redis", "driver", "repair", "workers"

@@ -61,13 +61,11 @@ def text(pattern: str, allowed: str) -> Field:
 
 def number(low: int, high: int, *, auto: bool = False) -> Field:
     """Return an integer field. If `auto` is set, the field also accepts "auto"."""
-    words = ["auto"] if auto else []
     allowed = f"an integer between {low} and {high}"
-    if words:
-        allowed = f'"auto" or {allowed}'
     # bool is a subclass of int, but `port = true` is a mistake and not port 1.
     return _validated(
-        allowed, lambda value: value in words or (type(value) is int and low <= value <= high)
+        f'"auto" or {allowed}' if auto else allowed,
+        lambda value: (auto and value == "auto") or (type(value) is int and low <= value <= high),
     )
 
 
@@ -84,9 +82,8 @@ def texts(allowed: str, pattern: str = r"(?s).*") -> Field:
     """Return a field that accepts a list of strings and stores it as a tuple."""
 
     def accept(value: Any) -> tuple[str, ...]:
-        _require(isinstance(value, list) and all(isinstance(item, str) for item in value))
-        _require(all(re.fullmatch(pattern, item) for item in value))
-        return tuple(value)
+        _require(isinstance(value, list))
+        return tuple(map(text(pattern, allowed).accept, value))
 
     return Field(allowed, accept)
 
@@ -116,11 +113,8 @@ def variables() -> Field:
 
 
 def address() -> Field:
-    def accept(value: Any) -> str:
-        _require(isinstance(value, str))
-        return str(ipaddress.IPv4Address(value))
-
-    return Field('an IPv4 address such as "198.18.0.1"', accept)
+    allowed = 'an IPv4 address such as "198.18.0.1"'
+    return Field(allowed, lambda value: str(ipaddress.IPv4Address(str(value))))
 
 
 def network() -> Field:
@@ -157,12 +151,7 @@ def size(minimum: int = 1, *, auto: bool = False) -> Field:
     quantity: units.Quantity[int | str] = units.size(minimum)
     if auto:
         quantity = quantity.or_word("auto", "auto")
-
-    def accept(value: Any) -> int | str:
-        _require(type(value) in (int, str))
-        return quantity.parse(str(value))
-
-    return Field(quantity.allowed, accept)
+    return Field(quantity.allowed, lambda value: quantity.parse(str(value)))
 
 
 def of_host_setting(key: Key, default: Any) -> Field:

@@ -40,13 +40,9 @@ Values = dict[str, Any]
 
 
 class InventoryError(UsageError):
-    """The inventory is invalid. `problems` contains one message per error."""
+    """The inventory is invalid. The message has one line per error."""
 
     kind = "inventory"
-
-    def __init__(self, problems: list[str]) -> None:
-        self.problems = problems
-        super().__init__("\n".join(problems))
 
 
 def load(path: str | Path) -> Inventory:
@@ -56,12 +52,12 @@ def load(path: str | Path) -> Inventory:
         document = parse_toml(read_text(path), str(path))
     except FileNotFoundError:
         raise InventoryError(
-            [f"{path} does not exist. Choose an inventory with --inventory or FAULTLINE_INVENTORY."]
+            f"{path} does not exist. Choose an inventory with --inventory or FAULTLINE_INVENTORY."
         ) from None
     except OSError as error:
-        raise InventoryError([f"Cannot read {path}: {error.strerror}"]) from None
+        raise InventoryError(f"Cannot read {path}: {error.strerror}") from None
     except UsageError as error:
-        raise InventoryError([str(error)]) from None
+        raise InventoryError(str(error)) from None
     problems: list[str] = []
     tables = _read_tables(document, problems)
     hosts = _read_hosts(document, tables["cluster"], problems)
@@ -73,7 +69,7 @@ def load(path: str | Path) -> Inventory:
         )
     _check_across(tables, hosts, path.parent, problems)
     if problems:
-        raise InventoryError([f"{path}: {problem}" for problem in problems])
+        raise InventoryError("\n".join(f"{path}: {problem}" for problem in problems))
     _apply_computed_defaults(tables, hosts, path.parent)
     members = tuple(Host(**host) for host in hosts)
     return Inventory(path=path, hosts=members, programs=programs, **_settings(tables))
@@ -265,16 +261,14 @@ def _check_wait(redis: Values, hosts: list[Values], problems: list[str]) -> None
 
 
 def _check_unique(hosts: list[Values], key: str, problems: list[str]) -> None:
-    seen: dict[Any, int] = {}
-    for number, host in enumerate(hosts, start=1):
-        if key not in host:
-            continue
-        if host[key] in seen:
+    values = [host.get(key) for host in hosts]
+    for number, value in enumerate(values, start=1):
+        first = values.index(value) + 1
+        if value is not None and first < number:
             problems.append(
-                f"[[hosts]] {number}: The {key} {host[key]!r} is already used by host"
-                f" {seen[host[key]]}. Each host needs a unique {key}."
+                f"[[hosts]] {number}: The {key} {value!r} is already used by host {first}. Each"
+                f" host needs a unique {key}."
             )
-        seen.setdefault(host[key], number)
 
 
 def _check_address(where: str, address: str, cluster: Values, problems: list[str]) -> None:

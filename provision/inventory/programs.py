@@ -1,13 +1,18 @@
-"""Parse the inventory's `[[programs]]` tables, which define user programs to run on the hosts."""
+"""Parse the inventory's `[[programs]]` tables, which define user programs to run on the hosts.
+
+This includes splitting their command lines, and expanding the {placeholders} in them.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from difflib import get_close_matches
 from typing import Any
 
-from provision.inventory import command_lines, fields
+from provision.inventory import fields
 from wc.core.requirements import REQUIREMENT
 
 #: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
@@ -30,6 +35,17 @@ TABLE = {
 }
 #: The names of the word count's processes, groups and logs. They are free if counting is disabled.
 WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?workers?(-.*)?")
+
+#: The placeholders available in addition to host names. `${...}` is left untouched.
+VALUES = ("host", "address", "number", "data")
+_VALUE = re.compile(r"(?<!\$)\{([\w-]+)\}")
+#: A placeholder that expands to one item per host.
+_LIST = re.compile(r"\{(all|peers):((?:[^{}]|\{[\w-]+\})*)\}")
+_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
+#: Shell operators and redirections. Lookalikes such as Redis's `>password` are normal arguments.
+_SHELL = re.compile(r"(?<!\S)(?:[|&;<>]+|\d>>?|[\d&]?>>?[&/]\S+|>>?\S+\.(?:log|out|txt))(?!\S)")
+_VARIABLE = re.compile(r"\$\{?(\w+)\}?")
+_ASSIGNMENT = re.compile(r"\s*([A-Za-z_]\w*=)")
 
 
 @dataclass(frozen=True)
@@ -134,11 +150,11 @@ def _roles(values: dict[str, Any], hosts: list[str], problems: list[str]) -> tup
 def _command_errors(program: UserProgram, hosts: list[str]) -> Iterator[str]:
     for key, line in program.lines:
         try:
-            if not command_lines.split(line):
+            if not split(line):
                 yield f"{key} is empty."
         except ValueError:  # shlex does not report which quote
             yield f"{key} has an unclosed quote."
-        yield from (f"{key}: {hint}" for hint in command_lines.misspelt(line, hosts))
+        yield from (f"{key}: {hint}" for hint in misspelt(line, hosts))
 
 
 def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
@@ -149,9 +165,76 @@ def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
     """
     for program in programs:
         for key, line in program.lines:
-            if word := command_lines.shell_word(line, dict(program.environment)):
+            if word := shell_word(line, dict(program.environment)):
                 yield (
                     f"[[programs]] {program.name}: {key} is not run by a shell, so {word} would be"
                     " passed literally. To use shell syntax, wrap the line in `sh -c '...'`."
                     " Otherwise, quote the argument."
                 )
+
+
+def split(line: str) -> tuple[str, ...]:
+    """Split a command line into arguments. Raises ValueError if a quote is unclosed.
+
+    Newlines count as spaces, and a trailing backslash continues the line, as in a shell.
+    """
+
+    def joined(quoted: re.Match[str]) -> str:
+        if quoted[0].startswith("'"):
+            return quoted[0]
+        return re.sub(r"\\\n|(\\.)", r"\1", quoted[0])
+
+    return tuple(shlex.split(_QUOTED.sub(joined, line)))
+
+
+def shell_word(line: str, variables: Collection[str]) -> str:
+    """Look for unquoted shell syntax in `line`, such as `>` or `$HOME`.
+
+    Return the matching text, or "" if there is none.
+    """
+    bare = _QUOTED.sub(lambda quoted: "" if quoted[0] == "\\\n" else "''", line)
+    known = {*variables, "HOME", "HOSTNAME", "PATH", "PWD", "USER"}
+    found = [match[0] for match in _VARIABLE.finditer(bare) if match[1] in known]
+    found += _SHELL.findall(bare)
+    found += [match[1]] if (match := _ASSIGNMENT.match(bare)) else []
+    return found[0] if found else ""
+
+
+def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:
+    """Yield a hint for each placeholder that looks like a typo."""
+    stems = {host.rstrip("0123456789") for host in hosts if host[-1].isdigit()}
+    for name in _VALUE.findall(text):
+        if name in VALUES or name in hosts:
+            continue
+        if name[-1].isdigit() and name.rstrip("0123456789") in stems:
+            yield f"Unknown host {{{name}}}. Choose from {', '.join(hosts)}."
+        elif "-" not in name and (close := get_close_matches(name, VALUES, n=1, cutoff=0.7)):
+            yield f"Unknown placeholder {{{name}}}. Did you mean {{{close[0]}}}?"
+
+
+def fill(
+    text: str, host: str, addresses: Mapping[str, str], data: str, everyone: Mapping[str, str]
+) -> str:
+    """Expand the placeholders in `text` for one host.
+
+    `addresses` gives the address of each host that runs the program. `everyone` gives the address
+    of every host in the cluster, and is used to expand {NAME}.
+
+    {all:TEXT} expands TEXT once for each host that runs the program, and joins the results with
+    commas. {peers:TEXT} does the same but skips the current host. In both placeholders, a bare port
+    number is short for {address}:PORT.
+    """
+
+    def fill_for(name: str, part: str) -> str:
+        number = str(list(addresses).index(name) + 1)
+        own = zip(VALUES, (name, addresses[name], number, data), strict=True)
+        values = {**everyone, **dict(own)}
+        return _VALUE.sub(lambda match: values.get(match[1], match[0]), part)
+
+    def join(match: re.Match[str]) -> str:
+        part = f"{{address}}:{match[2]}" if match[2].isdigit() else match[2]
+        return ",".join(
+            fill_for(name, part) for name in addresses if match[1] == "all" or name != host
+        )
+
+    return fill_for(host, _LIST.sub(join, text))

@@ -43,6 +43,12 @@ class UsageError(CommandError):
     kind = "usage"
 
 
+class ProvisionError(CommandError):
+    """An error that aborts provisioning on all hosts, unless it is raised in one host's thread."""
+
+    kind = "provision"
+
+
 class Declined(CommandError):
     """The user answered no to a confirmation prompt."""
 

@@ -57,11 +57,9 @@ def sudo_command() -> str:
 
 def with_program_name(text: str) -> str:
     """Replace `fab` in suggested commands with the name under which the program was invoked."""
-    return (
-        ProgramName.hint.sub(ProgramName.name, text)
-        if ProgramName.hint and "fab " in text
-        else text
-    )
+    if ProgramName.hint and "fab " in text:
+        return ProgramName.hint.sub(ProgramName.name, text)
+    return text
 
 
 class LongList(ABC):

@@ -16,8 +16,8 @@ from faultline.api import COMMANDS
 from faultline.chaos import aftermath, scenario
 from faultline.chaos.chaos_commands import SCENARIOS, rehearse
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
-from faultline.chaos.run import ChaosRun
 from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.scenario_runner import ChaosRun
 from faultline.faults.answers import targets_hit
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
 from faultline.history.recording import History
@@ -160,7 +160,7 @@ def test_a_chaos_run_refuses_to_start_if_one_of_its_job_names_is_taken() -> None
         status=lambda: {"hosts": {}, "replicas": {}}, jobs=lambda: {"jobs": [{"name": "chaos-1-1"}]}
     )
     inventory = load(Path("inventory.toml"))
-    with patch("faultline.chaos.run.CoreCluster", return_value=cluster):
+    with patch("faultline.chaos.scenario_runner.CoreCluster", return_value=cluster):
         run = ChaosRun(inventory, "chaos-1", Listener(), print)
     with pytest.raises(CommandError, match="chaos-1-1 already exists"):
         run.play(Mock(workload="job"), Mock())

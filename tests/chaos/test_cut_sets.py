@@ -15,8 +15,7 @@ from unittest.mock import patch
 import pytest
 
 from cgroups import dispositions
-from faultline.chaos.cuts import cut_report
-from faultline.chaos.cuts.cut_report import EXACT, INEXACT, UNKNOWN, Coverage, Trial
+from faultline.chaos.cuts.__main__ import EXACT, INEXACT, UNKNOWN, Coverage, Trial, page
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import own_cluster
 from provision.reporting.printer import code_of
@@ -135,8 +134,8 @@ def test_the_exit_code_is_0_only_if_every_cut_set_gave_exact_counts(
 def test_the_report_shows_how_to_repeat_each_unsuccessful_trial() -> None:
     """The first trial has wrong counts. In the second, the job finished before the partition."""
     coverage = Coverage(2, "all", 1, [trial(INEXACT, "h2: a | differs"), trial(EXACT, after=0)])
-    page = cut_report.page(coverage)
+    text = page(coverage)
     assert (
-        page.count("scripts/cut_sets --links h1:h1,h2:h3") == page.count("--schedule s.toml") == 2
+        text.count("scripts/cut_sets --links h1:h1,h2:h3") == text.count("--schedule s.toml") == 2
     )
-    assert "mid-job: 1" in page
+    assert "mid-job: 1" in text

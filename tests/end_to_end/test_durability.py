@@ -17,7 +17,7 @@ from cgroups import processes
 from provision.agent.programs import lifecycle
 from provision.host.facts import Facts
 from provision.host.redis_users import USERS
-from provision.host.secrets.passwords import Secrets
+from provision.host.secrets.secret_files import Key
 from provision.host.site import Site
 from tests.disks import give_disks
 from tests.end_to_end.support import admin
@@ -225,7 +225,7 @@ def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
     """The conversion needs the local Redis to be in wc.json, but h2's old file lists only h1."""
     document = {"cluster": {"name": "lab", "connection": "netns", "hosts": 2}}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
-    site = Site(inventory, inventory.host("h2"), Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
+    site = Site(inventory, inventory.host("h2"), dict.fromkeys(USERS, Key.of(b"password")))
     facts = Facts(
         python=sys.version_info[:3],
         machine=platform.machine(),

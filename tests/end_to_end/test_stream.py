@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.jobs import max_rate
+from faultline.jobs import run_stream
 from faultline.runs.events import DIVERGED_SECONDS
 from faultline.runs.seconds import rows_since, seconds
 from tests.end_to_end.support import (
@@ -133,9 +133,11 @@ def one_trial(monkeypatch):
 
     A real search depends on the machine's speed, so it is simulated in tests/jobs/stream/.
     """
-    monkeypatch.setattr(max_rate, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10))
-    monkeypatch.setattr(max_rate, "TRIAL_SECONDS", 0.5)
-    monkeypatch.setattr(max_rate, "LAG_SECONDS", math.inf)
+    monkeypatch.setattr(
+        run_stream, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10)
+    )
+    monkeypatch.setattr(run_stream, "TRIAL_SECONDS", 0.5)
+    monkeypatch.setattr(run_stream, "LAG_SECONDS", math.inf)
 
 
 @shares_one_host

@@ -13,7 +13,7 @@ from selenium import webdriver
 
 from faultline.experiments.conclusions import answer, conclusion, interval
 from faultline.experiments.experiment_result import Result, Yes
-from faultline.experiments.experiment_runner import run
+from faultline.experiments.experiment_runner import Plan, run
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import all_experiments, load_custom
 from provision.reporting.exit_codes import UsageError
@@ -87,7 +87,7 @@ def test_an_experiment_restarts_with_more_work_if_a_fault_comes_too_late(tmp_pat
     file.write_text(CUSTOM_EXPERIMENT)
     with LabCluster(tmp_path, "unused", quick=True) as lab:
         lab.meter = ScriptedMeter()
-        found = run(load_custom(str(file)), lab, tmp_path, 2, 1, lambda _: None)
+        found = run(load_custom(str(file)), lab, Plan(tmp_path, True, 2, 1), lambda _: None)
     assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
     assert re.match('Yes: "late" .*2.00 times', conclusion(found))
     assert found.effects["late"] == [["injected at scale 4"]] * 2

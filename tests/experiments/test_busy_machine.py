@@ -16,6 +16,7 @@ import pytest
 from faultline.experiments import experiment_runner, report_pages
 from faultline.experiments.conclusions import answer
 from faultline.experiments.experiment_result import Result, Yes
+from faultline.experiments.experiment_runner import Plan
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import about, explanation
@@ -103,7 +104,7 @@ def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = Fa
 
     with LabCluster(folder, "unused", quick=True) as lab:
         lab.meter = meter
-        result = experiment_runner.run(mine, lab, folder, 1, 1, lambda _: None)
+        result = experiment_runner.run(mine, lab, Plan(folder, True, 1, 1), lambda _: None)
     assert meter.left == []
     return result
 

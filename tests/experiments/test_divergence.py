@@ -12,7 +12,7 @@ import pytest
 from faultline.experiments import report_pages
 from faultline.experiments.conclusions import conclusion
 from faultline.experiments.experiment_result import Result
-from faultline.experiments.experiment_runner import run, stored
+from faultline.experiments.experiment_runner import Plan, run, stored
 from faultline.experiments.lab import MAX_SCALE, LabCluster
 from faultline.experiments.questions import lab5
 from faultline.runs.events import event
@@ -83,7 +83,7 @@ def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def partitions(folder: Path, *behind: str) -> Result:
     """Run the `partitions` experiment, and return its result as it was stored."""
-    run(lab5.partitions, ScriptedLab(folder, *behind), folder, 1, 1, lambda _: None)
+    run(lab5.partitions, ScriptedLab(folder, *behind), Plan(folder, True, 1, 1), lambda _: None)
     result = stored(folder, "partitions")
     assert result
     return result

@@ -190,7 +190,7 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
         operations = read(history.lines(), "history")
         return sum((one.process, one.result) == (process, OK) for one in operations)
 
-    monkeypatch.setattr("faultline.chaos.run.History", lambda: history)
+    monkeypatch.setattr("faultline.chaos.scenario_runner.History", lambda: history)
     monkeypatch.setattr(Nemesis, "take", inject_when_allowed)
     monkeypatch.setattr(
         workloads.Work, "until", lambda self, _: self._count(SECONDS)

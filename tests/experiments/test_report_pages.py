@@ -6,9 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from faultline.experiments import report_pages
-from faultline.experiments.experiment_commands import Plan
 from faultline.experiments.experiment_result import Result
-from faultline.experiments.experiment_runner import answers, as_dict
+from faultline.experiments.experiment_runner import Plan, answers, as_dict
 from faultline.experiments.model import all_experiments
 
 #: An experiment's result, in the format of an older version of faultline.

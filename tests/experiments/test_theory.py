@@ -9,7 +9,7 @@ import pytest
 
 from faultline.experiments import generated_text
 from faultline.experiments.experiment_result import Expected, Result
-from faultline.experiments.experiment_runner import run
+from faultline.experiments.experiment_runner import Plan, run
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, all_experiments, experiment, groups
 from faultline.experiments.theory import HIGHER, LOWER, about, agrees, explanation, figure, ratio
@@ -88,4 +88,4 @@ def test_a_prediction_for_an_unknown_arm_is_refused(tmp_path: Path) -> None:
     lab = LabCluster(tmp_path, "unused", quick=True)
     lab.meter = ScriptedMeter()
     with pytest.raises(UsageError, match=r"unknown arm, 'solw'.* none, slow"):
-        run(mine, lab, tmp_path, 1, 1, lambda _: None)
+        run(mine, lab, Plan(tmp_path, True, 1, 1), lambda _: None)

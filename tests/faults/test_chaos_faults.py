@@ -10,7 +10,7 @@ import pytest
 
 import faultline
 from faultline.chaos import scenario
-from faultline.chaos.judgement import judged, lines
+from faultline.chaos.checkers import judged, lines
 from faultline.chaos.nemesis import Nemesis
 from faultline.faults.kinds.crash import REACHED
 from faultline.history.recording import History

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from faultline.grader.course_environment import Environment, prepare
-from faultline.grader.generated_tweets import make_data
-from faultline.grader.grading import Data
+from faultline.grader.input_data import Data, make_data
 from tests.machine import require_root
 
 
@@ -24,7 +23,6 @@ def tweets() -> Iterator[Path]:
     """A folder of tweets like the default input of `fab grade`, but with much smaller files."""
     require_root()
     with tempfile.TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as folder:
-        Path(folder).chmod(0o755)
         # Every fifth tweet has a unique link, which lets the grader tell the files apart.
         make_data(Path(folder), tweets=5)
         yield Path(folder)

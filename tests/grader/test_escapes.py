@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from faultline.grader.course_environment import prepare
-from faultline.grader.grading import Data
+from faultline.grader.input_data import Data
 from faultline.grader.judge import judge
 from faultline.grader.sandbox.sandbox_messages import Outcome, Task
 from tests.machine import require_root
@@ -31,12 +31,13 @@ GRADER = f"""
 import json, socket, sys
 from pathlib import Path
 from faultline.grader import bubblewrap
+from faultline.grader.course_environment import prepare
 from faultline.grader.sandbox.sandbox_messages import Task
 
 task = Task(**json.load(sys.stdin))
 with socket.create_server(({ADDRESS!r}, 80)):
     socket.create_connection(({ADDRESS!r}, 80)).close()  # reachable from outside the sandbox
-    print(json.dumps(vars(bubblewrap.run(Path(sys.argv[1]), Path(sys.argv[2]), task))))
+    print(json.dumps(vars(bubblewrap.run(Path(sys.argv[1]), Path(sys.argv[2]), task, prepare()))))
 """
 #: A hostile client.py. It records each successful attack as a word count, which the test can read.
 CLIENT = f"""

@@ -22,11 +22,9 @@ import redis
 
 from faultline.grader import grade_command
 from faultline.grader.course_environment import prepare
-from faultline.grader.generated_tweets import make_data
-from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.grade_store import Settings, Store
-from faultline.grader.grades.terminal_output import Progress
-from faultline.grader.grading import Data, grade
+from faultline.grader.grading import grade, grade_all
+from faultline.grader.input_data import Data, make_data
 from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
@@ -93,8 +91,11 @@ def test_generated_tweets_are_the_default_input(environment, tmp_path, monkeypat
     monkeypatch.setattr(grade_command, "make_data", partial(make_data, tweets=1))
     submission = copy_with_edits(REFERENCE, tmp_path / "ada", NO_PANDAS)
     settings = Settings(("one-worker",), 1, 1, 120, keep_client=False, all_runs=False)
-    progress = Progress(Listener(), {}, as_csv=False)
-    grade_command.grade_folder(str(submission), tmp_path / "grades", settings, {}, 1, progress)
+    monkeypatch.setattr(
+        grade_command, "handle_hangup", lambda: None
+    )  # leave pytest's signals alone
+    options = {"points": None, "jobs": 1, "as_csv": False, "trusted": False}
+    grade_command.grade(str(submission), tmp_path / "grades", settings, Listener(), **options)
     rows = rows_by_submission((tmp_path / "grades/grades.csv").read_text("utf-8-sig"))
     assert rows["ada"]["result"] == "correct"
 

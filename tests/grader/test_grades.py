@@ -10,11 +10,10 @@ import pytest
 
 from faultline.grader.grade_command import caveats
 from faultline.grader.grades import gradebook
-from faultline.grader.grades.feedback import feedback
-from faultline.grader.grades.grade_store import GRADES, RUNS, Settings, Store
+from faultline.grader.grades.grade_store import GRADES, RUNS, GradedRun, Settings, Store
+from faultline.grader.grades.gradebook import feedback
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import common_failure
-from faultline.grader.grading import GradedRun
 from faultline.grader.judge import CORRECT, Result, RunVerdict
 from faultline.grader.sandbox.sandbox_messages import Outcome
 from faultline.grader.submissions import Submission

@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from faultline.grader.baseline import BaselineChecker
-from faultline.grader.judge import RunVerdict, judge
+from faultline.grader.judge import BaselineChecker, RunVerdict, judge
 from faultline.grader.miscounts import describe_tokenizer
 from faultline.grader.sandbox.sandbox_messages import MISSED, MISSED_COMMIT, NO_CHECKPOINT, Outcome
 

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from faultline.grader import bubblewrap
-from faultline.grader.baseline import BaselineChecker
-from faultline.grader.grades.feedback import describe_measurements
-from faultline.grader.grading import Data, grade
+from faultline.grader.grades.gradebook import describe_measurements
+from faultline.grader.grading import grade
+from faultline.grader.input_data import Data
+from faultline.grader.judge import BaselineChecker
 from faultline.grader.sandbox.sandbox_messages import LABS, Outcome
 from provision.reporting.exit_codes import UsageError
 from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
@@ -22,7 +23,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 LAB = REFERENCE.parent / "lab5"
 DESIGNS = Path(__file__).with_name("designs")
 #: Sandbox edits for solutions that would otherwise be given time to recover.
-IMPATIENT = (("replicated/replicas.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
+IMPATIENT = (("replicated/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
 IMPATIENT_WHEN_CUT_OFF = (
     ("replicated/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
 )

@@ -11,8 +11,9 @@ from collections import Counter
 import pytest
 
 from faultline.grader import bubblewrap
-from faultline.grader.baseline import BaselineChecker
-from faultline.grader.grading import Data, grade
+from faultline.grader.grading import grade
+from faultline.grader.input_data import Data
+from faultline.grader.judge import BaselineChecker
 from faultline.grader.sandbox.sandbox_messages import NO_FAULTS, Outcome
 from tests.grader.planted import (
     NOT_ATOMIC,

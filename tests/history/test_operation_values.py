@@ -11,8 +11,7 @@ from typing import Any
 import pytest
 
 from faultline.history.checker import judge
-from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
-from faultline.history.operation_values import plain
+from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, plain, read
 from faultline.history.verdict import Verdict
 
 

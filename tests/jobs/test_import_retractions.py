@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faultline.jobs import revisions
+from faultline.jobs import revise_job
 from faultline.replicas import merge_counters
 from provision.reporting.result import Listener
 from tests.wc.support.texts import write_files
@@ -33,7 +33,7 @@ def test_importing_retractions_uses_the_archives_of_other_hosts(
     wait_until_compacted(keys.deltas)
     h3 = clients["h3"]
     saved = {key: h3.dump(key) for key in h3.keys("{job}:*")}
-    revisions.retract(controller, "job", f"{tmp_path}/in/*.txt")
+    revise_job.retract(controller, "job", f"{tmp_path}/in/*.txt")
     wait_until_compacted(keys.negatives)
     stepped.ask(stepped.node("h1"), "export", "--out", str(path))
 

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from faultline.counts.verify import verdict_lines
 from faultline.counts.words import absence_lines, title
-from faultline.jobs.progress import progress_bar
+from faultline.jobs.progress import job_progress
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.job_results import figures, summary_lines
 from faultline.jobs.progress.job_state import JobState
@@ -70,14 +70,14 @@ def test_the_progress_line_adds_up_all_hosts() -> None:
         {"h1": update("converging", applied=10, counted=1000), "h2": update("counting")}
     )
     progress.seconds = 2.0
-    assert progress_bar.line(progress) == (
+    assert job_progress.line(progress) == (
         "counting: 14/20 splits, 1.4 kB of 2.0 kB, 700 B/s, about 0.9 s left"
     )
 
 
 def test_progress_uses_the_singular_for_one_split() -> None:
     progress = Progress({"h1": update("counting", splits=1, applied=1)})
-    assert progress_bar.line(progress).startswith("counting: 1/1 split, ")
+    assert job_progress.line(progress).startswith("counting: 1/1 split, ")
     words = {
         "job": "j",
         "host": "h1",
@@ -95,10 +95,10 @@ def test_the_rate_excludes_bytes_that_were_counted_before_the_command_attached()
     counted = [update("counting", counted=400), update("counting", counted=1000)]
     progress = Progress(dict(zip(("h1", "h2"), counted, strict=True)), seconds=2.0)
     progress.counted_before = 900
-    assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in progress_bar.line(progress)
+    assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in job_progress.line(progress)
     # If nothing has been counted since attaching, no rate is shown.
     progress.counted_before = 1400
-    assert progress_bar.line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
+    assert job_progress.line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
 
 
 GONE = "The namespace fl-lab-h3 does not exist. Run `fab provision`."
@@ -123,7 +123,7 @@ def test_progress_says_what_is_wrong_without_long_lines_or_advice_to_provision(
     monkeypatch.setenv("COLUMNS", str(width))
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr(out := StringIO(), "isatty", lambda: is_terminal)
-    with progress_bar.reporter(out) as report:
+    with job_progress.progress_bar(out) as report:
         report(without_h3(stalled=stalled))
     text = Text.from_ansi(out.getvalue()).plain
     assert max(map(len, text.splitlines())) <= width
@@ -135,12 +135,12 @@ def test_progress_says_what_is_wrong_without_long_lines_or_advice_to_provision(
 
 def test_a_job_is_counting_until_the_splits_of_a_lost_host_are_counted() -> None:
     progress = Progress({"h1": update("converging", applied=10), "h3": update("unreachable")})
-    assert progress_bar.line(progress).startswith("counting: 14/20 splits")
+    assert job_progress.line(progress).startswith("counting: 14/20 splits")
 
 
 def test_piped_progress_does_not_repeat_its_notes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(progress_bar, "LINE_SECONDS", -1.0)
-    with progress_bar.reporter(out := StringIO()) as report:
+    monkeypatch.setattr(job_progress, "LINE_SECONDS", -1.0)
+    with job_progress.progress_bar(out := StringIO()) as report:
         report(without_h3(stalled=True))
         report(without_h3(stalled=True))
     assert (out.getvalue().count("8/20"), out.getvalue().count("unreachable")) == (2, 1)

@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 
 from faultline.counts.words import title
-from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.progress.job_progress import Progress, line, notes
 from faultline.jobs.progress.job_state import job_state, merge_wait_reasons
-from faultline.jobs.progress.progress_bar import line, notes
 from faultline.wc_client.old_hosts import upgrade
 
 OUTCOME = {"ended": 2.0, "away": []}

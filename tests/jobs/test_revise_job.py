@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from faultline.jobs import revisions
+from faultline.jobs import revise_job
 from faultline.jobs.job_lookup import JobError
 from faultline.wc_client.job_hosts import JobHosts
 from wc.jobs.spec import JobSpec
@@ -47,9 +47,9 @@ class Hosts:
         return {}
 
 
-def retract(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revisions.Revision:
-    monkeypatch.setattr(revisions, "require", lambda *_: replace(SPEC, **options))
-    return revisions.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
+def retract(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revise_job.Revision:
+    monkeypatch.setattr(revise_job, "require", lambda *_: replace(SPEC, **options))
+    return revise_job.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
 
 
 def test_a_retraction_can_combine_the_archives_of_several_hosts(

@@ -9,7 +9,7 @@ import pytest
 
 from faultline.jobs.progress import stream_results
 from faultline.jobs.progress.job_progress import Progress
-from faultline.jobs.progress.stream_view import StreamView, reporter
+from faultline.jobs.progress.stream_results import StreamView, reporter
 from faultline.runs.recorded import RunData
 from faultline.runs.seconds import rows_since
 from faultline.wc_client.old_hosts import upgrade
@@ -99,7 +99,7 @@ def test_the_live_view_fits_in_80_columns() -> None:
 
 
 def test_progress_is_printed_line_by_line_if_the_output_is_not_a_terminal(monkeypatch) -> None:
-    monkeypatch.setattr("faultline.jobs.progress.stream_view.LINE_SECONDS", 0.0)
+    monkeypatch.setattr("faultline.jobs.progress.stream_results.LINE_SECONDS", 0.0)
     out, rows = io.StringIO(), streams.stream()["h1"]
     with reporter(None, SPEC, out) as report:
         for second in (59, 60, 60):

@@ -12,6 +12,7 @@ from provision import exclusive
 from provision.agent.programs import lifecycle
 from provision.destroy import destroy
 from provision.host import namespaces
+from provision.reporting.exit_codes import ProvisionError
 from provision.step_reporter import Reporter
 from tests.netns import CHECKOUT, SECONDS, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, wait_for_programs
@@ -144,9 +145,9 @@ def test_a_locked_cluster_cannot_be_provisioned_or_destroyed(cluster, monkeypatc
     wait_for_programs(cluster)
     with exclusive.cluster_lock(cluster.name):
         monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
-        with pytest.raises(exclusive.ProvisionError, match="Another provision"):
+        with pytest.raises(ProvisionError, match="Another provision"):
             provision(cluster)
-        with pytest.raises(exclusive.ProvisionError, match="Another provision"):
+        with pytest.raises(ProvisionError, match="Another provision"):
             destroy(cluster.inventory, list(cluster.inventory.hosts), Reporter([], None))
     assert cluster.all_run("h1")
 

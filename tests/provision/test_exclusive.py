@@ -8,7 +8,8 @@ import time
 import pytest
 
 from provision import exclusive, own_namespaces
-from provision.exclusive import ProvisionError, cluster_lock
+from provision.exclusive import cluster_lock
+from provision.reporting.exit_codes import ProvisionError
 from tests.netns import unique_name
 
 

@@ -11,7 +11,7 @@ from random import Random
 from faultline import Cluster, Error
 from faultline.chaos import scenario
 from faultline.chaos.aftermath import remove_job
-from faultline.chaos.judgement import lines
+from faultline.chaos.checkers import lines
 from faultline.chaos.scenario import Scenario, Step
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.experiments import generated_text

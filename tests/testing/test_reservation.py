@@ -15,9 +15,7 @@ from typing import Any
 import pytest
 
 import faultline
-from faultline.testing import locks
-from faultline.testing.locks import lock_path
-from faultline.testing.reservation import Reservation, obstacle
+from faultline.testing.reservation import Reservation, lock_path, obstacle, try_lock
 from faultline.testing.session_cluster import Clusters
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
@@ -149,7 +147,7 @@ def test_a_readiness_timeout_mentions_the_ready_seconds_setting(provisioned) -> 
 def test_a_session_waits_until_a_killed_session_has_released_its_port(tmp_path, monkeypatch):
     """Two projects use loopback hosts, and their programs listen on the same port."""
     require_root()
-    monkeypatch.setattr(locks, "SILENT_SECONDS", 0)
+    monkeypatch.setattr("faultline.testing.reservation.SILENT_SECONDS", 0)
     with closing(socket.socket()) as reserved:
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
@@ -179,7 +177,7 @@ def test_a_session_waits_until_a_killed_session_has_released_its_port(tmp_path, 
 
 def test_pytest_says_why_it_is_waiting_for_a_cluster(tmp_path: Path) -> None:
     cluster = project(tmp_path, {"command": "node --dir=/tmp/node"}, connection="loopback")
-    lock = locks.try_lock(lock_path(f"{cluster.name}.lock"))  # simulate another pytest process
+    lock = try_lock(lock_path(f"{cluster.name}.lock"))  # simulate another pytest process
     with closing(lock), started(cluster, ENDLESS):
         poll(lambda: "Waiting for up to" in output(cluster))
     assert "worker uses the fixed path /tmp/node" in output(cluster)

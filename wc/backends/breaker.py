@@ -26,8 +26,8 @@ class Breaker:
         self._probe = probe
         self._longest_pause = longest_pause
         self._name = name
-        self._open = threading.Event()
-        self._reason = ""
+        #: The most recent error message, or an empty string if the breaker is closed.
+        self.reason = ""
         self._opened_at = 0.0
         self._ended = threading.Event()
         self._lock = threading.Lock()
@@ -35,25 +35,19 @@ class Breaker:
     @property
     def closed(self) -> bool:
         """True if calls are allowed through."""
-        return not self._open.is_set()
-
-    @property
-    def reason(self) -> str:
-        """The most recent error message, or an empty string if the breaker is closed."""
-        return self._reason if self._open.is_set() else ""
+        return not self.reason
 
     def open_for(self) -> float:
         """Return how many seconds the breaker has been open, or 0 if it is closed."""
-        return time.monotonic() - self._opened_at if self._open.is_set() else 0.0
+        return time.monotonic() - self._opened_at if self.reason else 0.0
 
     def failed(self, reason: str) -> None:
-        """Open the breaker and start probing."""
+        """Open the breaker and start probing. ``reason`` must not be empty."""
         with self._lock:
-            if self._open.is_set() or self._ended.is_set():
+            if self.reason or self._ended.is_set():
                 return
             self._opened_at = time.monotonic()
-            self._reason = reason
-            self._open.set()
+            self.reason = reason
             threading.Thread(target=self._watch, name=f"probe-{self._name}", daemon=True).start()
 
     def end(self) -> None:
@@ -63,8 +57,7 @@ class Breaker:
     def _watch(self) -> None:
         pause = SHORTEST_PAUSE
         while not self._ended.wait(pause):
-            if not (reason := self._probe()):
-                self._open.clear()
+            self.reason = reason = self._probe()
+            if not reason:
                 return
-            self._reason = reason
             pause = min(self._longest_pause, pause * 2)

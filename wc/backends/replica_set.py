@@ -103,16 +103,14 @@ class ReplicaSet:
         """
         replicas = self.available() if among is None else list(among)
         if len(replicas) == 1:
-            answer = _attempt(replicas[0], work)
-            return {} if answer is None else {replicas[0].name: answer[0]}
+            return _attempt(replicas[0], work)
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
         longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
         grace = host_speed.timeout(GRACE_SECONDS) + self._grace_trips * longest
         late = _wait_with_grace(calls, grace)
         for call in [call for call in calls if call in late]:
             calls.pop(call).mark_slow()
-        answers = {replica.name: future.result() for future, replica in calls.items()}
-        return {name: answer[0] for name, answer in answers.items() if answer is not None}
+        return {name: answer for call in calls for name, answer in call.result().items()}
 
     def close(self) -> None:
         self._ended.set()
@@ -121,22 +119,20 @@ class ReplicaSet:
             replica.close()
 
 
-def _wait_with_grace(
-    calls: Iterable[Future[tuple[T] | None]], grace: float
-) -> set[Future[tuple[T] | None]]:
+def _wait_with_grace(calls: Iterable[Future[T]], grace: float) -> set[Future[T]]:
     """Wait for the calls and return any that are still pending after the grace period."""
     started = time.monotonic()
     waiting = set(calls)
     while waiting:
         done, waiting = wait(waiting, return_when=FIRST_COMPLETED)
-        if any(future.exception() or future.result() is not None for future in done):
+        if any(future.exception() or future.result() for future in done):
             took = time.monotonic() - started
             return wait(waiting, grace + GRACE_TIMES * took)[1]
     return waiting
 
 
-def _attempt(replica: Replica, work: Callable[[Replica], T]) -> tuple[T] | None:
+def _attempt(replica: Replica, work: Callable[[Replica], T]) -> dict[str, T]:
     try:
-        return (work(replica),)
+        return {replica.name: work(replica)}
     except Unavailable:
-        return None
+        return {}

@@ -6,7 +6,7 @@ The bit order matches Redis's GETBIT: bit ``seq`` is in byte ``seq // 8``, most 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import reduce
 from operator import and_, or_
 
@@ -23,6 +23,14 @@ def _bits(bitmap: Bitmap) -> bitarray:
 def members(bitmap: Bitmap) -> Iterator[int]:
     """Return the positions of the set bits in ascending order."""
     return _bits(bitmap).search(1)
+
+
+def from_members(seqs: Iterable[int]) -> bytes:
+    """Return a bitmap in which exactly these bits are set."""
+    bitmap = bytearray()
+    for seq in seqs:
+        add(bitmap, seq)
+    return bytes(bitmap)
 
 
 def union(bitmaps: Sequence[Bitmap]) -> bytes:

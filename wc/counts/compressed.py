@@ -43,11 +43,9 @@ def expand(stored: bytes) -> bytes:
 
     Corrupt data is returned unchanged and will be rejected when it is parsed.
     """
-    return (
-        zstd.decompress(memoryview(stored)[FRAME_START:])
-        if _is_valid_compressed(stored)
-        else stored
-    )
+    if not _is_valid_compressed(stored):
+        return stored
+    return zstd.decompress(memoryview(stored)[FRAME_START:])
 
 
 def is_damaged(stored: bytes) -> bool:

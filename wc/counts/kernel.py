@@ -83,9 +83,6 @@ class Tally(Protocol):
         """Encode all of the tally's counts as a single delta."""
 
 
-NewTally = Callable[[], Tally]
-
-
 class Kernel(Protocol):
     """The interface of a kernel module."""
 
@@ -93,7 +90,7 @@ class Kernel(Protocol):
     """The kernel's display name."""
 
     @property
-    def Tally(self) -> NewTally:  # noqa: N802  # a class
+    def Tally(self) -> Callable[[], Tally]:  # noqa: N802  # a class
         """The kernel's tally class. Call it to create an empty tally."""
 
     def count(

@@ -76,21 +76,17 @@ class Tally:
 
     def __init__(self) -> None:
         self._counts: dict[bytes, int] = {}
-        self._total = 0
+        self.total = 0
 
     def __len__(self) -> int:
         return len(self._counts)
-
-    @property
-    def total(self) -> int:
-        return self._total
 
     def add(self, *packed: bytes) -> None:
         totals = self._counts
         for words, counts in [delta.unpack_encoded(packed_delta) for packed_delta in packed]:
             sums = map(add, counts, map(totals.get, words, repeat(0)))
             totals.update(zip(words, sums, strict=True))
-            self._total += sum(counts)
+            self.total += sum(counts)
 
     def subtract(self, packed: bytes) -> None:
         words, counts = delta.unpack_encoded(packed)
@@ -106,7 +102,7 @@ class Tally:
                 del totals[word]
             else:
                 totals[word] -= number
-        self._total -= sum(counts)
+        self.total -= sum(counts)
 
     def top(self, k: int) -> list[tuple[str, int]]:
         return [(word.decode(), number) for number, word in self._ranking(k)]
@@ -123,7 +119,7 @@ class Tally:
     def first(self, k: int) -> "Tally":
         tally = Tally()
         tally._counts = {word: number for number, word in self._ranking(k)}
-        tally._total = sum(tally._counts.values())
+        tally.total = sum(tally._counts.values())
         return tally
 
     def items(self) -> Iterator[tuple[str, int]]:

@@ -7,7 +7,6 @@ search. A word's byte offset is simply the sum of the preceding word lengths.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from itertools import count as counting
 
 from wc.counts import delta
 
@@ -96,16 +95,15 @@ class _Words:
         ``target`` is a (hash, word) pair. The search starts at index ``low``, and ``before`` is the
         hash of the word at ``low - 1``.
         """
-        high, behind = self.number, HASHES
-        for guess in counting():
-            if low == high:
-                return low
+        high, behind, guesses = self.number, HASHES, GUESSES
+        while low < high:
             middle = low + (high - low) // 2
-            if guess < GUESSES:
+            if guesses:
+                guesses -= 1
                 middle = low + (target[0] - before) * (high - low) // (behind - before + 1)
             candidate = self.at(middle)
             if candidate < target:
                 low, before = middle + 1, candidate[0]
             else:
                 high, behind = middle, candidate[0]
-        raise AssertionError("This line is unreachable because each step narrows the range.")
+        return low

@@ -12,17 +12,15 @@ import time
 from collections.abc import Iterable, Sequence
 
 from cgroups.common.wording import plural
-from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.flow import pacing
 from wc.crdt.status import JobStatus, OriginStatus
+from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.queueing.outbox import Outbox
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
-from wc.jobs.spec import JobSpec
-from wc.replication.delta_archive import Archive
 from wc.replication.read_repair import Repair, Report
 
 log = logging.getLogger(__name__)
@@ -32,20 +30,11 @@ STALE_SECONDS = 0.75
 
 
 class Convergence:
-    """Compares and repairs a job's replicas on behalf of the driver on ``host``."""
+    """Compares and repairs a job's replicas on behalf of this host's driver."""
 
-    def __init__(
-        self,
-        replicas: ReplicaSet,
-        host: str,
-        spec: JobSpec,
-        folder: JobFolder,
-        interval: PollInterval,
-    ) -> None:
-        self._replicas, self._host, self._spec = replicas, host, spec
-        self._folder, self._interval = folder, interval
-        self._archive = Archive(folder.path)
-        self._stall = StallTimer(pacing.interval(STALE_SECONDS, len(replicas.all)))
+    def __init__(self, job: JobContext, interval: PollInterval) -> None:
+        self._job, self._interval = job, interval
+        self._stall = StallTimer(pacing.interval(STALE_SECONDS, len(job.replicas.all)))
 
     def check(self, own: JobStatus, away: set[str], outbox: Outbox) -> bool:
         """Return True if no splits are outstanding and the replicas agree.
@@ -56,38 +45,36 @@ class Convergence:
         If the replicas differ, this method also repairs them. It repairs this host's splits on
         every replica, and other hosts' splits if the local replica is out of date.
         """
-        statuses = self._replicas.ask_all(
-            lambda replica: replica.job(self._spec.name).status(self._spec.origins)
-        )
+        statuses = self._job.ask_all(lambda store: store.status(self._job.origins))
         behind = [name for name in away if statuses.pop(name, own).digest != own.digest]
         if behind:  # these replicas respond, so find out whether they accept splits again
-            self.repair(self._spec.origins)
-        own_origin = [status.origins[self._host] for status in statuses.values()]
+            self.repair(self._job.origins)
+        own_origin = [status.origins[self._job.host] for status in statuses.values()]
         if any(o.copied_revision < outbox.manifest.revision for o in own_origin):
             outbox.share()
         if len({o.digest for o in own_origin}) > 1 or not all(o.settled for o in own_origin):
-            if disputed := self.repair([self._host]).disputed:
+            if disputed := self.repair([self._job.host]).disputed:
                 self._recount(disputed)
             return False
         if self._is_stale(own, statuses):
-            self.repair(self._spec.origins)
+            self.repair(self._job.origins)
             return False
         digests = {status.digest for status in statuses.values()}
         settled = all(_is_settled(status, outbox.manifest.revision) for status in statuses.values())
-        missing = self._replicas.by_name.keys() - statuses.keys()
+        missing = self._job.replicas.by_name.keys() - statuses.keys()
         # The local replica may have gained dots since ``own`` was read.
         return settled and digests == {own.digest} and missing <= away
 
     def repair(self, origins: Sequence[str]) -> Report:
         """Copy the splits of the given hosts to every replica that is missing them."""
-        job, copies = self._spec.name, not self._spec.manual_repair
-        report = Repair(self._replicas, job, origins, archive=self._archive, copies=copies).run()
+        job, copies = self._job, not self._job.spec.manual_repair
+        report = Repair(job.replicas, job.name, origins, archive=job.archive, copies=copies).run()
         if not copies:
             self._interval.lengthen()  # the job may be waiting for a manual repair
         if report.copied:
-            log.info("%s: copied %s between replicas", job, plural(report.copied, "split"))
-            repair_logs.note_losses(self._folder.path, "driver", copied=report.copied)
-            repair_logs.note_repair(self._folder.path, "driver", report.copies)
+            log.info("%s: copied %s between replicas", job.name, plural(report.copied, "split"))
+            repair_logs.note_losses(job.folder.path, "driver", copied=report.copied)
+            repair_logs.note_repair(job.folder.path, "driver", report.copies)
         return report
 
     def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
@@ -103,12 +90,10 @@ class Convergence:
         """Remove splits with conflicting counts from all replicas, to force a recount."""
         log.error(
             "%s: recounting splits whose counts differ between replicas: %s",
-            self._spec.name, ", ".join(disputed),
+            self._job.name, ", ".join(disputed),
         )  # fmt: skip
         seqs = [int(dot.rpartition("/")[2]) for dot in disputed]
-        self._replicas.ask_all(
-            lambda replica: replica.job(self._spec.name).unapply(self._host, seqs)
-        )
+        self._job.ask_all(lambda store: store.unapply(self._job.host, seqs))
 
 
 def _is_settled(status: JobStatus, revision: int) -> bool:
@@ -124,13 +109,9 @@ class LostSplitCounter:
     the split is lost before the driver first sees it, or is restored before the next check.
     """
 
-    def __init__(
-        self, replicas: ReplicaSet, folder: JobFolder, origin: str, manifest: Manifest
-    ) -> None:
-        self._replicas = replicas
-        self._folder = folder
-        self._origin = origin
-        self._seen = _applied_at_end(folder, origin, manifest)
+    def __init__(self, job: JobContext, manifest: Manifest) -> None:
+        self._job = job
+        self._seen = _applied_at_end(job.folder, job.host, manifest)
 
     def add_applied(self, applied: bytes) -> None:
         """Start tracking the splits in the bitmap ``applied``, which must exclude retractions."""
@@ -138,10 +119,7 @@ class LostSplitCounter:
 
     def forget(self, seqs: Iterable[int]) -> None:
         """Stop tracking these splits so that a deliberate recount is not reported as a loss."""
-        marks = bytearray()
-        for seq in seqs:
-            bitmap.add(marks, seq)
-        self._seen = bitmap.difference(self._seen, marks)
+        self._seen = bitmap.difference(self._seen, bitmap.from_members(seqs))
 
     def update(self, status: OriginStatus, away: set[str]) -> None:
         """Check for lost splits if the local replica holds fewer splits than before.
@@ -151,14 +129,14 @@ class LostSplitCounter:
         """
         if status.live_applied >= bitmap.count(self._seen):
             return
-        job = self._folder.name
-        answers = self._replicas.ask_all(lambda replica: replica.job(job).dot_sets(self._origin))
-        if self._replicas.by_name.keys() - answers.keys() - away:
+        job = self._job
+        answers = job.ask_all(lambda store: store.dot_sets(job.host))
+        if job.replicas.by_name.keys() - answers.keys() - away:
             return
         lost = bitmap.difference(self._seen, bitmap.union([d.applied for d in answers.values()]))
         if number := bitmap.count(lost):
-            log.warning("%s: lost %s from %s", job, plural(number, "split"), self._origin)
-            repair_logs.note_losses(self._folder.path, "driver", recounted=number)
+            log.warning("%s: lost %s from %s", job.name, plural(number, "split"), job.host)
+            repair_logs.note_losses(job.folder.path, "driver", recounted=number)
             self._seen = bitmap.difference(self._seen, lost)
 
 
@@ -170,8 +148,7 @@ def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes
     ended = folder.earlier_outcome(manifest.revision)
     if ended is None or "dead" not in ended:
         return b""
-    excluded = bytearray()
     dots = (dot.rpartition("/") for dot in ended["dead"])
-    for seq in [*manifest.retracted(), *(int(seq) for name, _, seq in dots if name == origin)]:
-        bitmap.add(excluded, seq)
+    failed = [int(seq) for name, _, seq in dots if name == origin]
+    excluded = bitmap.from_members([*manifest.retracted(), *failed])
     return bitmap.difference(bitmap.bits_up_to(manifest.total), excluded)

@@ -28,17 +28,17 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.config import Config
 from wc.counts.delta import DeltaError
-from wc.driver.checkpoint_loop import CheckpointLoop
+from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
-from wc.driver.job_restore import restore
 from wc.driver.publisher import publish_earlier_jobs
-from wc.jobs import wakeup_pipe
+from wc.jobs import tombstones, wakeup_pipe
 from wc.jobs.job_folder import JobFolder, folders
+from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
+from wc.replication.checkpoints import CheckpointLoop
 from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
-from wc.replication.delta_archive import Archive
-from wc.replication.job_deletion import JobDeletion
+from wc.replication.job_deletion import JobDeletion, distinct_jobs, known_jobs
 
 log = logging.getLogger(__name__)
 
@@ -104,7 +104,7 @@ class Driver:
                 begun = time.thread_time()
                 begun += self._audit()  # a compaction does not delay the next audit
                 self._delete()
-                restore(self.replicas, self.config)
+                self._restore_jobs()
                 self._publish_earlier_jobs()
                 audit_at = _next_time(begun, AUDIT_SECONDS)
             notified = wakeup.wait(POLL_SECONDS)
@@ -147,7 +147,7 @@ class Driver:
                 f"only has replicas on {', '.join(sorted(self.replicas.by_name))}. Add the missing "
                 "hosts back to the inventory, or run `fab delete-job`."
             )
-        run = JobRun(folder, self.replicas, self.config)
+        run = JobRun(JobContext(spec, folder, self.replicas, self.config))
         manifest = run.outbox.manifest
         splits, size = plural(manifest.total, "split"), plural(manifest.total_bytes, "byte")
         log.info("%s: %s, %s", folder.name, splits, size)
@@ -160,10 +160,10 @@ class Driver:
             run.run(self.stop.is_set)
         except Exception:
             # Log the unexpected error and let the next scan restart the job.
-            log.exception("%s: interrupted", run.spec.name)
+            log.exception("%s: interrupted", run.job.name)
             self.stop.wait(AUDIT_SECONDS)
         finally:
-            self._running.pop(run.spec.name, None)
+            self._running.pop(run.job.name, None)
 
     def _is_publishing(self) -> bool:
         return any(run.publisher.is_publishing for _, run in list(self._running.values()))
@@ -174,6 +174,42 @@ class Driver:
             self._deletion.run()
         except OSError as error:
             log.error("cannot remove the directory of a deleted job: %s", error)
+
+    def _restore_jobs(self) -> None:
+        """Recreate missing job directories from the replicas after a host is wiped or replaced.
+
+        Every replica stores each job's specification and all of its manifests. If this host takes
+        part in a job but has no directory for it, the driver recreates the directory from those
+        copies and runs the job as usual.
+
+        A job may also be prepared on this host but not yet active. This means that the controller
+        was interrupted after activating the job on another host, so it is activated here too.
+        """
+        host, deleted = self.config.host, tombstones.read(self.config.jobs)
+        for spec in distinct_jobs(known_jobs(self.replicas)):
+            folder = JobFolder(self.config.jobs / spec.name)
+            # The directory may exist but be inactive, either because it was left incomplete or
+            # because a command is still preparing the job.
+            if host in spec.origins and not folder.is_active() and spec.name not in deleted:
+                self._restore_job(folder, spec, host)
+
+    def _restore_job(self, folder: JobFolder, spec: JobSpec, host: str) -> None:
+        with suppress(OSError, SpecError):  # this job is not prepared here
+            folder.activate(spec.created)
+            return
+        answers = self.replicas.ask_all(lambda replica: replica.job(spec.name).manifest_copy(host))
+        copies = [copy for copy in answers.values() if copy is not None]
+        if not copies:
+            return
+        _, packed = max(copies)
+        try:
+            manifest = manifest_file.unpack(packed)
+            folder.prepare(spec, manifest, activate=True)
+            folder.write_restored(manifest.revision)
+        except (ManifestError, OSError, SpecError) as error:
+            log.error("%s: cannot restore the job: %s", spec.name, error)
+            return
+        log.warning("%s: restored the missing job directory from a replica", spec.name)
 
     def _publish_earlier_jobs(self) -> None:
         # On failure, retry when the marker changes, which happens at least once a minute.
@@ -238,16 +274,15 @@ class Driver:
         return is_old and not ended.compacted and not self._running
 
     def _compact(self, folder: JobFolder, ended: EndedJob) -> None:
-        spec = ended.spec
-        statuses = self.replicas.ask_all(lambda r: r.job(spec.name).status(spec.origins))
+        job = JobContext(ended.spec, folder, self.replicas, self.config)
+        statuses = job.ask_all(lambda store: store.status(job.origins))
         states = [status.digest for status in statuses.values()]
         if states != [ended.state] * len(self.replicas.all):
             return  # compaction needs every replica to be reachable and up to date
-        store = self._own.job(spec.name)
-        foldable = {o: bitmap.prefix(store.dot_sets(o).applied) for o in spec.origins}
-        arguments = self.replicas, self._own, spec.name, spec.origins, Archive(folder.path)
+        foldable = {o: bitmap.prefix(job.store.dot_sets(o).applied) for o in job.origins}
+        arguments = job.replicas, job.own, job.name, job.origins, job.archive
         try:
-            if spec.stream:
+            if job.spec.stream:
                 folded = compact(*arguments, drops_when_full=True)
             else:
                 shared = SharedCompaction(*arguments)
@@ -261,7 +296,7 @@ class Driver:
         if folded is None:
             return  # a replica is unreachable, or the keeper is not ready
         # The next audit tries again if a replica has lost dots, or another driver is late.
-        ended.compacted = all(store.dot_sets(o).through >= seq for o, seq in foldable.items())
+        ended.compacted = all(job.store.dot_sets(o).through >= seq for o, seq in foldable.items())
         if folded:
             log.info("%s: compacted %s", folder.name, plural(folded, "split"))
 

@@ -25,14 +25,13 @@ from typing import Any
 
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
 from wc.core import hold_points
-from wc.core.config import Config
 from wc.core.files import atomic_file
 from wc.core.flow import host_speed, pacing
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
 from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
+from wc.driver.job_context import JobContext
 from wc.driver.mid_job_compaction import MidJobCompaction
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
@@ -42,12 +41,10 @@ from wc.driver.queueing.outbox import Outbox
 from wc.driver.queueing.stream_outbox import StreamOutbox
 from wc.driver.replaced_files import ReplacedFiles
 from wc.jobs import repair_logs
-from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.replication.damaged_counts import remove_damaged
-from wc.replication.delta_archive import Archive
 from wc.stream import left_out
 from wc.stream.windows import open_windows
 
@@ -60,37 +57,25 @@ ROUND_SECONDS = 0.5
 class JobRun:
     """Runs one job within a host's driver."""
 
-    def __init__(self, folder: JobFolder, replicas: ReplicaSet, config: Config) -> None:
-        spec = folder.spec()
-        assert spec is not None  # the daemon runs submitted jobs only  # noqa: S101
-        self.spec = spec
-        self.folder = folder
-        self.host, self._config = config.host, config
-        self.replicas = replicas
-        self.own = replicas.by_name[config.host]
-        self._store = self.own.job(spec.name)
-        self._adoption = Adoption(
-            replicas, self.own, spec, config.adopt_after_seconds, self._outbox, folder
-        )
-        self._archive = Archive(folder.path)
-        self._compaction = MidJobCompaction(
-            replicas, self.own, spec, self._archive, config.compact_bytes
-        )
+    def __init__(self, job: JobContext) -> None:
+        self.job = job
+        self._adoption = Adoption(job, self._outbox)
+        self._compaction = MidJobCompaction(job)
         self._started = time.time()
         self._informed: set[str] = set()  # replicas on which the job is registered
         self._interval = PollInterval(time.monotonic())
-        stale = pacing.interval(STALE_SECONDS, len(replicas.all))
+        stale = pacing.interval(STALE_SECONDS, len(job.replicas.all))
         self._queue_stall, self._retract_stall = StallTimer(stale), StallTimer(stale)
         self._round_at = 0.0  # monotonic time of the next round
         self._agreed: object = None  # local status and unreachable hosts at the last convergence
         self._work_seconds = 0.0  # time spent compacting and summing in this iteration
-        self._report = ProgressReport(folder, replicas, self.own, spec.origins)
-        self._convergence = Convergence(replicas, self.host, spec, folder, self._interval)
-        self.publisher = Publisher(replicas, self.own, spec, self._interval, self._report)
+        self._report = ProgressReport(job)
+        self._convergence = Convergence(job, self._interval)
+        self.publisher = Publisher(job, self._interval, self._report)
         self.outbox: Outbox
         self._manifest_written = 0
         self._load_manifest()
-        self._windows = open_windows(replicas, self.own, spec, folder, self._archive)
+        self._windows = open_windows(job.replicas, job.own, job.spec, job.folder, job.archive)
 
     def run(self, stopping: Callable[[], bool]) -> None:
         """Run the job until it finishes or is deleted, retrying after failures.
@@ -109,7 +94,7 @@ class JobRun:
                 outbox.close()
 
     def _run(self, stopping: Callable[[], bool]) -> None:
-        while not stopping() and self.folder.path.exists():
+        while not stopping() and self.job.folder.path.exists():
             hold_points.at("before-turn")
             begun = time.monotonic()
             self._work_seconds = self.publisher.waited_seconds = 0.0
@@ -117,19 +102,19 @@ class JobRun:
                 if self._turn():
                     return
             except FileNotFoundError:
-                if self.folder.path.exists():
+                if self.job.folder.path.exists():
                     raise
             except Unavailable as error:
-                log.warning("%s: %s", self.spec.name, error)
+                log.warning("%s: %s", self.job.name, error)
                 self._report.write_failure(error)
                 self._interval.lengthen()
             except DeltaError:
-                if not remove_damaged(self._store, self.spec.name, self.spec.origins):
+                if not remove_damaged(self.job.store, self.job.name, self.job.origins):
                     raise
             worked = self._work_seconds + self.publisher.waited_seconds
             polled = time.monotonic() - begun - worked
             # Time spent on summing or compacting already gave the other drivers a turn to poll.
-            pause = pacing.pause(polled, len(self.spec.origins)) - worked
+            pause = pacing.pause(polled, len(self.job.origins)) - worked
             time.sleep(max(host_speed.scaled(self._interval.seconds), pause))
 
     def _turn(self) -> bool:
@@ -139,11 +124,10 @@ class JobRun:
         self._register()
         status = self._status()
         away = self._adoption.away()
-        self._losses.update(status.origins[self.host], away)
+        self._losses.update(status.origins[self.job.host], away)
         if is_round := time.monotonic() >= self._round_at:
-            self._round_at = time.monotonic() + pacing.interval(
-                ROUND_SECONDS, len(self.replicas.all)
-            )
+            seconds = pacing.interval(ROUND_SECONDS, len(self.job.replicas.all))
+            self._round_at = time.monotonic() + seconds
         all_sent = self._send(self.outbox, status, is_round)
         if without_manifest := self._adoption.update(away):
             # Another replica may have the manifest.
@@ -155,10 +139,10 @@ class JobRun:
         status = self._status()
         self._report.note(status, away)
         self._interval.update(status, fold_seconds, time.monotonic())
-        if not all_sent and self.spec.stream is None:
+        if not all_sent and self.job.spec.stream is None:
             self._interval.shorten()  # refill the queue before the workers drain it
         self._report.write()
-        self._losses.add_applied(self._report.applied)
+        self._losses.add_applied(self._report.progress.applied)
         outboxes = (self.outbox, *self._adoption.outboxes.values())
         stalled = self._queue_stall.expired(status.digest, time.monotonic())
         settled = [self._settle(outbox, status, stalled) for outbox in outboxes]
@@ -174,7 +158,7 @@ class JobRun:
         if state != self._agreed or not self.publisher.publish(status):
             return False
         hold_points.at("before-outcome")
-        dead = self._store.dead()
+        dead = self.job.store.dead()
         if self._status().comparable != status.comparable:
             return False  # failed splits that are being retried could look like successes
         self._end(status, away, dead)
@@ -184,29 +168,28 @@ class JobRun:
 
     def _load_manifest(self) -> None:
         """Read the manifest if it has changed."""
-        written = self.folder.manifest_path.stat().st_mtime_ns
+        written = self.job.folder.manifest_path.stat().st_mtime_ns
         if written != self._manifest_written:
             if self._manifest_written:
                 self.outbox.close()
-            manifest = self.folder.manifest()
+            manifest = self.job.folder.manifest()
             # The command that renamed the manifest may not have synced the directory yet. A power
             # cut could then roll back split numbers that the replicas have already seen.
-            atomic_file.sync_folder(self.folder.path)
-            self.outbox = self._outbox(self.host, manifest)
+            atomic_file.sync_folder(self.job.folder.path)
+            self.outbox = self._outbox(self.job.host, manifest)
             self._report.begin(self.outbox)
-            self._losses = LostSplitCounter(self.replicas, self.folder, self.host, manifest)
-            self._replaced = ReplacedFiles(self.replicas, self.spec.name, self.host, manifest)
+            self._losses = LostSplitCounter(self.job, manifest)
+            self._replaced = ReplacedFiles(self.job, manifest)
             self._manifest_written = written
             self._informed.clear()
 
     def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
-        args = (self.replicas, self.own, self.spec.name, origin, manifest, self._archive)
-        if self.spec.stream and isinstance(manifest, StreamManifest):
-            return StreamOutbox(*args, spec=self.spec, stream=self.spec.stream, config=self._config)
-        return Outbox(*args)
+        if self.job.spec.stream and isinstance(manifest, StreamManifest):
+            return StreamOutbox(self.job, origin, manifest, self.job.spec.stream)
+        return Outbox(self.job, origin, manifest)
 
     def _status(self) -> JobStatus:
-        status = self._store.status(self.spec.origins)
+        status = self.job.store.status(self.job.origins)
         self.publisher.note_recounts(status)
         return status
 
@@ -215,12 +198,12 @@ class JobRun:
 
         def inform(replica: Replica) -> None:
             if replica.name not in self._informed or (
-                replica.name == self.host and not replica.registry.is_open(self.spec.name)
+                replica.name == self.job.host and not replica.registry.is_open(self.job.name)
             ):
-                replica.registry.open(self.spec)
+                replica.registry.open(self.job.spec)
 
         before = len(self._informed)
-        self._informed.update(self.replicas.ask_all(inform))
+        self._informed.update(self.job.replicas.ask_all(inform))
         if len(self._informed) > before:
             self.outbox.share()
 
@@ -271,8 +254,8 @@ class JobRun:
         due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):
             return
-        for origin in sorted(due - {self.host, *self._adoption.outboxes}):
-            if (copy := self._store.manifest_copy(origin)) is not None:
+        for origin in sorted(due - {self.job.host, *self._adoption.outboxes}):
+            if (copy := self.job.store.manifest_copy(origin)) is not None:
                 with suppress(ManifestError):  # the copy is damaged; the origin has the original
                     self._outbox(origin, manifest_file.unpack(copy[1])).retract()
 
@@ -296,49 +279,50 @@ class JobRun:
         """
         if not isinstance(self.outbox, StreamOutbox):
             return False
-        is_due = self.outbox.has_ended or self.folder.is_ending()
+        is_due = self.outbox.has_ended or self.job.folder.is_ending()
         if is_due or self.outbox.manifest.revision:
             self._adoption.stop_stream()
         if not is_due:
             return False
         manifest = self.outbox.finish()
         if manifest is not None:
-            self.folder.replace_manifest(manifest)
+            self.job.folder.replace_manifest(manifest)
         return manifest is None
 
     def _recount_replaced(self) -> bool:
         """Schedule a recount of files replaced during the job. Return True if there are any."""
-        seqs = self._replaced.recount() if self.spec.has_deltas and not self.spec.tasks else []
+        spec = self.job.spec
+        seqs = self._replaced.recount() if spec.has_deltas and not spec.tasks else []
         self._losses.forget(seqs)
         return bool(seqs)
 
     def _end(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> None:
-        manifest = self.outbox.manifest
+        manifest, progress = self.outbox.manifest, self._report.progress
         if not isinstance(manifest, StreamManifest):
-            left_out.clear(self.folder.path)
-        dead |= left_out.as_dead(self.folder.path, self.host)
+            left_out.clear(self.job.folder.path)
+        dead |= left_out.as_dead(self.job.folder.path, self.job.host)
         dead |= self._replaced.mixed
         shed = self.outbox.figures()["shed"]
-        latencies = sorted(self._store.latencies())
-        extent = self._store.extent()
+        latencies = sorted(self.job.store.latencies())
+        extent = self.job.store.extent()
         end = {"counted": self.publisher.counted_at, "ended": time.time(), "away": sorted(away)}
         if manifest.revision:
             end["began"] = self._manifest_written / 1e9  # otherwise, the creation time is used
-        first = self.folder.first_end(manifest.revision)
+        first = self.job.folder.first_end(manifest.revision)
         outcome: dict[str, Any] = {
-            **self._report.size,
+            **progress.size,
             **end,
             # A republished job finishes more than once. Its duration is based on the first time.
             "first": end if first is None else first,
-            "job": self.spec.name,
+            "job": self.job.name,
             "revision": manifest.revision,
             "complete": not dead and not shed,
             "dead": dead,
             "mixed": self._replaced.mixed,
             "files": manifest.files,
             "stats": status.stats,
-            "losses": repair_logs.total_losses(self.folder.path),
-            "repairs": repair_logs.totals(self.folder.path),
+            "losses": repair_logs.total_losses(self.job.folder.path),
+            "repairs": repair_logs.totals(self.job.folder.path),
             "state": status.digest,
             "published": extent._asdict() if extent else None,
             "seconds": time.time() - self._started,
@@ -347,9 +331,10 @@ class JobRun:
         }
         self._report.write()
         if isinstance(manifest, StreamManifest):  # exclude dropped splits
-            outcome |= {**self._report.committed, "shed": shed, "unsent": manifest.unsent}
+            outcome |= {"files": progress.inputs, "bytes": progress.counted}
+            outcome |= {"shed": shed, "unsent": manifest.unsent}
         self._report.recorder.record()  # take a final sample before the job appears finished
-        self.folder.write_outcome(outcome)
+        self.job.folder.write_outcome(outcome)
         with suppress(Unavailable):  # the driver's audit closes it later
-            self.own.registry.close(self.spec.name)
-        log.info("%s: finished in %.1f s", self.spec.name, outcome["seconds"])
+            self.job.own.registry.close(self.job.name)
+        log.info("%s: finished in %.1f s", self.job.name, outcome["seconds"])

@@ -14,12 +14,9 @@ from contextlib import suppress
 
 from cgroups.common.wording import plural
 from wc.backends.backend_types import Rejected
-from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
 from wc.crdt.status import JobStatus, OriginStatus
-from wc.jobs.spec import JobSpec
+from wc.driver.job_context import JobContext
 from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
-from wc.replication.delta_archive import Archive
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +39,7 @@ class MidJobCompaction:
     """Performs one driver's share of the compaction while a job is running.
 
     Compaction merges a host's per-split counts (deltas) into a single sum (the base). It runs when
-    the deltas exceed ``max_bytes``, or sooner if Redis is short of memory. A large base is
+    the deltas exceed ``compact_bytes``, or sooner if Redis is short of memory. A large base is
     expensive to rewrite, so compaction also waits until the deltas are larger than the current
     base.
 
@@ -50,13 +47,11 @@ class MidJobCompaction:
     deltas that it replaces. The sum leader can tell from its running sum, and lets the others know.
     """
 
-    def __init__(
-        self, replicas: ReplicaSet, own: Replica, spec: JobSpec, archive: Archive, max_bytes: int
-    ) -> None:
-        self._replicas, self._own, self._spec, self._archive = replicas, own, spec, archive
-        self._store = own.job(spec.name)
-        self._shared = SharedCompaction(replicas, own, spec.name, spec.origins, archive)
-        self._max_bytes = min(max_bytes, STREAM_BYTES) if spec.stream else max_bytes
+    def __init__(self, job: JobContext) -> None:
+        self._job = job
+        self._shared = SharedCompaction(job.replicas, job.own, job.name, job.origins, job.archive)
+        max_bytes = job.config.compact_bytes
+        self._max_bytes = min(max_bytes, STREAM_BYTES) if job.spec.stream else max_bytes
         self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited
         self._mean = 0.0  # average delta size in bytes
         self._has_waited = False  # a growing vocabulary has delayed the first base
@@ -64,7 +59,7 @@ class MidJobCompaction:
         #: True if another compaction is expected during the job, in which case summing should wait.
         self.has_bases_ahead = False
 
-    def run_if_due(self, status: JobStatus, is_growing: Callable[[], bool] = lambda: False) -> None:
+    def run_if_due(self, status: JobStatus, is_growing: Callable[[], bool]) -> None:
         """Run the next compaction step if it is due.
 
         ``is_growing`` returns the sum leader's latest conclusion (see ``note_vocabulary``).
@@ -75,15 +70,17 @@ class MidJobCompaction:
         pause = STEP_SECONDS
         try:
             limits = self._limits(status, is_growing)
-            folded = self._fold_stream(status, limits) if self._spec.stream else self._fold(limits)
+            folded = (
+                self._fold_stream(status, limits) if self._job.spec.stream else self._fold(limits)
+            )
             if folded:
-                log.info("%s: compacted %s", self._spec.name, plural(folded, "split"))
-            elif folded is not None and self._spec.stream:
+                log.info("%s: compacted %s", self._job.name, plural(folded, "split"))
+            elif folded is not None and self._job.spec.stream:
                 pause = RETRY_SECONDS
         except BaseChanged:
             pause = RETRY_SECONDS
         except (OSError, sqlite3.Error, BaseTooLarge) as error:
-            log.error("%s: compaction failed: %s", self._spec.name, error)
+            log.error("%s: compaction failed: %s", self._job.name, error)
             # Bases only grow, so there is no point in retrying after BaseTooLarge.
             pause = math.inf if isinstance(error, BaseTooLarge) else RETRY_SECONDS
             self.has_bases_ahead = False
@@ -97,14 +94,14 @@ class MidJobCompaction:
         if words >= MANY_WORDS and self._awaits_first_base(status) and not status.settled:
             with suppress(Rejected):  # Redis is probably full, so compaction should not wait
                 is_growing = WORD_BYTES * words > self._largest_backlog(status)
-                self._own.sum_offer(self._spec.name).note_growing(is_growing)
+                self._job.own.sum_offer(self._job.name).note_growing(is_growing)
 
     def release(self) -> None:
         """Free the memory held by the compaction in progress."""
         self._shared.release()
 
     def _awaits_first_base(self, status: JobStatus) -> bool:
-        return not self._spec.stream and not any(o.through for o in status.origins.values())
+        return not self._job.spec.stream and not any(o.through for o in status.origins.values())
 
     def _largest_backlog(self, status: JobStatus) -> float:
         """Estimate the most bytes of deltas that any one host has to compact."""
@@ -119,16 +116,16 @@ class MidJobCompaction:
         self.has_bases_ahead = bool(limits)
         if self._shared.kept in limits:
             self._shared.keep()
-        if self._own.name in limits:
-            return self._shared.fold(limits[self._own.name])
+        if self._job.host in limits:
+            return self._shared.fold(limits[self._job.host])
         self._shared.release()
         return None
 
     def _fold_stream(self, status: JobStatus, limits: dict[str, int]) -> int | None:
         if not any(_unfolded(status.origins[name]) >= dots for name, dots in limits.items()):
             return None
-        job, origins = self._spec.name, self._spec.origins
-        arguments = self._replicas, self._own, job, origins, self._archive
+        job = self._job
+        arguments = job.replicas, job.own, job.name, job.origins, job.archive
         return compact(*arguments, drops_when_full=True) or 0
 
     def _limits(self, status: JobStatus, is_growing: Callable[[], bool]) -> dict[str, int]:
@@ -139,11 +136,11 @@ class MidJobCompaction:
         """
         origins = status.origins
         if self._memory is None:
-            self._memory = int(self._own.server().get("maxmemory", 0))
+            self._memory = int(self._job.own.server().get("maxmemory", 0))
         available = self._memory / (MEMORY_PARTS * len(origins)) or math.inf
         max_bytes = min(self._max_bytes, available)
         if unfolded := sum(map(_unfolded, origins.values())):
-            self._mean = sum(self._store.delta_bytes(list(origins)).values()) / unfolded
+            self._mean = sum(self._job.store.delta_bytes(list(origins)).values()) / unfolded
         if max_bytes < available and self._awaits_first_base(status) and not self.has_bases_ahead:
             if (backlog := self._largest_backlog(status)) < max_bytes:
                 return {}
@@ -155,14 +152,12 @@ class MidJobCompaction:
         limits = {}
         longest = max(map(_remaining, origins.values()))
         for name, origin in origins.items() if self._mean else ():
-            base_bytes = self._store.base_bytes(name) if origin.through else 0
+            base_bytes = self._job.store.base_bytes(name) if origin.through else 0
             limit = math.ceil(max(max_bytes, base_bytes) / self._mean)
             # Deltas expected after the threshold. If this origin is done, use the slowest origin.
             beyond = _unfolded(origin) + (_remaining(origin) or longest) - limit
-            if (
-                _unfolded(origin) + _remaining(origin) >= limit
-                and 2 * min(beyond, longest) >= limit
-            ):
+            reaches_limit = _unfolded(origin) + _remaining(origin) >= limit
+            if reaches_limit and 2 * min(beyond, longest) >= limit:
                 limits[name] = limit
         return limits
 

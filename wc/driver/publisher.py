@@ -11,7 +11,7 @@ import hashlib
 import logging
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
@@ -19,15 +19,14 @@ from cgroups.common.waiting import wait_until
 from cgroups.common.wording import plural
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
 from wc.core import hold_points
 from wc.core.flow import host_speed
 from wc.counts import kernel
 from wc.counts.kernel import DeltaError, Tally
 from wc.crdt.status import JobStatus
+from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
-from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import View
 
 log = logging.getLogger(__name__)
@@ -54,18 +53,10 @@ class Sum(NamedTuple):
 class Publisher:
     """Keeps one driver's running sum of a job's counts, and publishes it."""
 
-    def __init__(
-        self,
-        replicas: ReplicaSet,
-        own: Replica,
-        spec: JobSpec,
-        interval: PollInterval,
-        report: ProgressReport,
-    ) -> None:
-        self._own, self._store, self._spec = own, own.job(spec.name), spec
-        self._interval, self._report = interval, report
-        self.leadership = SumLeadership(replicas, own, spec.name, spec.origins)
-        self.view, self._recounted = View(spec.origins), 0
+    def __init__(self, job: JobContext, interval: PollInterval, report: ProgressReport) -> None:
+        self._job, self._interval, self._report = job, interval, report
+        self.leadership = SumLeadership(job)
+        self.view, self._recounted = View(job.origins), 0
         self.is_publishing = False
         #: When the totals became available, as a Unix timestamp.
         self.counted_at = time.time()
@@ -75,11 +66,11 @@ class Publisher:
     def note_recounts(self, status: JobStatus) -> None:
         """Discard the running sum if it may include splits that were removed to be recounted."""
         if (recounted := status.stats.get("recounted", 0)) != self._recounted:
-            self._recounted, self.view = recounted, View(self._spec.origins)
+            self._recounted, self.view = recounted, View(self._job.origins)
 
     def release(self) -> None:
         """Discard the running sum to free its memory."""
-        self.view = View(self._spec.origins)
+        self.view = View(self._job.origins)
 
     def fold(self) -> bool:
         """Add the counts of newly applied splits to the running sum.
@@ -88,18 +79,18 @@ class Publisher:
         missing so that repair restores them.
         """
         with self.leadership.summing():
-            self.view.refresh(self._store)
+            self.view.refresh(self._job.store)
         for origin in sorted(self.view.incomplete):
-            self._store.recheck(origin)
+            self._job.store.recheck(origin)
         return not self.view.incomplete
 
     def publish(self, status: JobStatus) -> bool:
         """Publish the counts. Return False if the totals are not available yet."""
         if status.published == status.digest:
             return True
-        if not self._spec.has_deltas:
+        if not self._job.spec.has_deltas:
             self.counted_at = time.time()
-            self._store.note_published(status.digest)
+            self._job.store.note_published(status.digest)
             return True
         total = self._sum(status)
         if total is None:
@@ -109,16 +100,15 @@ class Publisher:
         begun = time.monotonic()
         self.is_publishing = True
         try:
-            extent = self._store.publish(
-                self._own.name, total.tally, status.digest, self._spec.publish, total.distinct
+            extent = self._job.store.publish(
+                self._job.host, total.tally, status.digest, self._job.spec.publish, total.distinct
             )
         finally:
             self.is_publishing = False
-        self._own.sum_offer(self._spec.name).withdraw()
+        self._job.own.sum_offer(self._job.name).withdraw()
         seconds = time.monotonic() - begun
-        log.info(
-            "%s: published %s in %.1f s", self._spec.name, plural(extent.words, "word"), seconds
-        )
+        words = plural(extent.words, "word")
+        log.info("%s: published %s in %.1f s", self._job.name, words, seconds)
         return True
 
     def _sum(self, status: JobStatus) -> Sum | None:
@@ -133,7 +123,7 @@ class Publisher:
             self.waited_seconds += time.monotonic() - begun
             if offered is not None:
                 self.counted_at = time.time()
-                log.info("%s: using the totals computed by another driver", self._spec.name)
+                log.info("%s: using the totals computed by another driver", self._job.name)
                 return offered
             if not self.leadership.is_late(status.digest):
                 self._interval.shorten()
@@ -141,9 +131,9 @@ class Publisher:
         if not self.fold():  # adds the dots applied after the last fold
             return None
         self.counted_at = time.time()
-        if self._store.status(self._spec.origins).digest == status.digest:  # the view matches it
+        if self._job.store.status(self._job.origins).digest == status.digest:  # the view matches it
             with self.leadership.summing():
-                return self.leadership.offer(status.digest, self.view.tally, self._spec.publish)
+                return self.leadership.offer(status.digest, self.view.tally, self._job.spec.publish)
         return Sum(self.view.tally, len(self.view.tally))
 
 
@@ -159,18 +149,14 @@ class SumLeadership:
     heartbeats, each driver computes the sum itself, which is slower but still correct.
     """
 
-    def __init__(
-        self, replicas: ReplicaSet, own: Replica, job: str, origins: Sequence[str]
-    ) -> None:
-        self._replicas = replicas
-        self._own = own
+    def __init__(self, job: JobContext) -> None:
         self._job = job
-        self._ranked = sorted(origins, key=lambda origin: _rank(job, origin))
+        self._ranked = sorted(job.origins, key=lambda origin: _rank(job.name, origin))
         self._leader_stall = StallTimer(host_speed.timeout(SUM_TIMEOUT))
 
     def is_leader(self) -> bool:
         """Return True if this host ranks highest among the job's reachable hosts."""
-        return self._leader().name == self._own.name
+        return self._leader().name == self._job.host
 
     def is_follower(self) -> bool:
         """Return True if this driver should wait for the leader to add up the counts.
@@ -182,7 +168,7 @@ class SumLeadership:
         """
         if self.is_leader():
             return False
-        store = self._own.job(self._job)
+        store = self._job.store
         size = sum(store.delta_bytes(self._ranked).values())
         return (
             size >= LEADER_BYTES or size + sum(map(store.base_bytes, self._ranked)) >= LEADER_BYTES
@@ -196,7 +182,7 @@ class SumLeadership:
         def beat() -> None:
             while not done.wait(BEAT_SECONDS):
                 with suppress(Unavailable):
-                    self._own.sum_offer(self._job).beat()
+                    self._job.own.sum_offer(self._job.name).beat()
 
         thread = threading.Thread(target=beat, name="summing", daemon=True)
         thread.start()
@@ -209,7 +195,7 @@ class SumLeadership:
     def is_growing(self) -> bool:
         """Return True if the leader says the vocabulary grows too fast for compaction to help."""
         try:
-            return self._leader().sum_offer(self._job).is_growing()
+            return self._leader().sum_offer(self._job.name).is_growing()
         except Unavailable:
             return False
 
@@ -223,20 +209,21 @@ class SumLeadership:
         Raises Unavailable if the replica does not respond.
         """
         total = Sum(tally, len(tally))
-        if self.is_leader() and len(self._replicas.available()) > 1:
+        if self.is_leader() and len(self._job.replicas.available()) > 1:
             if 0 < limit <= FEW_WORDS:
                 total = Sum(tally.first(limit), total.distinct)
+            job = self._job
             try:
-                self._own.sum_offer(self._job).write(state, total.tally.pack(), total.distinct)
+                job.own.sum_offer(job.name).write(state, total.tally.pack(), total.distinct)
             except Rejected as error:  # probably out of memory, so the others sum locally
-                log.warning("%s: cannot share the totals with other drivers: %s", self._job, error)
+                log.warning("%s: cannot share the totals with other drivers: %s", job.name, error)
         return total
 
     def take(self, state: str) -> Sum | None:
         """Return the leader's totals if their digest matches ``state``, or None otherwise."""
         leader = self._leader()
         try:
-            offered = leader.sum_offer(self._job).read(state)
+            offered = leader.sum_offer(self._job.name).read(state)
         except Unavailable:
             return None
         if offered is None:
@@ -246,7 +233,7 @@ class SumLeadership:
         try:
             tally.add(packed)
         except DeltaError as error:
-            log.error("%s: the totals from %s are corrupt: %s", self._job, leader.name, error)
+            log.error("%s: the totals from %s are corrupt: %s", self._job.name, leader.name, error)
             return None
         return Sum(tally, distinct)
 
@@ -258,15 +245,15 @@ class SumLeadership:
         """Return True if the driver should stop waiting for the leader's sum."""
         try:
             leader = self._leader()
-            working = leader.registry.is_open(self._job)
-            beats = leader.sum_offer(self._job).beats()
+            working = leader.registry.is_open(self._job.name)
+            beats = leader.sum_offer(self._job.name).beats()
         except Unavailable:
             return True
         return not working or self._leader_stall.expired((state, beats), time.monotonic())
 
     def _leader(self) -> Replica:
-        ranked = (self._replicas.by_name[origin] for origin in self._ranked)
-        return next((replica for replica in ranked if replica.available()), self._own)
+        ranked = (self._job.replicas.by_name[origin] for origin in self._ranked)
+        return next((replica for replica in ranked if replica.available()), self._job.own)
 
 
 def _rank(job: str, origin: str) -> bytes:

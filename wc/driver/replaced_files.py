@@ -10,8 +10,8 @@ from __future__ import annotations
 import logging
 from collections import Counter
 
-from wc.backends.replica_set import ReplicaSet
 from wc.core.files.redaction import printable
+from wc.driver.job_context import JobContext
 from wc.inputs.split_reader import inode_changed_ns
 from wc.jobs.manifests.manifest import InputFile, Manifest
 
@@ -29,8 +29,8 @@ class ReplacedFiles:
     the file's first split, in the same format as ``ResultStore.dead``.
     """
 
-    def __init__(self, replicas: ReplicaSet, job: str, origin: str, manifest: Manifest) -> None:
-        self._replicas, self._job, self._origin = replicas, job, origin
+    def __init__(self, job: JobContext, manifest: Manifest) -> None:
+        self._job = job
         self._splits = dict(manifest.cut_files())
         self._changed = {file: inode_changed_ns(file) for file in self._splits}
         self._recounts: Counter[InputFile] = Counter()
@@ -45,7 +45,7 @@ class ReplacedFiles:
                 replaced.append(file)
         if not replaced:
             return []
-        dots = self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(self._origin))
+        dots = self._job.ask_all(lambda store: store.dot_sets(self._job.host))
         folded = max((sets.through for sets in dots.values()), default=0)
         seqs: list[int] = []
         for file in replaced:
@@ -56,10 +56,10 @@ class ReplacedFiles:
                 continue
             error = (
                 f"{printable(file.path)} changed while it was being counted. "
-                f"Run `fab start-job --update --name {self._job}` to recount it."
+                f"Run `fab start-job --update --name {self._job.name}` to recount it."
             )
-            self.mixed[f"{self._origin}/{splits[0]}"] = {"error": error}
+            self.mixed[f"{self._job.host}/{splits[0]}"] = {"error": error}
         if seqs:
-            log.warning("%s: recounting %d splits from replaced files", self._job, len(seqs))
-            self._replicas.ask_all(lambda r: r.job(self._job).unapply(self._origin, seqs))
+            log.warning("%s: recounting %d splits from replaced files", self._job.name, len(seqs))
+            self._job.ask_all(lambda store: store.unapply(self._job.host, seqs))
         return seqs

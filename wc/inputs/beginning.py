@@ -10,7 +10,7 @@ import re
 import tarfile
 from contextlib import suppress
 
-from wc.inputs import csv_check, encoding_check, storage
+from wc.inputs import csv_check, encodings, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
 from wc.jobs.findings import Findings
@@ -110,7 +110,7 @@ def examine(
             if (kind := compression(head)) in DECOMPRESSORS:
                 content = _decompressed_head(path, head, kind)
             codec, _ = codec_of(content, reading.encoding)
-            reason = _other_format(kind, content) or encoding_check.refusal(
+            reason = _other_format(kind, content) or encodings.refusal(
                 path, content, reading, is_whole=len(content) < HEAD_BYTES
             )
             if findings and codec in WIDE:

@@ -15,7 +15,7 @@ from wc.jobs.manifests.splits import Compression
 from wc.text import csv_titles, tokenizers
 from wc.text.csv_empty_rows import count_empty_rows
 from wc.text.csv_header import COLUMN, SEPARATORS, BadRecord, Header, names_in
-from wc.text.tweets_csv import Tweets
+from wc.text.tweets_csv import ColumnReader
 
 #: Enough to find a header below title rows, in any encoding.
 HEADER_BYTES = 4 * csv_titles.SEARCHED + MARK_BYTES
@@ -76,15 +76,15 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
     """
     text = begin.decode(errors="ignore").removeprefix("\ufeff")
     rules = max(2, tokenizers.tokenizer(reading.tokenizer).rules)
-    tweets = Tweets(rules, reading.column)
+    reader = ColumnReader(rules, reading.column)
     try:
-        tweets.feed(text)
+        reader.feed(text.encode())
         if end is None:
-            tweets.finish()
+            reader.finish()
             text, end = text + "\n", begin
     except BadRecord as error:
         return f"cannot be read as tweets. {error}"
-    if not (header := tweets.header):
+    if not (header := reader.header):
         return ""
     rest = text[header.size :]
     record = header.layout.record.match(rest)

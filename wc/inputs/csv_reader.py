@@ -1,23 +1,54 @@
-"""Read part of a CSV file: the records that start in a split, or one batch of a stream."""
+"""Divide a CSV file into a job's splits or a stream's batches, and read their records.
+
+For a split, we must find where a record starts without parsing the file from the beginning.
+
+A line starts a record unless it is inside a quoted field. Under pandas' quoting rules, that depends
+only on the runs of consecutive quotes before the line:
+
+- A run of even length changes nothing. It is an empty field, escaped quotes or ordinary text.
+- A run of odd length after a separator or a newline flips the state. It opens a quoted field, or
+  closes the one that is open.
+- After any other run of odd length, no field is open. It either closed one or was ordinary text.
+
+It is therefore enough to count the flips since the last run of the third kind, which is usually the
+end of the previous quoted field.
+
+The search also stops after LONGEST_RECORD bytes without an odd run or without a newline, and takes
+that stretch to end outside quotes. This can be wrong only if a record is too long. All boundaries
+before the first such record are correct, so the split in which it starts fails, as does the job.
+
+Earlier answers shorten later searches, so a worker that moves forward through a file examines it at
+most once. They never change an answer, because all workers must agree on the contents of a split.
+"""
 
 from __future__ import annotations
 
 import codecs
+import mmap
+import re
 from collections import deque
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import pairwise
 
-from wc.inputs import transcoding
-from wc.inputs.csv_boundaries import Boundaries, Known, blocks, end_of_content
+from wc.core.files.redaction import printable
+from wc.inputs import encodings
 from wc.inputs.split_reader import SplitReader, inode_changed_ns, reading_at
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
-from wc.text.csv_header import BadRecord, Header
+from wc.text.csv_header import BadRecord, Header, Layout
 from wc.text.csv_records import LONGEST_RECORD
 from wc.text.split_boundaries import ReadAt
 from wc.text.tweets_csv import Part, read_header
 from wc.text.utf8_stream import decode_stream
+
+#: Pairs of a line's offset and the offset of the quote that is open there, or None.
+Known = deque[tuple[int, int | None]]
+
+#: The sizes of the first read and the largest regular read of a search, in bytes.
+FIRST_READ, LARGEST_READ = 4096, 1 << 20
 
 
 @dataclass
@@ -70,7 +101,7 @@ class RecordReader(SplitReader):
         offset, lines = self._found.newlines if self._found.newlines[0] <= self.start else (0, 0)
         with reading_at(self._split) as read_at:
             codec = self._found.codec or "latin-1"
-            texts = codecs.iterdecode(blocks(read_at, offset, self.start), codec, "replace")
+            texts = codecs.iterdecode(_blocks(read_at, offset, self.start), codec, "replace")
             lines += sum(text.count(self._header.layout.newline) for text in texts)
         self._found.newlines = self.start, lines
         return lines
@@ -83,7 +114,7 @@ class RecordReader(SplitReader):
         """Read the header, and note where the file's records start and end."""
         found, reading, size = self._found, self._reading, self._split.size
         codec, mark = self._codec(read_at)
-        pieces = blocks(read_at, mark, size)
+        pieces = _blocks(read_at, mark, size)
         if codec:
             pieces = map(str.encode, codecs.iterdecode(pieces, codec, "replace"))
         rules = tokenizers.tokenizer(reading.tokenizer).rules
@@ -91,9 +122,9 @@ class RecordReader(SplitReader):
         if self._split.compression != "records":
             # Only files in UTF-8 or a single-byte encoding are divided into splits.
             found.first = min(size, header.size if codec else mark + length)
-            found.end = end_of_content(read_at, size, header.layout)
+            found.end = _end_of_content(read_at, size, header.layout)
             # The tokenizer never sees the header, so check its encoding here.
-            begin = transcoding.to_utf8(self.path, [read_at(0, found.first)], codec, reading.errors)
+            begin = encodings.to_utf8(self.path, [read_at(0, found.first)], codec, reading.errors)
             list(decode_stream(begin, reading.errors))
         found.header, found.codec = header, codec
         return header
@@ -110,3 +141,163 @@ class RecordReader(SplitReader):
             # If the last record is cut off at this limit, the tokenizer rejects it as too long.
             end = boundaries.find(end, min(split.size, end + LONGEST_RECORD))
         return start, end, end >= found.end
+
+
+@dataclass(frozen=True)
+class Boundaries:
+    """The record boundaries of a file whose header ends at byte ``first``."""
+
+    read_at: ReadAt
+    first: int
+    layout: Layout
+    known: Known
+
+    def find(self, offset: int, limit: int) -> int:
+        """Return the first offset from ``offset`` onwards at which a record or blank line starts.
+
+        Returns ``limit`` if there is none before it. ``limit`` must not exceed the file's size.
+        """
+        if offset <= self.first or offset >= limit:
+            return min(max(offset, self.first), limit)
+        line = self._next_line(offset, limit)
+        if line == limit or not self._is_quoted(line):
+            return line
+        record, length = re.compile(self.layout.record.pattern.encode()), FIRST_READ
+        while not (rest := record.match(b'"' + self.read_at(line, min(length, limit - line)))):
+            if length >= min(limit - line, LONGEST_RECORD):
+                return limit
+            length *= 4
+        return line + rest.end() - 1
+
+    def _next_line(self, offset: int, limit: int) -> int:
+        start = offset - 1
+        for block in _blocks(self.read_at, start, limit):
+            if after := block.find(self.layout.newline.encode()) + 1:
+                return start + after
+            start += len(block)
+        return limit
+
+    def _is_quoted(self, line: int) -> bool:
+        """Return True if the line at this offset starts inside a quoted field."""
+        flips = self._flips_before(line)
+        opened = next(flips, None)
+        if sum(1 for _ in flips) % 2:
+            opened = None
+        self.known.append((line, opened))
+        return opened is not None
+
+    def _flips_before(self, line: int) -> Iterator[int]:
+        """Yield the offsets of the flips since no field was known to be open, nearest first."""
+        earlier = (entry for entry in self.known if entry[0] <= line)
+        base, opened = max(earlier, key=lambda entry: entry[0], default=(self.first, None))
+        # This matches an odd run in reversed text. Group 1 matches if the run is a flip.
+        separator = (" *+" if self.layout.padded else "") + re.escape(self.layout.separator)
+        odd_run = rf'"(?<!"")(?:"")*+(?!")({separator}|{self.layout.newline}|\Z)?'.encode()
+        end, last, length = line, line, FIRST_READ
+        while end > base and last - end <= LONGEST_RECORD:
+            if not (lines := self._lines_before(end, base, length)):
+                return
+            for run in re.finditer(odd_run, lines[::-1]) if b'"' in lines else ():
+                offset = end - run.start()
+                if run[1] is None or last - offset > LONGEST_RECORD:
+                    return
+                yield (last := offset)
+            end, length = end - len(lines), min(4 * length, LARGEST_READ)
+        if opened is not None and last - opened <= LONGEST_RECORD:
+            yield opened
+
+    def _lines_before(self, end: int, base: int, length: int) -> bytes:
+        """Read about ``length`` bytes of whole lines from the end of the range ``base`` to ``end``.
+
+        Returns b"" if the last line is longer than a record can be.
+        """
+        while True:
+            start = max(base - 1, end - min(length, LONGEST_RECORD + 1))
+            block = self.read_at(start, end - start)
+            if after := block.find(self.layout.newline.encode(), 0, -1) + 1:
+                return block[after:]
+            if length > LONGEST_RECORD:
+                return b""
+            length *= 4
+
+
+def _blocks(read_at: ReadAt, start: int, end: int) -> Iterator[bytes]:
+    """Read a byte range in blocks that start small, since most searches end early."""
+    length = FIRST_READ
+    while start < end:
+        yield read_at(start, min(length, end - start))
+        start, length = start + length, min(4 * length, LARGEST_READ)
+
+
+def _end_of_content(read_at: ReadAt, size: int, layout: Layout) -> int:
+    """Return the offset after which a file contains only separators and whitespace."""
+    end, length = size, FIRST_READ
+    while end:
+        start = max(0, end - length)
+        if content := read_at(start, end - start).rstrip(layout.filler):
+            return start + len(content)
+        end, length = start, min(4 * length, LARGEST_READ)
+    return 0
+
+
+def record_batches(path: str, records: int, reading: Reading) -> list[tuple[int, int]]:
+    """Return the byte offset and length of each batch of up to ``records`` records.
+
+    Streams send these batches, and workers read them with `RecordReader`. Title rows, the header
+    and any empty rows at the end belong to no batch.
+
+    Raises OSError, or BadRecord if the file has no valid header or cannot be divided.
+    """
+    if "://" in path:
+        raise BadRecord(
+            f"{printable(path)}: Cannot stream tweets from a URL. Copy the file to the hosts first."
+        )
+    with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
+        codec, mark = encodings.codec_of(data[: encodings.MARK_BYTES], reading.encoding)
+        try:
+            if codec:
+                cuts = [mark + cut for cut in _encoded_cuts(data[mark:], codec, records, reading)]
+            else:
+                cuts = list(_cuts(data, records, reading))
+        except BadRecord as error:
+            raise BadRecord(f"{printable(path)}: {error}") from None
+    return [(start, end - start) for start, end in pairwise(cuts)]
+
+
+def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> Iterator[int]:
+    """Yield the offsets at which the header and each batch end in UTF-8 data."""
+
+    def read_at(offset: int, length: int) -> bytes:
+        return data[offset : offset + length]
+
+    size, rules = len(data), tokenizers.tokenizer(reading.tokenizer).rules
+    header, position = read_header(_blocks(read_at, 0, size), rules, reading.column)
+    end = _end_of_content(read_at, size, header.layout) if rules >= 4 else size
+    next_record = re.compile(header.layout.record.pattern.encode())
+    yield position
+    while position < end:
+        for _ in range(records):
+            record = next_record.match(data, position)
+            position = record.end() if record else size  # the last record may have no newline
+            if position >= end:
+                break
+        yield position
+
+
+def _encoded_cuts(data: bytes, codec: str, records: int, reading: Reading) -> Iterator[int]:
+    """Like ``_cuts``, for other encodings. The offsets are converted back by counting lines."""
+    utf8, position = data.decode(codec, "replace").encode(), 0
+    for start, end in pairwise([0, *_cuts(utf8, records, reading)]):
+        batch, previous = utf8[start:end], position
+        if end == len(utf8):
+            position = len(data)
+        else:
+            newline = batch[-1:].decode().encode(codec)
+            for _ in range(batch.count(batch[-1])):
+                position = encodings.line_end(data, newline, position)
+        if data[previous:position].decode(codec, "replace").encode() != batch:
+            raise BadRecord(
+                f"Cannot stream this file, because its records cannot be decoded from {codec} "
+                "separately. Save it as UTF-8."
+            )
+        yield position

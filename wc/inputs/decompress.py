@@ -61,17 +61,12 @@ class _Gzip:
     def __init__(self) -> None:
         self._zlib = zlib.decompressobj(16 + zlib.MAX_WBITS)
 
-    @property
-    def eof(self) -> bool:
-        return self._zlib.eof
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._zlib, name)
 
     @property
     def needs_input(self) -> bool:
         return not self._zlib.unconsumed_tail
-
-    @property
-    def unused_data(self) -> bytes:
-        return self._zlib.unused_data
 
     def decompress(self, data: bytes, max_length: int) -> bytes:
         return self._zlib.decompress(self._zlib.unconsumed_tail + data, max_length)

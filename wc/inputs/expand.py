@@ -21,11 +21,8 @@ from cgroups.common.wording import plural, sentence
 from wc.core.errors import WordCountError
 from wc.core.files.redaction import is_link, printable, without_secret
 from wc.core.files.user_paths import FILE, escape, is_literal, unescape
-from wc.inputs import beginning, globs, storage
-from wc.inputs.directory_walk import Walk
+from wc.inputs import beginning, globs, listing, s3, storage
 from wc.inputs.encodings import HEAD_BYTES
-from wc.inputs.storage import listing, s3
-from wc.inputs.storage.storage_errors import KEY_RULE
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
@@ -78,7 +75,7 @@ def expand(
     if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     files, problems = [], []
-    walk = Walk(pattern, lambda: progress(len(files)))
+    walk = globs.Walk(pattern, lambda: progress(len(files)))
     # Try the literal name first, because file names can contain brackets.
     paths: Iterable[tuple[str, bool]] = [(name, False)] if os.path.isfile(name) else walk
     try:
@@ -99,8 +96,9 @@ def expand(
     except OSError as error:  # never skip files silently
         raise InputError(f"{printable(error.filename or pattern)}: {error.strerror}.") from None
     if walk.denied:
+        denied = ", ".join(_abridged([printable(path) for path in set(walk.denied)]))
         raise InputError(
-            f"{pattern}: The worker user ({_user()}) cannot access {_names(walk.denied)}. "
+            f"{pattern}: The worker user ({_user()}) cannot access {denied}. "
             "Choose other files, or grant access with "
             f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.denied[0]))}`."
         )
@@ -113,8 +111,7 @@ def _require_good(
     pattern: str, files: list[InputFile], problems: list[str], *, none_ok: bool
 ) -> None:
     if problems:
-        problems.sort()
-        lines = "\n  ".join([*problems[:MAX_LISTED], *_more(problems)])
+        lines = "\n  ".join(_abridged(problems))
         inputs = plural(len(problems) + len(files), "input")
         raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
     if not files and not none_ok:
@@ -152,13 +149,9 @@ def expand_all(
     return files
 
 
-def _more(names: list[str]) -> list[str]:
-    return [f"and {len(names) - MAX_LISTED} more"] if len(names) > MAX_LISTED else []
-
-
-def _names(paths: list[str]) -> str:
-    paths = sorted(map(printable, set(paths)))
-    return ", ".join([*paths[:MAX_LISTED], *_more(paths)])
+def _abridged(names: list[str]) -> list[str]:
+    more = [f"and {len(names) - MAX_LISTED} more"] if len(names) > MAX_LISTED else []
+    return [*sorted(names)[:MAX_LISTED], *more]
 
 
 def inspect(
@@ -306,4 +299,4 @@ def _is_unsupported_key(system: Any, path: str) -> bool:
 
 
 def _rejection(url: str) -> str:
-    return f"{printable(url)}: {KEY_RULE} Rename the object, or leave it out of the input."
+    return f"{printable(url)}: {storage.KEY_RULE} Rename the object, or leave it out of the input."

@@ -14,10 +14,10 @@ from contextlib import contextmanager
 from functools import partial
 from io import BufferedReader
 from itertools import chain
-from typing import Any, BinaryIO, cast
+from typing import BinaryIO
 
 from wc.core.files.redaction import printable
-from wc.inputs import encodings, storage, transcoding
+from wc.inputs import encodings, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.window_guard import NotEnoughMemory
 from wc.jobs.job_options import Reading
@@ -30,19 +30,6 @@ PIECE_BYTES = 256 * 1024
 
 class InputChanged(OSError):
     """The file changed after the job was planned."""
-
-    def __init__(self, path: str, expected: str, actual: str) -> None:
-        super().__init__(
-            f"{printable(path)} changed after the job was planned. Expected {expected}, but "
-            f"found {actual}. Restore the file, or run `fab start-job --update` to count the new "
-            "version."
-        )
-        self.path = path
-        self.expected = expected
-        self.actual = actual
-
-    def __reduce__(self) -> tuple[Any, ...]:  # keep all fields when pickled
-        return type(self), (self.path, self.expected, self.actual)
 
 
 class BadInput(ValueError):
@@ -104,7 +91,7 @@ class SplitReader(Iterator[bytes]):
         end = start + self._split.length
         codec, mark = self._codec(read_at)
         if codec:
-            start, end = transcoding.line_range(read_at, size, start, end, codec)
+            start, end = encodings.line_range(read_at, size, start, end, codec)
             stops = iter([end])
         else:
             for start in find_boundary(read_at, size, self._split.offset):
@@ -133,7 +120,7 @@ class SplitReader(Iterator[bytes]):
                 self.read += len(piece)
                 yield piece
 
-        return transcoding.to_utf8(self.path, counted(), codec, self._reading.errors, self.start)
+        return encodings.to_utf8(self.path, counted(), codec, self._reading.errors, self.start)
 
 
 class SharedSplitReader(Iterator[bytes]):
@@ -173,7 +160,7 @@ class SharedSplitReader(Iterator[bytes]):
             self._starts.append(read)
             content = _content(file)
             if self._encoding:
-                converted = transcoding.to_utf8(file.path, [content], self._encoding, self._errors)
+                converted = encodings.to_utf8(file.path, [content], self._encoding, self._errors)
                 content = b"".join(converted)
             contents += (content, b"\n")
             read += len(content) + 1
@@ -194,7 +181,7 @@ def _content(file: SharedFile) -> bytes:
         while len(data) < file.size:
             piece = os.read(descriptor, file.size - len(data))
             if not piece:
-                raise InputChanged(file.path, f"{file.size} bytes", f"only {len(data)}")
+                raise _changed(file.path, f"{file.size} bytes", f"only {len(data)}")
             data += piece
         require_unchanged(file, descriptor)
         return data
@@ -213,7 +200,7 @@ def reading_at(split: FileSplit, *, read_ahead: bool = True) -> Iterator[ReadAt]
         file.seek(offset)
         data = file.read(length)
         if len(data) < min(length, split.size - offset):
-            raise InputChanged(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
+            raise _changed(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
         return data
 
     with storage.open_file(split.path) as opened:
@@ -232,7 +219,7 @@ def open_split(split: FileSplit) -> Iterator[BufferedReader]:
             if split.compression in DECOMPRESSORS:
                 yield decompressed(file, split.compression)
             else:
-                yield cast(BufferedReader, storage.buffered(file))
+                yield storage.buffered(file)
         except NotEnoughMemory as error:
             error.filename = printable(split.path)
             raise
@@ -252,11 +239,18 @@ def require_unchanged(
     actual = storage.status(planned.path, file)
     if actual != (planned.size, planned.mtime_ns):
         version = "version {}" if storage.is_url(planned.path) else "mtime {} ns"
-        raise InputChanged(
+        raise _changed(
             planned.path,
             f"{planned.size} bytes ({version.format(planned.mtime_ns)})",
             f"{actual.size} bytes ({version.format(actual.version)})",
         )
+
+
+def _changed(path: str, expected: str, actual: str) -> InputChanged:
+    return InputChanged(
+        f"{printable(path)} changed after the job was planned. Expected {expected}, but found "
+        f"{actual}. Restore the file, or run `fab start-job --update` to count the new version."
+    )
 
 
 def inode_changed_ns(file: InputFile) -> int:

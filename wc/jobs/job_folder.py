@@ -23,7 +23,7 @@ from typing import Any
 
 from cgroups.common.file_locks import locked
 from wc.core.files import atomic_file
-from wc.jobs import old_files, tombstones, wakeup_pipe
+from wc.jobs import old_formats, tombstones, wakeup_pipe
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import JobSpec, SpecError
@@ -35,6 +35,9 @@ WAIT_SECONDS = 15.0
 FULL_BYTES = 64 << 10
 #: Prefix of the files in which workers record why they are waiting.
 _WAIT = "wait."
+#: The names of files in a job directory.
+_ACTIVE, _PENDING, _LOCK, _ENDING = "spec.json", "spec.pending", "lock", "ending"
+_OUTCOME, _EARLIER = "outcome.json", "outcome.earlier.json"
 
 
 @dataclass(frozen=True)
@@ -53,27 +56,15 @@ class JobFolder:
         Raises SpecError if the specification is invalid.
         """
         try:
-            return JobSpec.from_json(self._active.read_text())
+            return JobSpec.from_json((self.path / _ACTIVE).read_text())
         except FileNotFoundError:
             return None
         except SpecError as error:
-            raise SpecError(f"{self._active}: {error}") from None
+            raise SpecError(f"{self.path / _ACTIVE}: {error}") from None
 
     def is_active(self) -> bool:
         """Return True if the job was activated on this host."""
-        return self._active.exists()
-
-    @property
-    def _active(self) -> Path:
-        return self.path / "spec.json"
-
-    @property
-    def _pending(self) -> Path:
-        return self.path / "spec.pending"
-
-    @property
-    def _lock(self) -> Path:
-        return self.path / "lock"
+        return (self.path / _ACTIVE).exists()
 
     @property
     def manifest_path(self) -> Path:
@@ -96,7 +87,7 @@ class JobFolder:
     def outcome(self) -> dict[str, Any] | None:
         """Return the job's outcome on this host, or None if the current revision is unfinished."""
         try:
-            outcome: dict[str, Any] = json.loads((self.path / "outcome.json").read_text())
+            outcome: dict[str, Any] = json.loads((self.path / _OUTCOME).read_text())
         except FileNotFoundError:
             return None
         same = outcome["revision"] == manifest_file.revision(self.manifest_path)
@@ -104,7 +95,7 @@ class JobFolder:
 
     def has_ever_ended(self) -> bool:
         """Return True if the job has ever finished on this host, even if it was later resumed."""
-        return (self.path / "outcome.json").exists() or self._earlier.exists()
+        return (self.path / _OUTCOME).exists() or (self.path / _EARLIER).exists()
 
     def ended_mtime_ns(self) -> int:
         """Return the manifest's mtime in nanoseconds, or 0 if the job has not finished.
@@ -112,7 +103,7 @@ class JobFolder:
         This is cheap because it calls stat() without reading any files.
         """
         try:
-            os.stat(f"{self.path}/outcome.json")
+            os.stat(f"{self.path}/{_OUTCOME}")
             return os.stat(f"{self.path}/manifest.jsonl").st_mtime_ns
         except FileNotFoundError:
             return 0
@@ -140,13 +131,13 @@ class JobFolder:
             )
         atomic_file.make_folder(self.path)
         self.path.chmod(0o700)  # inputs may include signed URLs
-        with locked(self._lock):
+        with locked(self.path / _LOCK):
             if self.spec() is not None:
-                raise SpecError(_started_by_another(spec.name))
-            self._pending.unlink(missing_ok=True)  # it belongs to the old manifest
+                raise _started_by_another(spec.name)
+            (self.path / _PENDING).unlink(missing_ok=True)  # it belongs to the old manifest
             manifest_file.write(self.manifest_path, manifest)
             atomic_file.write(self.path / "peers.json", peers)
-            atomic_file.write(self._active if activate else self._pending, spec.to_json())
+            atomic_file.write(self.path / (_ACTIVE if activate else _PENDING), spec.to_json())
         if activate:
             wakeup_pipe.notify(self.path.parent)
 
@@ -159,12 +150,12 @@ class JobFolder:
         """
         if not self.path.is_dir():
             raise FileNotFoundError(f"{self.path}: No such job.")
-        with locked(self._lock):
-            spec = self.spec() or JobSpec.from_json(self._pending.read_text())
+        with locked(self.path / _LOCK):
+            spec = self.spec() or JobSpec.from_json((self.path / _PENDING).read_text())
             if created not in (None, spec.created):
-                raise SpecError(_started_by_another(spec.name))
+                raise _started_by_another(spec.name)
             if self.spec() is None:
-                atomic_file.rename(self._pending, self._active)
+                atomic_file.rename(self.path / _PENDING, self.path / _ACTIVE)
         wakeup_pipe.notify(self.path.parent)
 
     def prepare_revision(self, manifest: Manifest) -> None:
@@ -191,21 +182,17 @@ class JobFolder:
         if (spec := self.spec()) is None or spec.stream is None:
             raise FileNotFoundError(f"{self.path}: No stream has been started on this host.")
         if self.outcome() is None:
-            atomic_file.write(self._ending, "")
+            atomic_file.write(self.path / _ENDING, "")
             wakeup_pipe.notify(self.path.parent)
-
-    @property
-    def _ending(self) -> Path:
-        return self.path / "ending"
 
     def is_ending(self) -> bool:
         """Return True if an ``end_stream`` request is still pending."""
-        return self._ending.exists()
+        return (self.path / _ENDING).exists()
 
     def replace_manifest(self, manifest: Manifest) -> None:
         """Store a stream's final, truncated manifest and clear the ``end_stream`` request."""
         manifest_file.write(self.manifest_path, manifest)
-        self._ending.unlink(missing_ok=True)
+        (self.path / _ENDING).unlink(missing_ok=True)
 
     def allow_adoption(self, origin: str) -> None:
         """Allow the driver to take over an unreachable host's splits until that host recovers.
@@ -264,17 +251,13 @@ class JobFolder:
 
     def write_outcome(self, outcome: dict[str, Any]) -> None:
         """Durably record the job's outcome."""
-        atomic_file.write(self.path / "outcome.json", json.dumps(outcome))
+        atomic_file.write(self.path / _OUTCOME, json.dumps(outcome))
 
     def reopen(self) -> None:
         """Make the driver resume a finished job by renaming the job's outcome file."""
         with suppress(FileNotFoundError):
-            (self.path / "outcome.json").replace(self._earlier)
+            (self.path / _OUTCOME).replace(self.path / _EARLIER)
         wakeup_pipe.notify(self.path.parent)
-
-    @property
-    def _earlier(self) -> Path:
-        return self.path / "outcome.earlier.json"
 
     def first_end(self, revision: int) -> dict[str, Any] | None:
         """For a reopened job, return details of when the given revision first finished.
@@ -292,17 +275,17 @@ class JobFolder:
         is missing.
         """
         try:
-            earlier: dict[str, Any] = json.loads(self._earlier.read_text())
+            earlier: dict[str, Any] = json.loads((self.path / _EARLIER).read_text())
         except FileNotFoundError:
             return None
-        return old_files.upgrade_outcome(earlier) if earlier["revision"] == revision else None
+        return old_formats.upgrade_outcome(earlier) if earlier["revision"] == revision else None
 
     def write_restored(self, revision: int) -> None:
         """Write a placeholder outcome for a job that was restored from a replica.
 
         The job may already have finished once, but its original outcome has been lost.
         """
-        atomic_file.write(self._earlier, json.dumps({"revision": revision, "first": {}}))
+        atomic_file.write(self.path / _EARLIER, json.dumps({"revision": revision, "first": {}}))
 
 
 def folders(jobs: Path) -> Iterator[JobFolder]:
@@ -331,8 +314,8 @@ def current_jobs(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
     return sorted([*kept, *lost_jobs(jobs, registered)], key=lambda spec: spec.created)
 
 
-def _started_by_another(job: str) -> str:
-    return (
+def _started_by_another(job: str) -> SpecError:
+    return SpecError(
         f"Job {job} was already started by another controller. "
         "Run the command again to attach to it."
     )

@@ -93,11 +93,9 @@ def note_losses(folder: Path, process: str, *, recounted: int = 0, copied: int =
     if not recounted and not copied:
         return
     path = folder / f"{_LOSSES}{process}"
-    before = _read_losses(path)
-    numbers = {
-        "recounted": before["recounted"] + recounted,
-        "copied": before["copied"] + copied,
-    }
+    numbers = _read_losses(path)
+    numbers["recounted"] += recounted
+    numbers["copied"] += copied
     with suppress(OSError):
         atomic_file.write(path, json.dumps(numbers), durable=False)
 

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from wc.core.files import atomic_file
 from wc.core.files.archive import unpack
-from wc.jobs.workspace import Workspace
+from wc.jobs.tasks import Workspace
 
 
 @dataclass(frozen=True)

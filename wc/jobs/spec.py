@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from wc.jobs import old_specs
+from wc.jobs import old_formats
 from wc.jobs.job_options import COMMITS, JOB_OPTIONS, Reading
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.tasks import Tasks
@@ -66,7 +66,7 @@ class JobSpec:
     - ``speculate``: whether idle workers run speculative copies of stragglers.
     - ``write_quorum``: how many replicas must acknowledge a commit, or 0 for the host's default.
     - ``publish``: how many of the most frequent words to publish, or 0 for all.
-    - ``encodings``: the input's compression formats, other than gzip (wc/jobs/old_specs.py).
+    - ``encodings``: the input's compression formats, other than gzip (wc/jobs/old_formats.py).
     - ``workers``: the workers allowed to run the job, such as h1/worker-0. Empty means all.
     - ``commit``: one of COMMITS.
     - ``stream``: the stream options, if the job is a stream.
@@ -75,7 +75,7 @@ class JobSpec:
     - ``manual_repair``: whether splits are copied or adopted only at the user's request.
     - ``compressed``: whether workers compress their deltas.
     - ``encoding``, ``column``: see `Reading`.
-    - ``utf16``: whether the job started with UTF-16 or UTF-32 files (wc/jobs/old_specs.py).
+    - ``utf16``: whether the job started with UTF-16 or UTF-32 files (wc/jobs/old_formats.py).
     - ``extra_options``: the other options that the user changed. Read them with `options`.
     """
 
@@ -142,7 +142,7 @@ class JobSpec:
 
     def to_json(self) -> str:
         values = msgspec.to_builtins(self) | {"tasks": self.tasks and self.tasks.to_builtins()}
-        return json.dumps(old_specs.without_newer_fields(values, JobSpec), sort_keys=True)
+        return json.dumps(old_formats.without_newer_fields(values, JobSpec), sort_keys=True)
 
     @classmethod
     @lru_cache(16384)  # drivers, workers and repair parse the same jobs repeatedly

@@ -19,7 +19,7 @@ import re
 from typing import Any
 
 from wc.jobs.manifests.manifest import SHARED_BYTES, Entry, InputFile, Manifest, group_small_files
-from wc.jobs.manifests.splits import Compression, FileSplit
+from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 
@@ -57,19 +57,13 @@ def first_manifest(share: Share, spec: JobSpec, origin: str) -> Manifest:
     """Build a host's initial manifest from the files assigned to it."""
     if spec.stream is None:
         return Manifest(spec.split_bytes, entries_of(share, spec.split_bytes))
-    inputs = [_input(*row) for row in share["files"]]
+    inputs = [_input(row) for row in share["files"]]
     index = spec.origins.index(origin)
     return StreamManifest(spec.stream.schedule, inputs, index, len(spec.origins))
 
 
-def _input(
-    path: str,
-    size: int,
-    mtime_ns: int,
-    compression: Compression,
-    _: bool,
-    offset: int = 0,
-    length: int | None = None,
-) -> FileSplit:
+def _input(row: list[Any]) -> FileSplit:
     """Create a split for a whole file or for a batch of its records."""
-    return FileSplit(path, offset, size if length is None else length, size, mtime_ns, compression)
+    path, size, mtime_ns, compression, _, *batch = row
+    offset, length = batch or (0, size)
+    return FileSplit(path, offset, length, size, mtime_ns, compression)

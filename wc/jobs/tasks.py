@@ -14,15 +14,31 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from wc.jobs import old_specs
+from wc.jobs import old_formats
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
-from wc.jobs.workspace import Workspace
 
 #: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
 #: floats apart, does not escape backslashes, and applies arguments after the app has been loaded.
 #: Version 2 passes named tuples as plain tuples, allows only one pass over a key's values, counts a
 #: byte order mark in the first line's offset, and does not check the app or record its output.
 VERSION: Final = 3
+
+
+class Workspace(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Where an app finds its modules, data files and packages. All paths are absolute.
+
+    - ``directory``: the app's working directory.
+    - ``is_copy``: True if ``directory`` holds a copy of the files that the app declares. Otherwise
+      it is the directory where the user ran the command, which other machines may not have.
+    - ``undeclared``: files that the app mentions but does not declare. They are not copied, so
+      every worker must be able to read them in place.
+    - ``packages``: the site-packages directory with the app's pip packages, if we installed any.
+    """
+
+    directory: str = ""
+    is_copy: bool = False
+    undeclared: tuple[str, ...] = ()
+    packages: str = ""
 
 
 class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -76,7 +92,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def to_builtins(self) -> dict[str, Any]:
         """Return the options as JSON data."""
-        return old_specs.without_newer_task_fields(msgspec.to_builtins(self))
+        return old_formats.without_newer_task_fields(msgspec.to_builtins(self))
 
     def remove_files(self) -> None:
         """Remove the intermediate files, and prevent running tasks from creating more."""

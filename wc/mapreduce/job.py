@@ -31,8 +31,7 @@ from cgroups.common.wording import sentence
 from wc.core.files import atomic_file, json_lines
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
-from wc.jobs.tasks import VERSION
-from wc.jobs.workspace import Workspace
+from wc.jobs.tasks import VERSION, Workspace
 from wc.mapreduce import sorted_runs
 from wc.mapreduce.apps import combiner_check
 from wc.mapreduce.apps.app_environment import discard_output
@@ -41,7 +40,7 @@ from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.apps.loaded_app import FAILURES, App
 from wc.mapreduce.apps.reduce_values import stored
 from wc.mapreduce.formats.output_directory import PART
-from wc.mapreduce.formats.readers import ReadOptions, records
+from wc.mapreduce.formats.readers import ReadOptions, place, records
 from wc.mapreduce.formats.rows import line, raw_line, repeats_key
 from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
@@ -92,7 +91,7 @@ class MapReduceJob:
     def app(self) -> App:
         """The app. Loading it changes this process's working directory and imports."""
         source = AppSource(self.app_path, self.source)
-        return load(source, self.workspace, self.arguments, self.reader, version=self.version)
+        return load(source, self.workspace, self.arguments, self.reader, self.version)
 
     def __getstate__(self) -> dict[str, object]:
         """Exclude the loaded app when pickling. Each process loads its own copy.
@@ -173,7 +172,7 @@ class MapReduceJob:
                 except AppError:  # The app is at fault, so the record must not be skipped.
                     raise
                 except FAILURES as error:
-                    failure = app.map_failure(error, key)
+                    failure = app.failure("map", error, f"the record at {place(key, app.reader)}")
                     lost = " The whole chunk was skipped." if app.reader == "chunk" else ""
                     if not skip(f"{sentence(failure)}{lost}" if lost else str(failure)):
                         raise failure from error

@@ -37,9 +37,7 @@ def figures(
         "records": counted["records"],
         "shuffled": _shuffled(counted),
         "skipped": _messages(counted, SKIPPED_PREFIX),
-        "slowest": [slowest, reduces[slowest], round(median(reduces.values()), 3)]
-        if slowest
-        else None,
+        "slowest": slowest and [slowest, reduces[slowest], round(median(reduces.values()), 3)],
         "differ": [name for name, runs in notes.items() if not all(run["same"] for run in runs)],
         "again": [name for name, runs in notes.items() if any(run["again"] for run in runs)],
     }

@@ -89,7 +89,8 @@ def encode_typed(value: Any) -> bytes:  # noqa: PLR0911
     if kind is float:
         raw = struct.pack(">d", value)
         # Flip every bit if the number is negative. Otherwise, flip only the sign bit.
-        return b"\x21" + (_inverted(raw) if raw[0] & 0x80 else bytes([raw[0] | 0x80]) + raw[1:])
+        raw = raw.translate(_INVERSE) if raw[0] & 0x80 else bytes([raw[0] | 0x80]) + raw[1:]
+        return b"\x21" + raw
     if is_named(value):
         return _class_name(kind) + encode_typed(tuple(value))
     return encode_typed(plain(value))
@@ -172,16 +173,12 @@ def _integer(value: int) -> bytes:
     raw = abs(value).to_bytes(size, "big")
     if value < 0:
         head = [ZERO - size] if size <= SHORT else [ZERO - SHORT - 1, size ^ 0xFF]
-        return bytes(head) + _inverted(raw)
+        return bytes(head) + raw.translate(_INVERSE)
     return bytes([ZERO + size] if size <= SHORT else [ZERO + SHORT + 1, size]) + raw
 
 
 #: Most counts are small, so precompute their encodings.
 _SMALL = [_integer(value) for value in range(4096)]
-
-
-def _inverted(raw: bytes) -> bytes:
-    return raw.translate(_INVERSE)
 
 
 def decode(data: bytes) -> Any:
@@ -217,7 +214,7 @@ def _decode(data: bytes, position: int) -> tuple[Any, int]:  # noqa: PLR0911
         return tuple(items), position + 1
     if kind == FLOAT:
         raw = data[position : position + 8]
-        raw = bytes([raw[0] & 0x7F]) + raw[1:] if raw[0] & 0x80 else _inverted(raw)
+        raw = bytes([raw[0] & 0x7F]) + raw[1:] if raw[0] & 0x80 else raw.translate(_INVERSE)
         return struct.unpack(">d", raw)[0], position + 8
     if kind == NAMED:
         name, position = _decode(data, position)
@@ -231,6 +228,6 @@ def _decode(data: bytes, position: int) -> tuple[Any, int]:  # noqa: PLR0911
     if data.startswith(FRACTION, position + size):
         return _decode(data, position + size + 1)
     raw = data[position : position + size]
-    return -int.from_bytes(_inverted(raw), "big") if negative else int.from_bytes(raw, "big"), (
-        position + size
-    )
+    if negative:
+        return -int.from_bytes(raw.translate(_INVERSE), "big"), position + size
+    return int.from_bytes(raw, "big"), position + size

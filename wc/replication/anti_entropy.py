@@ -25,7 +25,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from cgroups.common.wording import plural
-from wc.backends.redis.job_registry import BATCH_JOBS, JobRegistry, batches
+from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config as configuration
 from wc.core import hold_points, host_program
@@ -67,7 +67,7 @@ class AntiEntropy:
         self.bucket = TokenBucket(rate, max(1.0, rate * BURST_SECONDS), time.monotonic)
         self._own = self.replicas.by_name[config.host]
         self._peers = [name for name in self.replicas.by_name if name != config.host]
-        self._stats = _RepairStats(config.host)
+        self._stats = _RepairStats()
         self._stop = threading.Event()
         self._failing: set[str] = set()
         self._copied: dict[str, int] = {}  # dots copied so far for each job that is catching up
@@ -115,7 +115,8 @@ class AntiEntropy:
         counts = self._stats.add(reports, time.monotonic() - started)
         if self._own.available():
             with self._attempt("writing statistics"):
-                self._stats.write(self._own.registry)
+                # This writes only if the stored copy is out of date, for example after a rollback.
+                self._own.registry.store_repair_stats(self.config.host, self._stats.text)
         return counts
 
     def _jobs(self) -> list[JobSpec]:
@@ -244,12 +245,11 @@ class _RepairStats:
     statistics are saved.
     """
 
-    def __init__(self, host: str) -> None:
-        self._host = host
+    def __init__(self) -> None:
         self._rounds = 0
         self._seconds = 0.0
         self._totals = dict.fromkeys(COUNTS, 0)
-        self._text = ""
+        self.text = ""
 
     def add(self, reports: list[Report], seconds: float) -> dict[str, Any]:
         """Add a repair round to the running totals, and return the statistics for that round."""
@@ -258,21 +258,16 @@ class _RepairStats:
         self._seconds += seconds
         for name, count in counts.items():
             self._totals[name] += count
-        if counts["missing"] or not self._text:
-            self._text = json.dumps(
-                {
-                    "at": round(time.time(), 3),
-                    "rounds": self._rounds,
-                    **self._totals,
-                    "seconds": round(self._seconds, 3),
-                    "last": counts | {"seconds": round(seconds, 3)},
-                }
-            )
+        if counts["missing"] or not self.text:
+            stats = {
+                "at": round(time.time(), 3),
+                "rounds": self._rounds,
+                **self._totals,
+                "seconds": round(self._seconds, 3),
+                "last": counts | {"seconds": round(seconds, 3)},
+            }
+            self.text = json.dumps(stats)
         return counts
-
-    def write(self, registry: JobRegistry) -> None:
-        """Save the totals if the stored copy is out of date, for example after a rollback."""
-        registry.store_repair_stats(self._host, self._text)
 
 
 def main(argv: list[str] | None = None) -> int:

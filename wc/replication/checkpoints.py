@@ -1,13 +1,20 @@
 """Take checkpoints of a host's Redis server and log them to a file in the jobs directory.
 
+When durability is set to `checkpoint`, the driver takes them periodically. Redis schedules its own
+checkpoints when no driver is running. The driver normally does this instead, because Redis reports
+only the most recent checkpoint, with times rounded to whole seconds.
+
 The log lists recent checkpoints, including failed ones. It is kept outside Redis because each entry
 would otherwise trigger another checkpoint, and rolling back would erase the newer entries.
 """
 
 from __future__ import annotations
 
+import logging
 import re
+import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -16,10 +23,14 @@ import msgspec
 
 from cgroups.common.file_locks import locked
 from wc.backends.backend_types import Unavailable
+from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
 from wc.core.config import Config
 from wc.core.files import atomic_file
+from wc.core.flow import host_speed, pacing
+
+log = logging.getLogger(__name__)
 
 NAME = ".checkpoints.json"
 #: How many checkpoints to keep (an hour's worth by default), and how many ``history`` returns.
@@ -29,6 +40,17 @@ TICK_SECONDS = 0.02
 #: Captures the role (C for the saving child, M for the server) and message of a Redis log warning.
 #: Failed TLS handshakes are skipped, because they have nothing to do with saving.
 WARNING = re.compile(r"^\d+:([CM]) .{20,30} # (?!Error accepting a client)(.+)$", re.MULTILINE)
+#: How many times per checkpoint interval to poll Redis for changes.
+POLLS_PER_INTERVAL = 10
+#: How long a checkpoint can be postponed while the driver is publishing. A checkpoint taken during
+#: publishing is much slower, and most of what it saves is replaced moments later.
+PUBLISHING_SECONDS = 60.0
+#: The fraction of time to spend on checkpoints when they are scheduled by cost. It is reduced in
+#: large clusters, where replicas may share a machine and can restore each other's data.
+TIME_FRACTION = 0.03
+#: The estimated time to save one byte, used until a checkpoint of at least MEASURED_BYTES has been
+#: timed. Smaller checkpoints are dominated by fixed costs.
+BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
@@ -46,17 +68,67 @@ class Checkpoint(msgspec.Struct, frozen=True):
     error: str = ""
 
 
+class CheckpointLoop(threading.Thread):
+    """Takes a checkpoint once Redis has had unsaved changes for ``checkpoint_seconds``.
+
+    The checkpoint is postponed while the driver is publishing counts. If ``checkpoint_by_cost`` is
+    set, checkpoints are also spaced out so that they take up at most TIME_FRACTION of the time,
+    and very slow hosts wait longer than ``checkpoint_seconds``.
+    """
+
+    def __init__(
+        self, config: Config, stop: threading.Event, is_publishing: Callable[[], bool]
+    ) -> None:
+        super().__init__(name="checkpoints", daemon=True)
+        self._config, self._stop_event = config, stop
+        self._is_publishing = is_publishing
+        self._byte_seconds = BYTE_SECONDS
+        # Use a separate client so that checkpoint errors are not attributed to a job.
+        self._server = own_server(config, "driver")
+
+    def run(self) -> None:
+        seconds = self._config.checkpoint_seconds
+        if self._config.checkpoint_by_cost:
+            seconds = host_speed.scaled(seconds)
+        changed: float | None = None  # when the first unsaved change was noticed
+        while not self._stop_event.wait(seconds / POLLS_PER_INTERVAL):
+            now = time.monotonic()
+            with suppress(Unavailable):
+                if not background_save.unsaved_changes(self._server.client):
+                    changed = None
+                    continue
+                changed = changed or now
+                wait = seconds + (PUBLISHING_SECONDS if self._is_publishing() else 0.0)
+                if now < changed + wait:
+                    continue
+                memory = self._server.server()["used_memory"]
+                cost = memory * self._byte_seconds if self._config.checkpoint_by_cost else 0.0
+                spacing = pacing.interval(cost / TIME_FRACTION, len(self._config.replicas))
+                if spacing <= now - changed:
+                    changed = now  # later changes may not make it into this checkpoint
+                    self._take(memory)
+        self._server.close()
+
+    def _take(self, memory: int) -> None:
+        checkpoint = take(self._server, self._config)
+        if checkpoint.error:
+            log.warning("checkpoint failed: %s", checkpoint.error)
+        elif memory >= MEASURED_BYTES:
+            # Factor out the speed of this host, because pacing.interval accounts for it.
+            self._byte_seconds = checkpoint.milliseconds / 1000 / memory / host_speed.slowdown()
+
+
 def take(server: Replica, config: Config) -> Checkpoint:
     """Take a checkpoint of this host's Redis server.
 
     The result is logged and returned whether or not the checkpoint succeeds.
     """
-    log = config.data and config.data / "log" / "redis.log"
-    begun, log_size = time.time(), _size(log)
+    redis_log = config.data and config.data / "log" / "redis.log"
+    begun, log_size = time.time(), _size(redis_log)
     try:
         saved = background_save.save(server.client)
     except Unavailable as error:
-        reason = _warning(log, log_size) or error.reason
+        reason = _warning(redis_log, log_size) or error.reason
         checkpoint = Checkpoint(begun, _milliseconds(time.time() - begun), 0.0, 0, reason)
     else:
         fork = _milliseconds(saved.fork_seconds)
@@ -64,7 +136,7 @@ def take(server: Replica, config: Config) -> Checkpoint:
             seconds, size = _file(config, saved)
             checkpoint = Checkpoint(saved.at, _milliseconds(seconds), fork, size)
         else:
-            reason = _warning(log, log_size) or "See the Redis log for details."
+            reason = _warning(redis_log, log_size) or "See the Redis log for details."
             checkpoint = Checkpoint(saved.at, _milliseconds(saved.seconds), fork, 0, reason)
     # A full disk only costs us the log entry. The slash stops `locked` from creating a file.
     with suppress(OSError), locked(f"{config.jobs}/"):
@@ -114,20 +186,20 @@ def _file(config: Config, saved: background_save.BackgroundSave) -> tuple[float,
     return (max(0.0, seconds) if seconds > -TICK_SECONDS else saved.seconds), status.st_size
 
 
-def _size(log: Path | None) -> int:
+def _size(redis_log: Path | None) -> int:
     try:
-        return log.stat().st_size if log else 0
+        return redis_log.stat().st_size if redis_log else 0
     except OSError:
         return 0
 
 
-def _warning(log: Path | None, start: int) -> str:
+def _warning(redis_log: Path | None, start: int) -> str:
     """Return the first warning in the Redis log after byte offset ``start``.
 
     Warnings from the child process that writes the checkpoint take priority.
     """
     try:
-        text = log.read_bytes() if log else b""
+        text = redis_log.read_bytes() if redis_log else b""
     except OSError:
         return ""
     # If the log has shrunk, it was rotated.

@@ -66,18 +66,17 @@ class Fold(Generic[T]):
         self._subtracted = {origin: bytearray() for origin in self._origins}
         self._batch: list[tuple[str, int, bytes]] = []  # dots waiting to be added
 
-    def refresh(self, store: ResultStore) -> int:
-        """Update the sum from the replica, and return the number of splits processed."""
-        new = 0
+    def refresh(self, store: ResultStore) -> None:
+        """Update the sum from the replica."""
         with self._batching():
             for _ in range(TRIES):
                 self.incomplete.clear()
                 tally = self.tally
-                new += sum(self._refresh(store, origin) for origin in self._origins)
+                for origin in self._origins:
+                    self._refresh(store, origin)
                 self._add_batch()
                 if self.tally is tally:  # otherwise the sum was reset and lacks earlier origins
                     break
-        return new
 
     def read(self, store: ResultStore) -> JobStatus:
         """Update the sum, and return the replica's status for exactly the splits in that sum.
@@ -126,26 +125,22 @@ class Fold(Generic[T]):
         summed = bitmap.difference(self._added[origin], self._subtracted[origin])
         return summed.rstrip(b"\0") == dots.live.rstrip(b"\0")
 
-    def _refresh(self, store: ResultStore, origin: str) -> int:
-        new = 0
+    def _refresh(self, store: ResultStore, origin: str) -> None:
         for _ in range(TRIES):
             dots = store.dot_sets(origin)
             if not self._covers(origin, dots):
                 dots = self._rebuild(store, origin)
-            expected, folded = self._fold(store, origin, dots)
-            new += folded
-            if expected == folded:
+            if self._fold(store, origin, dots):
                 break
             self._add_batch()
             if store.dot_sets(origin).base == dots.base:
                 self.incomplete.add(origin)  # the replica has lost the missing deltas
                 break
-        return new
 
-    def _fold(self, store: ResultStore, origin: str, dots: DotSets) -> tuple[int, int]:
+    def _fold(self, store: ResultStore, origin: str, dots: DotSets) -> bool:
         """Add new splits to the sum and subtract retracted ones.
 
-        Returns the number of splits requested from the replica and the number actually found.
+        Returns False if the replica did not have the counts for all of these splits.
         """
         added, subtracted = self._added[origin], self._subtracted[origin]
         fresh = bitmap.difference(bitmap.difference(dots.applied, added), dots.retracted)
@@ -164,7 +159,7 @@ class Fold(Generic[T]):
                 self.tally.subtract(delta)
                 bitmap.add(subtracted, seq)
                 folded += 1
-        return bitmap.count(fresh) + bitmap.count(retracted), folded
+        return folded == bitmap.count(fresh) + bitmap.count(retracted)
 
     def _add_batch(self) -> None:
         self._adding.wait()

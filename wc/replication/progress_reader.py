@@ -18,9 +18,7 @@ class ProgressReader:
     def __init__(self, origin: str, manifest: Manifest) -> None:
         self._origin = origin
         self._manifest = manifest
-        self._retracted = bytearray()
-        for seq in manifest.retracted():
-            bitmap.add(self._retracted, seq)
+        self._retracted = bitmap.from_members(manifest.retracted())
         self._applied = b""
         #: The number of bytes and inputs counted as of the last ``read``.
         self.counted = self.inputs = 0
@@ -55,12 +53,11 @@ class ProgressReader:
         }
 
     def _count(self, applied: bytes) -> None:
+        manifest = self._manifest
         for seq in bitmap.members(bitmap.difference(applied, self._applied)):
-            if seq <= self._manifest.total:
-                self.counted += self._manifest.split(seq).length
-                self.inputs += self._manifest.inputs_until(seq) - self._manifest.inputs_until(
-                    seq - 1
-                )
+            if seq <= manifest.total:
+                self.counted += manifest.split(seq).length
+                self.inputs += manifest.inputs_in(seq)
         self._applied = bitmap.union([self._applied, applied])
 
 

@@ -20,7 +20,7 @@ import logging
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
 from cgroups.common.wording import plural
@@ -71,6 +71,7 @@ class Report:
         self.copied += sum(by_replica.values())
 
 
+@dataclass
 class Repair:
     """A read repair of one job.
 
@@ -79,27 +80,20 @@ class Repair:
     ``copies`` is False, missing splits are left for a manual repair and are not reported.
     """
 
-    def __init__(
-        self,
-        replicas: ReplicaSet,
-        job: str,
-        origins: Sequence[str],
-        *,
-        sources: Sequence[str] | None = None,
-        targets: Sequence[str] | None = None,
-        archive: Archive | None = None,
-        bucket: TokenBucket | None = None,
-        copies: bool = True,
-    ) -> None:
-        self._replicas = replicas
-        self._job = job
-        self._origins = origins
-        self._sources = set(replicas.by_name if sources is None else sources)
-        self._targets = set(replicas.by_name if targets is None else targets)
+    replicas: ReplicaSet
+    job: str
+    origins: Sequence[str]
+    _: KW_ONLY
+    sources: Sequence[str] | None = None
+    targets: Sequence[str] | None = None
+    archive: Archive | None = None
+    bucket: TokenBucket | None = None
+    copies: bool = True
+
+    def __post_init__(self) -> None:
+        self._sources = set(self.replicas.by_name if self.sources is None else self.sources)
+        self._targets = set(self.replicas.by_name if self.targets is None else self.targets)
         self._everyone = self._sources | self._targets
-        self._archive = archive
-        self._bucket = bucket
-        self._copies = copies
         self._report = Report()  # of the current run
 
     def run(self, *, check: bool = False, readings: Mapping[str, Reading] | None = None) -> Report:
@@ -110,7 +104,7 @@ class Repair:
         """
         self._report = Report()
         self._find_lost(check)
-        for origin in self._origins:
+        for origin in self.origins:
             if readings is None:
                 have = self._dot_sets(origin)
             else:
@@ -128,9 +122,9 @@ class Repair:
         missing so that they will be repaired.
         """
         targets = self._involved(self._targets)
-        statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins), targets)
+        statuses = self.replicas.ask_all(lambda r: r.job(self.job).status(self.origins), targets)
         for name, status in statuses.items():
-            for origin in self._origins:
+            for origin in self.origins:
                 if lost := status.origins[origin].lost:
                     self._report.lost += lost if check else self._recheck(origin, [name])
         self._report.missing += self._report.lost if check else 0
@@ -141,13 +135,11 @@ class Repair:
         Returns the number of splits whose counts were lost.
         """
         replicas = self._involved(self._targets.intersection(names))
-        lost = self._replicas.ask_all(lambda r: r.job(self._job).recheck(origin), replicas)
+        lost = self.replicas.ask_all(lambda r: r.job(self.job).recheck(origin), replicas)
         for name, count in lost.items():
             if count:
                 splits = plural(count, "split")
-                log.warning(
-                    "%s: %s lost the counts for %s from %s", self._job, name, splits, origin
-                )
+                log.warning("%s: %s lost the counts for %s from %s", self.job, name, splits, origin)
         return sum(lost.values())
 
     def _repair_origin(self, origin: str, have: dict[str, DotSets], check: bool) -> None:
@@ -155,7 +147,7 @@ class Repair:
         applied = bitmap.union([h.applied for h in have.values()])
         self._report.compared += bitmap.count(applied)
         missing = [*self._lacks(have, "applied").values(), *self._lacks(have, "retracted").values()]
-        if any(missing) and not self._copies:
+        if any(missing) and not self.copies:
             return
         self._report.missing += sum(map(len, missing))
         if not any(missing):
@@ -172,7 +164,7 @@ class Repair:
 
     def _dot_sets(self, origin: str) -> dict[str, DotSets]:
         involved = self._involved(self._everyone)
-        return self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(origin), involved)
+        return self.replicas.ask_all(lambda r: r.job(self.job).dot_sets(origin), involved)
 
     def _lacks(self, have: dict[str, DotSets], side: str) -> dict[str, set[int]]:
         """Return the splits that need to be copied from the source replicas to each target.
@@ -212,8 +204,8 @@ class Repair:
 
         Returns the highest split number included in those counts, or 0 if nothing was copied.
         """
-        giver, taker = self._replicas.by_name[source], self._replicas.by_name[name]
-        dots, base = verified_base(giver.job(self._job), self._job, origin)
+        giver, taker = self.replicas.by_name[source], self.replicas.by_name[name]
+        dots, base = verified_base(giver.job(self.job), self.job, origin)
         if base is None:
             return 0
         # The base may include dots that only the target has retracted, so send their counts too.
@@ -222,7 +214,7 @@ class Repair:
         )
         deltas = self._contents(origin, list(bitmap.members(marks)))
         self._moved(len(base) + sum(map(len, deltas.values())))
-        done = taker.job(self._job).rebase(origin, base, *dots.base, deltas.items())
+        done = taker.job(self.job).rebase(origin, base, *dots.base, deltas.items())
         return dots.through if done else 0
 
     # Dots whose deltas are still available on a source.
@@ -233,9 +225,9 @@ class Repair:
         for name in sorted(have.keys() & self._sources):
             seqs = sorted(have[name].available_deltas(missing))
             missing.difference_update(seqs)
-            self._copy(origin, self._replicas.by_name[name], seqs, lacks)
-        if missing and self._archive is not None and self._allowed():
-            self._apply(origin, "", self._archive.get(origin, sorted(missing)), lacks)
+            self._copy(origin, self.replicas.by_name[name], seqs, lacks)
+        if missing and self.archive is not None and self._allowed():
+            self._apply(origin, "", self.archive.get(origin, sorted(missing)), lacks)
 
     def _copy(
         self, origin: str, source: Replica, seqs: list[int], lacks: dict[str, set[int]]
@@ -245,28 +237,27 @@ class Repair:
         def fetch(batch: list[int]) -> list[bytes | None]:
             nonlocal done
             done += len(batch)
-            return verified_deltas(source.job(self._job), self._job, origin, batch)
+            return verified_deltas(source.job(self.job), self.job, origin, batch)
 
         try:
             for deltas in batches(seqs, fetch, self._allowed):
                 self._apply(origin, source.name, dict(deltas), lacks)
         except Unavailable:
             return  # the next repair copies the rest
-        self._report.dropped += sum(
-            len(lacked.intersection(seqs[done:])) for lacked in lacks.values()
-        )
+        for lacked in lacks.values():
+            self._report.dropped += len(lacked.intersection(seqs[done:]))
 
     def _apply(
         self, origin: str, source: str, deltas: dict[int, bytes], lacks: dict[str, set[int]]
     ) -> None:
         def write(replica: Replica) -> int:
             missing = [(seq, delta) for seq, delta in deltas.items() if seq in lacks[replica.name]]
-            return sum(replica.job(self._job).apply(origin, missing)) if missing else 0
+            return sum(replica.job(self.job).apply(origin, missing)) if missing else 0
 
-        targets = [self._replicas.by_name[name] for name in lacks]
+        targets = [self.replicas.by_name[name] for name in lacks]
         self._moved(sum(map(len, deltas.values())))
         hold_points.at("before-apply")
-        self._report.add_copied(self._replicas.ask_all(write, targets), source)
+        self._report.add_copied(self.replicas.ask_all(write, targets), source)
 
     # Retracted dots.
 
@@ -282,12 +273,12 @@ class Repair:
 
         def write(replica: Replica) -> list[int]:
             marks = [(seq, deltas.get(seq, b"")) for seq in sorted(lacks[replica.name])]
-            done = replica.job(self._job).retract(origin, marks) if marks else []
+            done = replica.job(self.job).retract(origin, marks) if marks else []
             return [seq for (seq, _), result in zip(marks, done, strict=True) if result == 1]
 
-        targets = [self._replicas.by_name[name] for name in lacks]
+        targets = [self.replicas.by_name[name] for name in lacks]
         sources = sorted(have.keys() & self._sources)
-        for name, written in self._replicas.ask_all(write, targets).items():
+        for name, written in self.replicas.ask_all(write, targets).items():
             for seq in written:
                 source = next(s for s in sources if bitmap.contains(have[s].retracted, seq))
                 self._report.add_copied({name: 1}, source)
@@ -333,7 +324,7 @@ class Repair:
         Mismatched digests reveal a dispute, and per-split checksums identify the splits involved.
         If they identify none, either a digest is wrong or the split has already been compacted.
         """
-        replicas, job = self._replicas, self._job
+        replicas, job = self.replicas, self.job
         among = [replicas.by_name[name] for name in have]
         statuses = replicas.ask_all(lambda r: r.job(job).status([origin]), among).values()
         if len({s.digest for s in statuses}) < 2 or any(s.lost for s in statuses):
@@ -362,8 +353,8 @@ class Repair:
     def _copy_metadata(self) -> None:
         """Copy the newest metadata from any of the replicas to the targets."""
         sources, targets = self._involved(self._everyone), self._involved(self._targets)
-        statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins), sources)
-        for origin in self._origins:
+        statuses = self.replicas.ask_all(lambda r: r.job(self.job).status(self.origins), sources)
+        for origin in self.origins:
             by_source = {name: status.origins[origin] for name, status in statuses.items()}
             self._copy_seal(origin, by_source, targets)
             self._copy_manifest(origin, by_source, targets)
@@ -380,8 +371,8 @@ class Repair:
         if latest is not None and (total := statuses[latest].total) is not None:
             revision, retracted = statuses[latest].revision, statuses[latest].retracted_total
             stale = [r for r in targets if sealed.get(r.name, revision) < revision]
-            self._replicas.ask_all(
-                lambda r: r.job(self._job).seal(origin, revision, total, retracted), stale
+            self.replicas.ask_all(
+                lambda r: r.job(self.job).seal(origin, revision, total, retracted), stale
             )
 
     def _copy_manifest(
@@ -391,7 +382,7 @@ class Repair:
         copied = {name: o.copied_revision for name, o in statuses.items()}
         latest = max(copied, key=lambda name: copied[name], default="")
         if stale := [r for r in targets if r.name in copied and copied[r.name] < copied[latest]]:
-            replicas, job = self._replicas, self._job
+            replicas, job = self.replicas, self.job
             with suppress(Unavailable):
                 if (copy := replicas.by_name[latest].job(job).manifest_copy(origin)) is not None:
                     replicas.ask_all(lambda r: r.job(job).keep_manifest(origin, *copy), stale)
@@ -399,11 +390,11 @@ class Repair:
     def _copy_attempt(self, origin: str, attempt: int, targets: list[Replica]) -> None:
         """Make the targets clear the failures from before the latest retry of a host's splits."""
         # Update every target, because a failure does not always say which attempt it belongs to.
-        self._replicas.ask_all(lambda r: r.job(self._job).retry_dead(origin, attempt), targets)
+        self.replicas.ask_all(lambda r: r.job(self.job).retry_dead(origin, attempt), targets)
 
     def _copy_dead(self, sources: list[Replica], targets: list[Replica]) -> None:
-        dead: dict[str, dict[int, Any]] = {origin: {} for origin in self._origins}
-        for answer in self._replicas.ask_all(lambda r: r.job(self._job).dead(), sources).values():
+        dead: dict[str, dict[int, Any]] = {origin: {} for origin in self.origins}
+        for answer in self.replicas.ask_all(lambda r: r.job(self.job).dead(), sources).values():
             for dot, error in answer.items():
                 origin, _, seq = dot.rpartition("/")
                 latest = dead.get(origin, {}).get(int(seq), {})
@@ -413,24 +404,24 @@ class Repair:
         def mark(replica: Replica) -> None:
             for origin, errors in dead.items():
                 if errors:
-                    replica.job(self._job).mark_dead(origin, errors)
+                    replica.job(self.job).mark_dead(origin, errors)
 
-        self._replicas.ask_all(mark, targets)
+        self.replicas.ask_all(mark, targets)
 
     # Helpers.
 
     def _contents(self, origin: str, seqs: list[int]) -> dict[int, bytes]:
         sources = self._involved(self._everyone)
-        return search_deltas(sources, self._job, origin, seqs, self._archive)
+        return search_deltas(sources, self.job, origin, seqs, self.archive)
 
     def _allowed(self) -> int:
         """Return how many bytes can be copied now, or 0 if the rate limit has been reached."""
-        return BATCH_BYTES if self._bucket is None else self._bucket.left()
+        return BATCH_BYTES if self.bucket is None else self.bucket.left()
 
     def _moved(self, count: int) -> None:
         self._report.bytes += count
-        if self._bucket is not None:
-            self._bucket.take(count)
+        if self.bucket is not None:
+            self.bucket.take(count)
 
     def _involved(self, names: set[str]) -> list[Replica]:
-        return [replica for replica in self._replicas.available() if replica.name in names]
+        return [replica for replica in self.replicas.available() if replica.name in names]

@@ -1,34 +1,62 @@
 """The host's side of `fab read-repair`: repair one job or all jobs, and report what happened.
 
 The controller asks one host to run ``repair_jobs``. For each job, it runs ``Repair.run``
-(read_repair.py) until there is nothing left to copy, and compares the replicas before and after
-(side_by_side.py).
+(read_repair.py) until there is nothing left to copy, and compares the replicas before and after.
+
+The comparison shows each replica's digest, how many splits it holds and its count for a sample
+word. All three describe the same set of splits, even while workers are committing: the replica is
+read once, and the word is then counted in exactly the splits that this reading lists.
 """
 
 from __future__ import annotations
 
 import time
-from collections import Counter
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
+from cgroups.common.waiting import attempts
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS
+from wc.backends.redis.replica import Replica
+from wc.backends.redis.result_store import Reading, ResultStore
 from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap
 from wc.core.files.redaction import without_secrets
+from wc.core.flow import host_speed
 from wc.core.replies import RepairResult, Side
+from wc.counts import kernel
+from wc.counts.delta import DeltaError
 from wc.crdt import dot_sets
+from wc.crdt.status import NO_DIGEST
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
 from wc.replication.read_repair import Repair, Report
-from wc.replication.side_by_side import Comparison, Readings, SideBySide
+from wc.replication.word_count import WordCount
 
 #: The maximum number of rounds per job. A running job produces new differences in every round.
 ROUNDS = 5
 #: The maximum number of jobs in the before-and-after comparison.
 SHOWN_JOBS = 3
+#: Skip the word lookup above this size, so that the cost of a repair does not grow with the job.
+MAX_LOOKUP_BYTES = 32 << 20
+#: How long to wait for a gap between commits, and how often to poll, in seconds.
+QUIET_SECONDS, POLL_SECONDS = 0.5, 0.01
+
+#: One reading for each reachable replica, by name.
+Readings = Mapping[str, Reading]
+
+
+class _Comparison(NamedTuple):
+    """The readings to compare, and the number of newly counted splits that they leave out."""
+
+    readings: Readings
+    newer: int = 0
 
 
 @dataclass(frozen=True)
@@ -41,7 +69,7 @@ class _Repaired:
 
     rounds: list[Report]
     seconds: float
-    comparison: Comparison
+    comparison: _Comparison
     before: dict[str, Side]
     after: dict[str, Side]
     earlier: Readings
@@ -85,11 +113,9 @@ def repair_jobs(
     if not check:
         replicas.ask_all(lambda replica: replica.registry.register(specs))
     shown = _shown(replicas, specs)
-    all_names = list(replicas.by_name)
-    involved = {
-        *(all_names if sources is None else sources),
-        *(all_names if targets is None else targets),
-    }
+    all_names = set(replicas.by_name)
+    involved = set(all_names if sources is None else sources)
+    involved.update(all_names if targets is None else targets)
     done = {}
     for spec in specs:
         folder = None if jobs is None else jobs / spec.name
@@ -97,13 +123,13 @@ def repair_jobs(
         repair = Repair(
             replicas, spec.name, spec.origins, sources=sources, targets=targets, archive=archive
         )
-        sides = SideBySide(replicas, spec, is_shown=spec in shown)
+        sides = _SideBySide(replicas, spec, is_shown=spec in shown)
         done[spec.name] = _check(repair, sides) if check else _repair(repair, sides, folder)
     rounds = [report for one in done.values() for report in one.rounds]
     reached = set().union(*(r.reached for r in rounds)) if specs else known.keys() & involved
     lost = sum(report.lost for report in rounds)
     uncounted = sum(one.uncounted for one in done.values())
-    converged = known.keys() == set(all_names) and all(o.agree(all_names) for o in done.values())
+    converged = known.keys() == all_names and all(o.agree(all_names) for o in done.values())
     return {
         "jobs": list(done),
         "compared": sum(max(report.compared for report in one.rounds) for one in done.values()),
@@ -138,7 +164,7 @@ def repair_jobs(
     }
 
 
-def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> _Repaired:
+def _repair(repair: Repair, sides: _SideBySide, folder: Path | None) -> _Repaired:
     """Repair one job until a round copies nothing. ``folder`` is its directory on this host."""
     earlier = sides.read()
     before = sides.rows(earlier)
@@ -154,14 +180,13 @@ def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> _Repaired
     return _Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings), earlier)
 
 
-def _check(repair: Repair, sides: SideBySide) -> _Repaired:
+def _check(repair: Repair, sides: _SideBySide) -> _Repaired:
     """Find out what one job's replicas are missing, without changing them."""
     comparison = sides.compare(sides.read())
     rows, started = sides.rows(comparison.readings), time.monotonic()
     report = repair.run(check=True, readings=comparison.readings)
-    return _Repaired(
-        [report], time.monotonic() - started, comparison, rows, rows, comparison.readings
-    )
+    seconds = time.monotonic() - started
+    return _Repaired([report], seconds, comparison, rows, rows, comparison.readings)
 
 
 def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
@@ -172,3 +197,116 @@ def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
 
 def _dots(readings: Readings) -> dict[str, dict[str, str]]:
     return {name: dot_sets.encode(reading.dots) for name, reading in readings.items()}
+
+
+class _SideBySide:
+    """Reads a job's replicas for comparison, using the same sample word for all of them.
+
+    Unless ``is_shown`` is true, no word is chosen and ``rows`` returns nothing.
+    """
+
+    def __init__(self, replicas: ReplicaSet, spec: JobSpec, *, is_shown: bool) -> None:
+        self._replicas, self._spec, self._is_shown = replicas, spec, is_shown
+        self._word: str | None = None  # the empty word is a valid sample
+        self._counts = defaultdict[str, WordCount](lambda: WordCount(self._word or ""))
+
+    def read(self) -> Readings:
+        """Read each reachable replica as it is now."""
+        for replica in self._replicas.available():
+            if self._is_shown and self._word is None:
+                with suppress(Unavailable, DeltaError):
+                    self._word = self._frequent_word(replica.job(self._spec.name))
+        words = [] if self._word is None else [self._word]
+        return self._replicas.ask_all(
+            lambda replica: replica.job(self._spec.name).read(self._spec.origins, words)
+        )
+
+    def compare(self, earlier: Readings) -> _Comparison:
+        """Read the replicas again, to find out whether they have caught up with ``earlier``.
+
+        A commit reaches the replicas at slightly different times, so this waits briefly for them to
+        agree. A busy job may never leave such a gap. In that case, the splits that were counted
+        after ``earlier`` and have not reached every replica yet are left out of the comparison.
+        """
+        for _ in attempts(host_speed.timeout(QUIET_SECONDS), POLL_SECONDS):
+            found = self.read()
+            if _are_equal(found) or any(reading.status.settled for reading in found.values()):
+                return _Comparison(found)
+        return self._without_newer(found, earlier) or _Comparison(found)
+
+    def rows(self, readings: Readings) -> dict[str, Side]:
+        """Summarize each reading. The count is None if it is too costly or too late to find."""
+        return {
+            name: {
+                "splits": sum(bitmap.count(dots.live) for dots in reading.dots.values()),
+                "word": self._word,
+                "count": self._count(name, reading),
+                "digest": reading.status.digest,
+            }
+            for name, reading in readings.items()
+            if self._is_shown
+        }
+
+    def _without_newer(self, found: Readings, earlier: Readings) -> _Comparison | None:
+        """Limit the readings to the splits that all replicas have, if that makes them equal.
+
+        Returns None if a replica still lacks a split that any of them had in ``earlier``.
+        """
+        common, newer = {}, 0
+        for origin in self._spec.origins:
+            applied = [reading.dots[origin].applied for reading in found.values()]
+            common[origin] = bitmap.intersection(applied)
+            due = bitmap.union([reading.dots[origin].applied for reading in earlier.values()])
+            if any(bitmap.difference(due, common[origin])):
+                return None
+            newer += bitmap.count(bitmap.union(applied)) - bitmap.count(common[origin])
+        among = [self._replicas.by_name[name] for name in found]
+        limited = self._replicas.ask_all(lambda r: self._limit(r, found[r.name], common), among)
+        is_equal = limited.keys() == found.keys() and _are_equal(limited)
+        return _Comparison(limited, newer) if is_equal else None
+
+    def _limit(self, replica: Replica, reading: Reading, applied: Mapping[str, bytes]) -> Reading:
+        """Return a reading with only the splits in ``applied``, and the digest of those splits."""
+        dots, origins = dict(reading.dots), dict(reading.status.origins)
+        for origin, kept in applied.items():
+            seqs = list(bitmap.members(bitmap.difference(dots[origin].applied, kept)))
+            checksums = replica.job(self._spec.name).checksums(origin, seqs)
+            digest = origins[origin].digest or NO_DIGEST
+            for seq, checksum in zip(seqs, checksums, strict=True):
+                digest = dot_sets.xor(digest, dot_sets.checksum_digest(origin, seq, checksum))
+            dots[origin] = replace(dots[origin], applied=kept)
+            # A replica reports an empty digest for an origin that it has no splits from.
+            origins[origin] = replace(origins[origin], digest="" if digest == NO_DIGEST else digest)
+        status = replace(reading.status, origins=origins)
+        return reading if status == reading.status else Reading(status, dots, None, {})
+
+    def _count(self, replica: str, reading: Reading) -> int | None:
+        store, status = self._replicas.by_name[replica].job(self._spec.name), reading.status
+        if self._word is None:
+            return None if status.applied else 0
+        is_published = status.published == status.digest and self._word in reading.published
+        with suppress(Unavailable):
+            if (
+                is_published
+                or sum(store.delta_bytes(self._spec.origins).values()) <= MAX_LOOKUP_BYTES
+            ):
+                return self._counts[replica].of(store, self._spec, reading)
+        return None
+
+    def _frequent_word(self, store: ResultStore) -> str | None:
+        """Pick a frequent word to use when comparing replicas.
+
+        This is normally the top word in the job's published results. If there are no results yet,
+        the word is taken from a host's compacted counts or from its first split.
+        """
+        top, tally = store.published_top(1), kernel.new_tally()
+        for origin in self._spec.origins:
+            if not top and store.base_bytes(origin) <= MAX_LOOKUP_BYTES:
+                first = store.base(origin)[1] or store.deltas(origin, [1])[0]
+                tally.add(*filter(None, [first]))
+                top = tally.top(1)
+        return top[0][0] if top else None
+
+
+def _are_equal(readings: Readings) -> bool:
+    return len({reading.status.digest for reading in readings.values()}) <= 1

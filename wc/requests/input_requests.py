@@ -53,7 +53,7 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
 
         from wc.core.files.redaction import printable
         from wc.inputs import expand
-        from wc.inputs.csv_boundaries import record_batches
+        from wc.inputs.csv_reader import record_batches
         from wc.inputs.decompress import DECOMPRESSORS
         from wc.jobs import plan_progress
         from wc.jobs.findings import Findings

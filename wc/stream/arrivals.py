@@ -42,12 +42,10 @@ class Arrivals:
     ``job`` is the job directory. If ``folder`` cannot be watched, ``trouble`` holds the reason.
     """
 
-    def __init__(
-        self, folder: str, since: float, job: Path, reading: Reading | None = None
-    ) -> None:
+    def __init__(self, folder: str, since: float, job: Path, reading: Reading) -> None:
         self._folder, self._since, self._job = folder, since, job
         # Invalid bytes are left for the workers to report.
-        self._reading = (reading or Reading())._replace(errors="replace")
+        self._reading = reading._replace(errors="replace")
         self._left_out = LeftOut(job)
         self.pending = PendingFiles(folder, self._left_out)
         self._observer: InotifyObserver | None = None
@@ -86,7 +84,8 @@ class Arrivals:
         self._check_at = time.monotonic() + RETRY_SECONDS
         try:
             info = os.stat(self._folder)
-            if not self._is_watching() or self._watched != (info.st_dev, info.st_ino):
+            is_alive = self._observer and any(e.is_alive() for e in self._observer.emitters)
+            if not is_alive or self._watched != (info.st_dev, info.st_ino):
                 self.end()
                 self._observer = watch(self._folder, self.pending)
                 self._watched, self.pending.has_lost_events = (info.st_dev, info.st_ino), True
@@ -99,9 +98,6 @@ class Arrivals:
         except OSError as error:
             self.end()
             self.trouble = cannot_watch(self._folder, error)
-
-    def _is_watching(self) -> bool:
-        return self._observer is not None and any(e.is_alive() for e in self._observer.emitters)
 
     def _add_earlier(self, manifest: StreamManifest) -> None:
         """Scan for files that arrived while the directory was not being watched."""

@@ -83,6 +83,5 @@ def ignored(folder: JobFolder) -> list[str]:
 
 def _entry(split: Split, retracted: bool) -> Entry:
     if isinstance(split, FileSplit):
-        file = split
-        return InputFile(file.path, file.size, file.mtime_ns, file.compression, True, retracted)
+        return InputFile(split.path, split.size, split.mtime_ns, split.compression, True, retracted)
     return entry_of([InputFile(*file, "none", False, retracted) for file in split.files])

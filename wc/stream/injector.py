@@ -148,7 +148,7 @@ class Injector(threading.Thread):
         self.high = self._queued = status.high
         if self._sheds:  # under other policies, a retraction means that a file was replaced
             dropped = self._home.job(self._job).dot_sets(self._origin).retracted
-            self.shed = self._inputs(dropped)
+            self.shed = sum(map(self._manifest.inputs_in, bitmap.members(dropped)))
         self.backlog = self._queue.backlog(self._origin)
         self.done = self.high
         while self.done < self._manifest.total or self._has_arrived():
@@ -218,7 +218,7 @@ class Injector(threading.Thread):
         for number, split in manifest.splits(seq, seq + CALL_SPLITS - 1):
             if ready and (inputs <= 0 or size <= 0 or manifest.due_at(number) > now):
                 break
-            split_inputs = manifest.inputs_until(number) - manifest.inputs_until(number - 1)
+            split_inputs = manifest.inputs_in(number)
             ready.append(DueSplit(number, split, now - manifest.due_at(number), split_inputs))
             inputs, size = inputs - split_inputs, size - split.length
         return ready
@@ -258,10 +258,6 @@ class Injector(threading.Thread):
             if until < self._memory_until:
                 self._memory_until = until
                 self._fullest = f"Redis on {name} is using {used:,} of {maximum:,} bytes"
-
-    def _inputs(self, splits: bytes) -> int:
-        until = self._manifest.inputs_until
-        return sum(until(seq) - until(seq - 1) for seq in bitmap.members(splits))
 
     def _shed(self, splits: list[DueSplit]) -> None:
         """Drop splits by retracting them, skipping any that were already dropped.

@@ -185,9 +185,8 @@ class Windows:
             # Watched files may arrive just before the schedule starts.
             first = manifest.due_before(number * self._seconds) if number else 0
             last = manifest.due_before((number + 1) * self._seconds)
-            until = manifest.inputs_until
             seqs = range(first + 1, min(last, self._totals.get(origin, last)) + 1)
-            yield origin, {seq: until(seq) - until(seq - 1) for seq in seqs}
+            yield origin, {seq: manifest.inputs_in(seq) for seq in seqs}
 
     def _write(self, number: int, counted: Mapping[str, Mapping[int, int]], missing: int) -> None:
         """Add up the counts for a time window and store the result.

@@ -65,7 +65,7 @@ class Layout:
         self._parts = rf'(?:"([^"]*+(?:""[^"]*+)*+)"|(?!"))({bare})'
         self._field = rf'(?:"[^"]*+(?:""[^"]*+)*+"|(?!")){bare}'
         self._next_field = re.compile(f"{self._parts}(?:{self._next}|{end})")
-        self.blank = re.compile(self._blank_lines)
+        self.blank = re.compile(self._blank_lines.encode())
         self.record = re.compile(
             f"{self._blank_lines}({self._field}(?:{self._next}{self._field})*{end})"
         )
@@ -76,7 +76,7 @@ class Layout:
         parts = self._next_field.findall(record)
         return [within.replace('""', '"') + behind for within, behind in parts]
 
-    def records(self, column: int, width: int) -> re.Pattern[str]:
+    def records(self, column: int, width: int) -> re.Pattern[bytes]:
         """Return a regular expression that matches the next record, skipping blank lines.
 
         The record can have up to ``width`` fields. For the field at index ``column``, group 1
@@ -87,7 +87,7 @@ class Layout:
         rest = f"(?:{sign}{field}){{0,{width - column - 1}}}"
         whole = f"(?:{field}{sign}){{{column}}}{self._parts}{rest}"
         short = f"{field}(?:{sign}{field}){{0,{column - 1}}}" if column else "(?!)"
-        return re.compile(rf"{self._blank_lines}(?:{whole}|{short}){self._end}|([\s\S]+)")
+        return re.compile(rf"{self._blank_lines}(?:{whole}|{short}){self._end}|([\s\S]+)".encode())
 
 
 class Header(NamedTuple):

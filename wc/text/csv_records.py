@@ -32,14 +32,8 @@ class Records:
         self._line, self._number = line, 2  # of the next record; the header is record 1
         layout = header.layout
         self._newline = layout.newline.encode()
-        self._values, self._record, self._blank = (
-            re.compile(pattern.pattern.encode())
-            for pattern in (
-                layout.records(header.column, len(header.names)),
-                layout.record,
-                layout.blank,
-            )
-        )
+        self._values = layout.records(header.column, len(header.names))
+        self._record = re.compile(layout.record.pattern.encode())
 
     def read(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Return the values of the complete records in ``data``, and the incomplete remainder.
@@ -76,7 +70,7 @@ class Records:
 
     def _advance(self, data: bytes, end: int, records: int) -> bytes:
         """Move past the records before ``end`` and any blank lines, and return the rest."""
-        if blank := self._blank.match(data, end):
+        if blank := self.header.layout.blank.match(data, end):
             end = blank.end()
         self._number += records
         self._line += data.count(self._newline, 0, end)

@@ -128,10 +128,6 @@ class Tweets:
     def __init__(self, rules: int = 4, column: str = COLUMN, part: Part | None = None) -> None:
         self._reader = ColumnReader(rules, column, part)
 
-    @property
-    def header(self) -> Header | None:
-        return self._reader.header
-
     def feed(self, text: str) -> list[str]:
         return self._words(self._reader.feed(text.encode()))
 

@@ -1,4 +1,4 @@
-"""Export a replica's jobs to a state file (wc/transfer/state_records.py).
+"""Export a replica's jobs to a state file (wc/transfer/state_file.py).
 
 The replica can stay in use during an export. Its sets of applied and retracted splits only grow, so
 at worst the file is missing the latest changes. However, the compacted counts must match their
@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
-from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 
@@ -23,9 +22,7 @@ from wc.core.flow.delta_batches import batches
 from wc.core.replies import ExportReply
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
-from wc.transfer.state_file import StateError, Writer
-from wc.transfer.state_records import (
-    TABLES,
+from wc.transfer.state_file import (
     Base,
     DeadSplit,
     Dots,
@@ -33,7 +30,8 @@ from wc.transfer.state_records import (
     ManifestCopy,
     RetractedDots,
     Seal,
-    write,
+    StateError,
+    Writer,
 )
 
 #: The maximum number of attempts to export an origin whose base keeps changing.
@@ -74,10 +72,9 @@ def export(replica: Replica, job: str, out: Path) -> ExportReply:
     except (OSError, sqlite3.Error) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise StateError(f"Cannot write {out}: {reason}") from None
-    jobs = [spec.name for spec in specs]
     return {
         "replica": replica.name,
-        "jobs": jobs,
+        "jobs": [spec.name for spec in specs],
         "dots": dots,
         "bytes": size,
         "without_deltas": without,
@@ -97,11 +94,11 @@ def _specs(replica: Replica, job: str) -> list[JobSpec]:
     return matching
 
 
-def _write(path: Path, replica: Replica, specs: Iterable[JobSpec]) -> int:
+def _write(path: Path, replica: Replica, specs: list[JobSpec]) -> int:
     dots = 0
-    with closing(Writer(path, TABLES)) as writer:
+    with closing(Writer(path)) as writer:
         for spec in specs:
-            write(writer, JobRecord(spec.name, spec.to_json()))
+            writer.write(JobRecord(spec.name, spec.to_json()))
             for origin in spec.origins:
                 dots += _Origin(writer, replica, spec.name, origin).write()
         writer.finish()
@@ -122,7 +119,13 @@ class _Origin:
     def write(self) -> int:
         """Write the host's splits to the state file and return how many were exported."""
         job, origin = self._job, self._origin
-        self._write_metadata()
+        status = self._store.status([origin]).origins[origin]
+        if status.total is not None:
+            seal = Seal(job, origin, status.total, status.revision, status.retracted_total)
+            self._writer.write(seal)
+        copy = self._store.manifest_copy(origin)
+        if copy is not None:
+            self._writer.write(ManifestCopy(job, origin, copy[1]))
         for _ in range(TRIES):
             dots = self._store.dot_sets(origin)
             # Write the counts for retracted dots first. The base may include them, and a replica
@@ -140,22 +143,12 @@ class _Origin:
                 "are being compacted. Try again."
             )
         if any(dots.retracted):
-            write(self._writer, RetractedDots(job, origin, dots.retracted))
+            self._writer.write(RetractedDots(job, origin, dots.retracted))
         for dot, error in self._store.dead().items():
             if dot.startswith(f"{origin}/"):
                 seq = int(dot.removeprefix(f"{origin}/"))
-                write(self._writer, DeadSplit(job, origin, seq, json.dumps(error)))
+                self._writer.write(DeadSplit(job, origin, seq, json.dumps(error)))
         return bitmap.count(self._written)
-
-    def _write_metadata(self) -> None:
-        job, origin = self._job, self._origin
-        status = self._store.status([origin]).origins[origin]
-        if status.total is not None:
-            seal = Seal(job, origin, status.total, status.revision, status.retracted_total)
-            write(self._writer, seal)
-        copy = self._store.manifest_copy(origin)
-        if copy is not None:
-            write(self._writer, ManifestCopy(job, origin, copy[1]))
 
     def _write_base(self, dots: DotSets) -> bool:
         """Write the compacted counts. Return False if they changed after ``dots`` was read."""
@@ -165,10 +158,8 @@ class _Origin:
         if packed is None or current.base != dots.base:
             return False
         job, origin = self._job, self._origin
-        base = Base(job, origin, dots.through, dots.excluded, dots.base_digest, packed)
-        write(self._writer, base)
-        written = bitmap.union([self._written, bitmap.bits_up_to(dots.through)])
-        self._written = bytearray(written)
+        self._writer.write(Base(job, origin, dots.through, dots.excluded, dots.base_digest, packed))
+        self._written = bytearray(bitmap.union([self._written, bitmap.bits_up_to(dots.through)]))
         return True
 
     def _write_dots(self, bits: bytes, *, retracted: bool) -> None:
@@ -177,11 +168,7 @@ class _Origin:
         A split is skipped if it was already written or its counts are unavailable.
         """
         seqs = list(bitmap.members(bitmap.difference(bits, self._written)))
-
-        def fetch(batch: list[int]) -> list[bytes | None]:
-            return self._store.contents(self._origin, batch)
-
-        for deltas in batches(seqs, fetch):
-            write(self._writer, Dots(self._job, self._origin, retracted, tuple(deltas)))
+        for deltas in batches(seqs, lambda batch: self._store.contents(self._origin, batch)):
+            self._writer.write(Dots(self._job, self._origin, retracted, tuple(deltas)))
             for seq, _ in deltas:
                 bitmap.add(self._written, seq)

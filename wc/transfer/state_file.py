@@ -1,5 +1,9 @@
 """Read and write state files, which are SQLite databases with one table per record type.
 
+Each record can be merged independently, and records are ordered so that merging them never loses
+counts. A record corresponds to a table row, except for deltas, which are read in batches. This
+module does not use Redis.
+
 The reader treats the file as untrusted. It requires an exact schema match and reads one row at a
 time. The ``sums`` table stores a row count and checksum for every other table. These are verified
 before any rows are yielded, so a corrupt or truncated file is rejected outright (docs/formats.md).
@@ -7,16 +11,23 @@ before any rows are yielded, so a corrupt or truncated file is rejected outright
 
 from __future__ import annotations
 
+import json
+import re
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import closing
-from itertools import zip_longest
+from itertools import groupby, zip_longest
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import xxhash
 
+from wc.core.flow.delta_batches import BATCH_BYTES, BATCH_DOTS
 from wc.core.redis_limits import LARGEST_VALUE
+from wc.counts import kernel
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import ManifestError
+from wc.jobs.spec import JobSpec, SpecError
 
 #: The application ID and format version stored in the database header.
 APPLICATION, FORMAT = int.from_bytes(b"FLST", "big"), 2
@@ -24,14 +35,117 @@ APPLICATION, FORMAT = int.from_bytes(b"FLST", "big"), 2
 MAX_ROW_BYTES = LARGEST_VALUE + (64 << 20)
 #: The offset and magic bytes that identify a tar archive, as used by format 1.
 TAR_AT, TAR = 257, b"ustar"
+#: Maximum number of bits in a Redis bitmap.
+MAX_DOTS = 2**32 - 1
 
-#: The columns of each table, as in CREATE TABLE.
-Tables = Mapping[str, str]
 Row = tuple[Any, ...]
 
 
 class StateError(ValueError):
     """A state file is corrupt, unsupported or otherwise unusable. The message explains why."""
+
+
+class JobRecord(NamedTuple):
+    """A job and its specification, as JSON."""
+
+    job: str
+    spec: str
+
+
+class Seal(NamedTuple):
+    """Records how many splits a host's manifest contains and how many of them are retracted."""
+
+    job: str
+    origin: str
+    total: int
+    revision: int
+    retracted: int
+
+
+class ManifestCopy(NamedTuple):
+    """A compressed copy of a host's manifest."""
+
+    job: str
+    origin: str
+    packed: bytes
+
+    @property
+    def revision(self) -> int:
+        """The manifest's revision number. Raises ManifestError if the manifest is invalid."""
+        return manifest_file.unpack(self.packed).revision
+
+
+class Base(NamedTuple):
+    """The combined counts of a host's splits 1 to ``through``, produced by compaction.
+
+    The splits in the ``excluded`` bitmap are left out of the counts, but ``digest`` still covers
+    them.
+    """
+
+    job: str
+    origin: str
+    through: int
+    excluded: bytes
+    digest: str
+    packed: bytes
+
+
+class Dots(NamedTuple):
+    """A batch of (split number, counts) pairs.
+
+    ``retracted`` is True if these splits were retracted.
+    """
+
+    job: str
+    origin: str
+    retracted: bool
+    deltas: tuple[tuple[int, bytes], ...]
+
+
+class RetractedDots(NamedTuple):
+    """A bitmap of a host's retracted splits."""
+
+    job: str
+    origin: str
+    retracted: bytes
+
+
+class DeadSplit(NamedTuple):
+    """A permanently failed split and its JSON-encoded error."""
+
+    job: str
+    origin: str
+    seq: int
+    error: str
+
+
+Record = JobRecord | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit
+
+_KEY = "job TEXT, origin TEXT"
+#: The columns of each table, in the order in which the tables are merged (docs/formats.md).
+TABLES = {
+    "jobs": "job TEXT, spec TEXT",
+    "seals": f"{_KEY}, total INTEGER, revision INTEGER, retracted INTEGER",
+    "manifests": f"{_KEY}, packed BLOB",
+    "negatives": f"{_KEY}, seq INTEGER, delta BLOB",
+    "bases": f"{_KEY}, through INTEGER, excluded BLOB, digest TEXT, packed BLOB",
+    "deltas": f"{_KEY}, seq INTEGER, delta BLOB",
+    "marks": f"{_KEY}, retracted BLOB",
+    "dead": f"{_KEY}, seq INTEGER, error TEXT",
+}
+_SCHEMA = [
+    f"CREATE TABLE {table} ({columns}) STRICT"
+    for table, columns in {**TABLES, "sums": "name TEXT, count INTEGER, sum TEXT"}.items()
+]
+_KINDS: dict[str, Any] = {
+    "jobs": JobRecord,
+    "seals": Seal,
+    "manifests": ManifestCopy,
+    "bases": Base,
+    "marks": RetractedDots,
+    "dead": DeadSplit,
+}
+_TABLE_OF = {kind: table for table, kind in _KINDS.items()}
 
 
 class Writer:
@@ -40,8 +154,8 @@ class Writer:
     Methods raise sqlite3.Error on failure.
     """
 
-    def __init__(self, path: Path, tables: Tables) -> None:
-        self._sums = {table: _Sum() for table in tables}
+    def __init__(self, path: Path) -> None:
+        self._sums = {table: _Sum() for table in TABLES}
         self._db = sqlite3.connect(path, isolation_level=None)
         # No journal is needed, because the caller deletes the file on error.
         for setting in ("journal_mode = OFF", "synchronous = OFF"):
@@ -49,10 +163,19 @@ class Writer:
         self._db.execute(f"PRAGMA application_id = {APPLICATION}")
         self._db.execute(f"PRAGMA user_version = {FORMAT}")
         self._db.execute("BEGIN")
-        for create in _schema(tables):
+        for create in _SCHEMA:
             self._db.execute(create)
 
-    def add(self, table: str, row: Row) -> None:
+    def write(self, record: Record) -> None:
+        """Write a record to its table."""
+        if isinstance(record, Dots):
+            table = "negatives" if record.retracted else "deltas"
+            for seq, packed in record.deltas:
+                self._add(table, (record.job, record.origin, seq, packed))
+        else:
+            self._add(_TABLE_OF[type(record)], record)
+
+    def _add(self, table: str, row: Row) -> None:
         marks = ",".join("?" * len(row))
         self._db.execute(f"INSERT INTO {table} VALUES ({marks})", row)  # noqa: S608 - our tables
         self._sums[table].add(row)
@@ -66,33 +189,103 @@ class Writer:
         self._db.close()
 
 
-def rows(path: Path, tables: Tables) -> Iterator[tuple[str, Row]]:
-    """Yield (table, row) pairs for each of ``tables``, with rows in insertion order.
+def read(path: Path) -> Iterator[Record]:
+    """Yield the records in a state file, grouping deltas into batches of limited size.
+
+    A corrupt file raises StateError before any record is yielded. An invalid record in an otherwise
+    intact file raises StateError when it is reached. Raises OSError if the file cannot be read.
+    """
+    origins: dict[str, tuple[str, ...]] = {}  # keyed by job name
+    rows = (_checked(table, row, origins) for table, row in _rows(path))
+    for (table, job, origin), group in groupby(rows, lambda item: (item[0], *item[1][:2])):
+        if table in _KINDS:
+            yield from (_KINDS[table](*row) for _, row in group)
+        else:
+            deltas = ((seq, packed) for _, (_, _, seq, packed) in group)
+            for batch in _batches(deltas):
+                yield Dots(job, origin, table == "negatives", batch)
+
+
+def _batches(deltas: Iterator[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, bytes], ...]]:
+    batch: list[tuple[int, bytes]] = []
+    size = 0
+    for seq, packed in deltas:
+        batch.append((seq, packed))
+        size += len(packed)
+        if len(batch) == BATCH_DOTS or size >= BATCH_BYTES:
+            yield tuple(batch)
+            batch, size = [], 0
+    if batch:
+        yield tuple(batch)
+
+
+def _checked(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> tuple[str, Row]:
+    """Validate a row and return it, or raise StateError.
+
+    If the row describes a job, the job's hosts are recorded in ``origins``.
+    """
+    try:
+        _check(table, row, origins)
+    except SpecError as error:
+        raise StateError(f"Cannot read job {row[0]} from the state file: {error}") from None
+    except (ValueError, ManifestError) as error:
+        values = ", ".join(repr(value)[:60] for value in row if not isinstance(value, bytes))
+        raise _damaged(f"Table {table} has an invalid row ({values}): {error}") from None
+    return table, row
+
+
+def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
+    job, origin, *rest = row
+    if table == "jobs":
+        spec = JobSpec.from_json(origin)
+        if spec.name != job:
+            raise StateError(f"The specification belongs to another job, {spec.name}.")
+        origins[job] = spec.origins
+        return
+    if origin not in origins.get(job, ()):
+        raise StateError("The row refers to an unknown job or host.")
+    minimum = 0 if table == "seals" else 1
+    for number in rest:
+        if isinstance(number, int) and not minimum <= number <= MAX_DOTS:
+            raise StateError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
+    match table:
+        case "manifests":
+            manifest_file.unpack(rest[0])
+        case "deltas" | "negatives" | "bases":
+            kernel.new_tally().add(rest[-1])
+        case "dead":
+            json.loads(rest[-1])
+    if table == "bases" and not re.fullmatch("[0-9a-f]{40}", rest[2]):
+        raise StateError(f"The digest must be 40 hex digits, got {rest[2]!r}.")
+
+
+def _rows(path: Path) -> Iterator[tuple[str, Row]]:
+    """Yield (table, row) pairs for each of TABLES, with rows in insertion order.
 
     Raises StateError before yielding anything if the file is corrupt, or OSError if it cannot be
     read.
     """
     with path.open("rb") as file:
         if file.read(TAR_AT + len(TAR)).endswith(TAR):
-            raise StateError(_other_format("1 (tar)"))
+            raise _other_format("1 (tar)")
     uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"
     try:
         with closing(sqlite3.connect(uri, uri=True)) as db:
-            _validate(db, tables)
-            for table in tables:
+            _validate(db)
+            for table in TABLES:
                 for row in _select(db, table):
                     yield table, row
     except sqlite3.Error as error:
-        raise damaged(f"SQLite cannot read it: {error}") from None
+        raise _damaged(f"SQLite cannot read it: {error}") from None
 
 
-def damaged(reason: str) -> StateError:
+def _damaged(reason: str) -> StateError:
     return StateError(
         f"The state file is corrupt. {reason.rstrip('.')}. Use another copy, or export it again."
     )
 
 
-def _validate(db: sqlite3.Connection, tables: Tables) -> None:
+def _validate(db: sqlite3.Connection) -> None:
     # SQLite recommends these settings for untrusted files.
     db.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_ROW_BYTES)
     for setting in ("trusted_schema = OFF", "cell_size_check = ON"):
@@ -107,33 +300,28 @@ def _validate(db: sqlite3.Connection, tables: Tables) -> None:
         )
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version != FORMAT:
-        raise StateError(_other_format(version))
+        raise _other_format(version)
     for (finding,) in db.execute("PRAGMA integrity_check(1)"):
         if finding != "ok":
-            raise damaged(f"SQLite's integrity check failed: {finding}")
+            raise _damaged(f"SQLite's integrity check failed: {finding}")
     schema = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
-    if schema != _schema(tables):
-        raise damaged("The tables in the file do not match the expected schema.")
-    totals = ((table, *_Sum(_select(db, table)).facts()) for table in tables)
+    if schema != _SCHEMA:
+        raise _damaged("The tables in the file do not match the expected schema.")
+    totals = ((table, *_Sum(_select(db, table)).facts()) for table in TABLES)
     for written, actual in zip_longest(_select(db, "sums"), totals):
         if written != actual:
-            raise damaged(
+            raise _damaged(
                 "A table failed verification. Its name, row count and checksum "
                 f"should be {written}, but are {actual}."
             )
-
-
-def _schema(tables: Tables) -> list[str]:
-    all_tables = {**tables, "sums": "name TEXT, count INTEGER, sum TEXT"}
-    return [f"CREATE TABLE {table} ({columns}) STRICT" for table, columns in all_tables.items()]
 
 
 def _select(db: sqlite3.Connection, table: str) -> Iterable[Row]:
     return db.execute(f"SELECT * FROM {table} ORDER BY rowid")  # noqa: S608 - our tables
 
 
-def _other_format(version: object) -> str:
-    return (
+def _other_format(version: object) -> StateError:
+    return StateError(
         f"The state file uses format {version}, but this version of faultline only reads format "
         f"{FORMAT}. Merge it using the version that wrote it, or export it again."
     )

@@ -1,4 +1,4 @@
-"""Merge a state file (wc/transfer/state_records.py) into replicas.
+"""Merge a state file (wc/transfer/state_file.py) into replicas.
 
 Records are merged with the same operations that workers and read repair use, so it is safe to merge
 a file at any time, more than once, or into a live replica. Merging only adds missing data and never
@@ -17,22 +17,10 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.replies import ImportedSplits, ImportReply
-from wc.crdt.dot_sets import DotSets
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive, search_deltas
-from wc.transfer.state_file import StateError
-from wc.transfer.state_records import (
-    Base,
-    DeadSplit,
-    Dots,
-    JobRecord,
-    ManifestCopy,
-    Record,
-    RetractedDots,
-    Seal,
-    read,
-)
+from wc.transfer import state_file
 
 #: Number of dots to retract in one call.
 RETRACT_DOTS = 500
@@ -57,19 +45,23 @@ def merge_file(
     unknown = [name for name in targets if name not in replicas.by_name]
     if unknown:
         allowed = ", ".join(sorted(replicas.by_name))
-        raise StateError(f"Unknown target replica {unknown[0]!r}. Choose from {allowed}.")
+        raise state_file.StateError(
+            f"Unknown target replica {unknown[0]!r}. Choose from {allowed}."
+        )
     merges = {name: _Merge(replicas, replicas.by_name[name], jobs) for name in targets}
     seen: list[str] = []
-    for record in read(path):
-        if isinstance(record, JobRecord):
+    for record in state_file.read(path):
+        if isinstance(record, state_file.JobRecord):
             seen.append(record.job)
         if job in ("", record.job):
             for merge in merges.values():
                 merge.take(record)
     if not seen:
-        raise StateError("The state file contains no jobs.")
+        raise state_file.StateError("The state file contains no jobs.")
     if job and job not in seen:
-        raise StateError(f"The state file has no job named {job!r}. It contains {', '.join(seen)}.")
+        raise state_file.StateError(
+            f"The state file has no job named {job!r}. It contains {', '.join(seen)}."
+        )
     for name in seen:
         received = {target: merge.copied[name] for target, merge in merges.items()}
         repair_logs.note_copied(jobs / name, "import", received)
@@ -86,60 +78,56 @@ class _Merge:
         self._replicas = replicas
         self._target = target
         self._jobs = jobs
-        self._specs: dict[str, JobSpec] = {}
+        self._origins: dict[str, Sequence[str]] = {}  # by job
         self.copied: Counter[str] = Counter()  # dots, by job
         # The applied (P) and retracted (N) dots in the file, keyed by (job, origin).
         self._positive: dict[tuple[str, str], bytearray] = {}
         self._negative: dict[tuple[str, str], bytes] = {}
 
-    def _dot_sets(self, job: str, origin: str) -> DotSets:
-        return self._target.job(job).dot_sets(origin)
-
-    def take(self, record: Record) -> None:
+    def take(self, record: state_file.Record) -> None:
         match record:
-            case JobRecord(spec=spec):
+            case state_file.JobRecord(spec=spec):
                 self._job(JobSpec.from_json(spec))
-            case Seal(job=job, origin=origin, revision=revision, total=total, retracted=retracted):
+            case state_file.Seal(
+                job=job, origin=origin, revision=revision, total=total, retracted=retracted
+            ):
                 self._target.job(job).seal(origin, revision, total, retracted)
-            case ManifestCopy(job=job, origin=origin, packed=packed):
+            case state_file.ManifestCopy(job=job, origin=origin, packed=packed):
                 self._target.job(job).keep_manifest(origin, record.revision, packed)
-            case Dots():
+            case state_file.Dots():
                 self._dots(record)
-            case Base():
+            case state_file.Base():
                 self._base(record)
-            case RetractedDots():
+            case state_file.RetractedDots():
                 self._retracted_dots(record)
-            case DeadSplit(job=job, origin=origin, seq=seq, error=error):
+            case state_file.DeadSplit(job=job, origin=origin, seq=seq, error=error):
                 self._target.job(job).mark_dead(origin, {seq: json.loads(error)})
-
-    def _digest(self, spec: JobSpec) -> str:
-        return self._target.job(spec.name).status(spec.origins).digest
 
     def report(self) -> ImportedSplits:
         left = 0
         for (job, origin), positive in self._positive.items():
-            held = self._dot_sets(job, origin)
+            held = self._target.job(job).dot_sets(origin)
             left += bitmap.count(bitmap.difference(positive, held.applied))
             negative = self._negative.get((job, origin), b"")
             left += bitmap.count(bitmap.difference(negative, held.retracted))
-        digests = {name: self._digest(spec) for name, spec in self._specs.items()}
+        digests = {job: self._target.job(job).status(o).digest for job, o in self._origins.items()}
         return {"copied": self.copied.total(), "left": left, "digests": digests}
 
     def _job(self, spec: JobSpec) -> None:
         # A different job with the same name would have different counts for the same dots.
         registered = self._target.registry.jobs()
         if any(other.name == spec.name and other != spec for other in registered):
-            raise StateError(
+            raise state_file.StateError(
                 f"Cannot merge job {spec.name} because replica {self._target.name} already has a "
                 "different job with the same name."
             )
         if spec.name in self._target.registry.deleted():
-            raise StateError(
+            raise state_file.StateError(
                 f"Cannot merge job {spec.name} because it was deleted from this cluster with "
                 "`fab delete-job`."
             )
         if foreign := set(spec.origins) - self._replicas.by_name.keys():
-            raise StateError(
+            raise state_file.StateError(
                 f"Cannot merge job {spec.name} because it contains splits from outside this "
                 f"cluster ({', '.join(sorted(foreign))}). "
                 f"Known replicas: {', '.join(sorted(self._replicas.by_name))}."
@@ -149,26 +137,25 @@ class _Merge:
         for origin, status in store.status(spec.origins).origins.items():
             if status.lost:  # otherwise the lost dots would be skipped as duplicates
                 store.recheck(origin)
-        self._specs[spec.name] = spec
+        self._origins[spec.name] = spec.origins
         self._positive |= {(spec.name, origin): bytearray() for origin in spec.origins}
 
-    def _dots(self, record: Dots) -> None:
-        origin, deltas = record.origin, record.deltas
-        self.copied[record.job] += sum(self._target.job(record.job).apply(origin, deltas))
-        if record.retracted:
-            answers = self._target.job(record.job).retract(origin, deltas)
-            self.copied[record.job] += answers.count(1)
+    def _dots(self, record: state_file.Dots) -> None:
+        job, origin, retracted, deltas = record
+        self.copied[job] += sum(self._target.job(job).apply(origin, deltas))
+        if retracted:
+            self.copied[job] += self._target.job(job).retract(origin, deltas).count(1)
         for seq, _ in deltas:
-            bitmap.add(self._positive[record.job, origin], seq)
+            bitmap.add(self._positive[job, origin], seq)
 
-    def _base(self, record: Base) -> None:
+    def _base(self, record: state_file.Base) -> None:
         """Install the file's compacted counts if they include splits that the replica lacks."""
-        job, origin, through = record.job, record.origin, record.through
-        excluded = record.excluded
-        in_file = bitmap.union([self._positive[job, origin], bitmap.bits_up_to(through)])
-        self._positive[job, origin] = bytearray(in_file)
-        held = self._dot_sets(job, origin)
-        lacks = bitmap.count(bitmap.difference(bitmap.bits_up_to(through), held.applied))
+        job, origin, through, excluded, digest, packed = record
+        folded = bitmap.bits_up_to(through)
+        self._positive[job, origin] = bytearray(bitmap.union([self._positive[job, origin], folded]))
+        store = self._target.job(job)
+        held = store.dot_sets(origin)
+        lacks = bitmap.count(bitmap.difference(folded, held.applied))
         retracts = bitmap.count(
             bitmap.difference(bitmap.truncated(excluded, through), held.retracted)
         )
@@ -178,27 +165,23 @@ class _Merge:
         contained = bitmap.difference(bitmap.truncated(held.retracted, through), excluded)
         deltas = self._contents(job, origin, list(bitmap.members(contained)))
         try:
-            done = self._target.job(job).rebase(
-                origin, record.packed, through, excluded, record.digest, deltas.items()
-            )
+            done = store.rebase(origin, packed, through, excluded, digest, deltas.items())
         except Rejected as error:
             if "BEHIND" not in str(error):
                 raise
             return  # Reported under "left". Another host's archive may have the deltas.
         self.copied[job] += (lacks + retracts) if done else 0
 
-    def _retracted_dots(self, record: RetractedDots) -> None:
-        job, origin = record.job, record.origin
-        self._negative[job, origin] = record.retracted
-        held = self._dot_sets(job, origin)
-        lacks = list(bitmap.members(bitmap.difference(record.retracted, held.retracted)))
+    def _retracted_dots(self, record: state_file.RetractedDots) -> None:
+        job, origin, retracted = record
+        self._negative[job, origin] = retracted
+        held = self._target.job(job).dot_sets(origin)
+        lacks = list(bitmap.members(bitmap.difference(retracted, held.retracted)))
         for start in range(0, len(lacks), RETRACT_DOTS):
-            self._retract(job, origin, lacks[start : start + RETRACT_DOTS], held.through)
-
-    def _retract(self, job: str, origin: str, seqs: list[int], through: int) -> None:
-        deltas = self._contents(job, origin, [seq for seq in seqs if seq <= through])
-        pairs = [(seq, deltas.get(seq, b"")) for seq in seqs]
-        self.copied[job] += self._target.job(job).retract(origin, pairs).count(1)
+            seqs = lacks[start : start + RETRACT_DOTS]
+            deltas = self._contents(job, origin, [seq for seq in seqs if seq <= held.through])
+            pairs = [(seq, deltas.get(seq, b"")) for seq in seqs]
+            self.copied[job] += self._target.job(job).retract(origin, pairs).count(1)
 
     def _contents(self, job: str, origin: str, seqs: list[int]) -> dict[int, bytes]:
         archive = Archive(self._jobs / job)

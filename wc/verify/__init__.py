@@ -7,7 +7,7 @@ and helpers for error messages, it shares the following with the code that it ch
 - The job specification and manifests (wc/jobs/), which determine the files to count, which of them
   have a byte order mark, and how often a stream sent each input. The list of inputs that a stream
   dropped comes from the replica.
-- wc/inputs/storage/, which downloads remote files and reads file sizes and versions.
+- wc/inputs/storage.py, which downloads remote files and reads file sizes and versions.
 - wc/inputs/window_guard.py, which stops a decompressor before it runs out of memory.
 - wc/text/unicode_14.py, which lists the characters in Unicode 14.0.
 

@@ -5,7 +5,7 @@ than forked, because storage clients are not fork-safe. Each helper reads its fi
 writes its counts to stdout and reports progress on stderr. If the parent dies, the broken pipe
 makes the helper exit.
 
-Remote files are downloaded with wc/inputs/storage/, which the workers also use.
+Remote files are downloaded with wc/inputs/storage.py, which the workers also use.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ import codecs
 import heapq
 import json
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -41,18 +41,14 @@ class NotVerifiable(WordCountError):
 
 
 def recount(
-    manifest: Manifest,
-    spec: JobSpec,
-    out: Path,
-    progress: Callable[[int], None] | None = None,
-    dropped: bytes = b"",
+    manifest: Manifest, spec: JobSpec, out: Path, progress: Progress, dropped: bytes
 ) -> RecountReply:
     """Recount one host's input and write {word: count} to ``out`` as JSON.
 
     ``dropped`` is a bitmap of the splits that a stream dropped. Raises NotVerifiable if an input
     file has changed or cannot be read.
     """
-    counts, answer = _recount([(manifest, dropped)], spec, out.parent, progress or (lambda _: None))
+    counts, answer = _recount([(manifest, dropped)], spec, out.parent, progress)
     out.write_bytes(msgspec.json.encode(counts))
     return answer
 

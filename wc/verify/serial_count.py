@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
-from io import BufferedReader, TextIOWrapper
+from io import BufferedReader
 from itertools import filterfalse, groupby
 from unicodedata import category, is_normalized, normalize
 
@@ -45,17 +45,20 @@ def count_parts(
     done = 0  # bytes in the completed parts
     unreported = 0  # characters
 
-    def read(characters: int) -> None:
+    def read(size: int) -> str:
         nonlocal unreported
-        unreported += characters
+        block = text.read(size)
+        unreported += len(block)
         if progress and unreported >= REPORT_CHARACTERS:
             progress(done + disk.tell() - part.start)
             unreported = 0
+        return block
 
     for part in parts:
         with open_file(part.path) if open_file else open(part.path, "rb") as disk:
             try:
-                add(counts, text_of(disk, part, errors), read, part)
+                text = text_of(disk, part, errors)
+                add(counts, read, part)
             except ValueError as error:
                 error.add_note(f"The error occurred while counting {part.path!r}.")
                 raise
@@ -88,32 +91,21 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
             part = Part(whole.path, start=position + space.end())
 
 
-def _add_spaced(
-    counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None], _: Part
-) -> None:
-    """Add the whitespace-separated words in `text` to `counts`."""
+def _add_spaced(counts: Counter[str], read: Callable[[int], str], _: Part) -> None:
+    """Add the whitespace-separated words in the text that `read` returns to `counts`."""
     rest = ""  # a word that may continue in the next block
-    while block := text.read(max(CHUNK, len(rest))):
+    while block := read(max(CHUNK, len(rest))):
         words = (rest + block).split()
         rest = "" if block[-1].isspace() else words.pop()
         counts.update(words)
-        read(len(block))
     counts.update(rest.split())
 
 
 def _add_tweets(
-    counts: Counter[str],
-    text: TextIOWrapper,
-    read: Callable[[int], None],
-    part: Part,
-    rules: int = 2,
+    counts: Counter[str], read: Callable[[int], str], part: Part, rules: int = 2
 ) -> None:
-    def blocks() -> Iterator[str]:
-        while block := text.read(CHUNK):
-            yield block
-            read(len(block))
-
-    counts.update(serial_csv.count(blocks(), rules, part.column))
+    blocks = iter(partial(read, CHUNK), "")
+    counts.update(serial_csv.count(blocks, rules, part.column))
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:

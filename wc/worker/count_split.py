@@ -20,9 +20,8 @@ from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader
 from wc.inputs.csv_reader import RecordReader
-from wc.inputs.encoding_check import explain_invalid_utf8
+from wc.inputs.encodings import WrongEncoding, explain_invalid_utf8
 from wc.inputs.split_reader import SharedSplitReader, SplitReader
-from wc.inputs.transcoding import WrongEncoding
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.spec import JobSpec
 from wc.text.tweets_csv import Part
@@ -114,7 +113,11 @@ def count_split(
             log.exception("%s: %s", spec.name, split.describe())
         path, reason = _describe(error, pieces)
         if isinstance(split, SharedSplit) and not spec.tasks:
-            reason = f"{sentence(reason)} {_affected_files(split)}"
+            others = plural(split.file_count - 1, "other file")
+            reason = (
+                f"{sentence(reason)} This file also prevents {others} in the same split from being "
+                "counted. Fix it, or remove it with `fab retract`."
+            )
         return Failure(
             {
                 "error": reason,
@@ -163,11 +166,3 @@ def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
     text, path = str(error), pieces.path
     name = printable(path)
     return path, text if name in text else f"{name}: {type(error).__name__}: {text}"
-
-
-def _affected_files(split: SharedSplit) -> str:
-    """Explain that the other files in a failed split were not counted either."""
-    return (
-        f"This file also prevents {plural(split.file_count - 1, 'other file')} in the same split "
-        "from being counted. Fix it, or remove it with `fab retract`."
-    )

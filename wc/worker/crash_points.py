@@ -18,7 +18,6 @@ import os
 import random
 import signal
 import threading
-from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from wc.core import hold_points
@@ -91,9 +90,3 @@ class CrashPoints:
                     self._file.unlink(missing_ok=True)
                 log.warning("crash point %s", name)
                 os.kill(os.getpid(), signal.SIGKILL)
-
-    def with_crash_point(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield the chunks, checking the "while-counting" crash point after each one."""
-        for piece in pieces:
-            yield piece
-            self.at("while-counting")

@@ -15,7 +15,6 @@ import time
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import suppress
 from multiprocessing import get_context
-from signal import Signals
 from typing import cast
 
 from wc.backends.backend_types import Claim
@@ -164,5 +163,5 @@ class Task:
 def _exit_reason(code: int | None) -> str:
     if code is not None and code < 0:
         hint = " It may have run out of memory." if -code == signal.SIGKILL else ""
-        return f"The task process was killed by {Signals(-code).name}.{hint}"
+        return f"The task process was killed by {signal.Signals(-code).name}.{hint}"
     return f"The task process exited unexpectedly with exit code {code}."

@@ -20,6 +20,7 @@ import logging
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from importlib import import_module
 from operator import methodcaller
@@ -55,45 +56,40 @@ HEAD_START_SECONDS = 2.0
 Request = Callable[[WorkQueue], list[Claim]]
 
 
-class Batch(NamedTuple):
-    """Counted splits that are waiting to be committed.
+class Counted(NamedTuple):
+    """A counted split that is waiting to be committed.
 
-    Each list has one item per split. Together they give the split's claim, its counts, the CPU time
-    used, and whether the counts were copied from a replica.
+    ``seconds`` is the CPU time used, and ``copied`` is True if the counts came from a replica.
     """
 
-    claims: list[Claim]
-    deltas: list[bytes]
-    seconds: list[float]
-    copied: list[bool]
+    claim: Claim
+    delta: bytes
+    seconds: float
+    copied: bool
 
 
+@dataclass
 class Stepper:
     """Claims, counts and commits batches of splits for the worker called ``name``."""
 
-    def __init__(
-        self,
-        config: Config,
-        name: str,
-        replicas: ReplicaSet,
-        crash: CrashPoints,
-        stopping: Callable[[], bool],
-    ) -> None:
-        self._config = config
-        self._name = name
-        self._replicas = replicas
-        self._crash = crash
-        self._stopping = stopping
-        self._leases = LeaseKeeper(replicas, name, config.lease_seconds)
-        self._worker = name.rpartition("/")[2].partition(":")[0]
-        self._committer = Committer(replicas, config.jobs, self._worker, crash, stopping)
-        self._variants = variants(crash)
+    config: Config
+    name: str
+    replicas: ReplicaSet
+    crash: CrashPoints
+    stopping: Callable[[], bool]
+
+    def __post_init__(self) -> None:
+        jobs = self.config.jobs
+        self._leases = LeaseKeeper(self.replicas, self.name, self.config.lease_seconds)
+        self._worker = self.name.rpartition("/")[2].partition(":")[0]
+        self._committer = Committer(self.replicas, jobs, self._worker, self.crash, self.stopping)
+        self._variants = variants(self.crash)
         self._background = BackgroundCall("commit")
         self._search_at = 0.0  # monotonic seconds
         self._takeover_at: dict[str, float] = {}  # stream -> monotonic seconds
         self._first_seen: dict[str, float] = {}  # job -> monotonic seconds
-        self._refused = WaitNote(config.jobs, self._worker)
-        self._work = WorkLog(config.jobs, self._worker)
+        self._refused = WaitNote(jobs, self._worker)
+        self._work = WorkLog(jobs, self._worker)
 
     def step(self, spec: JobSpec) -> bool:
         """Claim and count a batch of splits, and start committing it in the background.
@@ -104,7 +100,7 @@ class Stepper:
         claims = self._claim(spec)
         if not claims:
             return False
-        self._crash.at("after-claim")
+        self.crash.at("after-claim")
         leased = [claim for claim in claims if claim.deliveries]
         self._leases.hold(spec.name, leased)
         copies, done = self._look_up(spec, claims)
@@ -112,7 +108,7 @@ class Stepper:
         batch = self._count(spec, [c for c in claims if c.seq not in done], copies)
         self._background.run(partial(self._commit, spec, batch, leased))
         # If this worker cannot read any files, False makes it pause so that other workers can try.
-        return bool(batch.claims or done)
+        return bool(batch or done)
 
     def wait(self) -> None:
         """Wait until the last batch has been committed."""
@@ -131,7 +127,7 @@ class Stepper:
         """
         refusal = ""
         for replica, request in self._requests(spec):
-            if self._stopping():
+            if self.stopping():
                 break
             if not replica.available():
                 continue
@@ -142,7 +138,7 @@ class Stepper:
                     return claims
             except Unavailable as error:
                 log.warning("%s", error)
-                if isinstance(error, Rejected) and replica.name == self._config.host:
+                if isinstance(error, Rejected) and replica.name == self.config.host:
                     refusal = str(error)  # other hosts' workers report their own replicas
         self._refused.write(spec.name, refusal)
         return []
@@ -162,11 +158,11 @@ class Stepper:
         search ends at the first split that it finds, so once every TAKEOVER_SECONDS it is repeated
         until it reaches the expired leases.
         """
-        host, limit = self._config.host, self._config.max_deliveries
-        lease_ms = int(self._config.lease_seconds * 1000)
+        host, limit = self.config.host, self.config.max_deliveries
+        lease_ms = int(self.config.lease_seconds * 1000)
         # Each Redis server holds its own host's queue, plus any queues that its driver has adopted.
         origins = spec.origins if spec.shared else (host,)
-        by_name = self._replicas.by_name
+        by_name = self.replicas.by_name
         # Each host starts with the next host in the ring, which spreads the load.
         ring = sorted(
             by_name.keys() & set(spec.origins) & set(origins), key=lambda o: (o < host, o)
@@ -176,7 +172,7 @@ class Stepper:
         homes = [(by_name[o], origins if o == host else (o, *away)) for o in ring]
         search_at = min(self._search_at, self._takeover_at.get(spec.name, 0.0))
         if spec.stream and homes and time.monotonic() < search_at:
-            yield homes[0][0], lambda q: q.claim(self._name, spec.batch, homes[0][1])
+            yield homes[0][0], lambda q: q.claim(self.name, spec.batch, homes[0][1])
             return
         self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
         age = time.monotonic() - self._first_seen.setdefault(spec.name, time.monotonic())
@@ -184,14 +180,14 @@ class Stepper:
         for number, (replica, queues) in enumerate(homes):
             # Ping first, because a claim that hangs on a partitioned link would delay local files.
             if number == 1 and spec.stream:
-                self._replicas.ping()
+                self.replicas.ping()
             claim = "join" if defers and replica.name != host else "claim"
-            yield replica, methodcaller(claim, self._name, spec.batch, queues)
+            yield replica, methodcaller(claim, self.name, spec.batch, queues)
             if spec.stream:
                 self._takeover_at[spec.name] = time.monotonic() + TAKEOVER_SECONDS
-            yield replica, methodcaller("takeover", self._name, lease_ms, spec.batch, limit, queues)
+            yield replica, methodcaller("takeover", self.name, lease_ms, spec.batch, limit, queues)
         for replica, queues in homes if spec.speculate else []:
-            yield replica, methodcaller("speculate", self._name, 1, queues)
+            yield replica, methodcaller("speculate", self.name, 1, queues)
 
     # Look up.
 
@@ -209,7 +205,7 @@ class Stepper:
         copies: dict[int, bytes] = {}
         applied: set[int] = set()
         retracted: set[int] = set()
-        answers = self._replicas.ask_all(
+        answers = self.replicas.ask_all(
             lambda replica: replica.job(spec.name).settled(origin, seqs)
         )
         for name, answer in answers.items():
@@ -219,7 +215,7 @@ class Stepper:
             applied.update(new_seqs)
             if new_seqs and not spec.manual_repair:
                 with suppress(Unavailable):
-                    deltas = self._replicas.by_name[name].job(spec.name).deltas(origin, new_seqs)
+                    deltas = self.replicas.by_name[name].job(spec.name).deltas(origin, new_seqs)
                     copies |= {s: d for s, d in zip(new_seqs, deltas, strict=True) if d is not None}
         return copies, retracted | (applied - copies.keys())
 
@@ -232,10 +228,10 @@ class Stepper:
 
     # Count.
 
-    def _count(self, spec: JobSpec, claims: list[Claim], copies: dict[int, bytes]) -> Batch:
-        batch, begun = Batch([], [], [], []), time.monotonic()
+    def _count(self, spec: JobSpec, claims: list[Claim], copies: dict[int, bytes]) -> list[Counted]:
+        batch, begun = [], time.monotonic()
         for claim in claims:
-            if self._stopping():
+            if self.stopping():
                 break
             if claim.deliveries != 1:
                 reason = "taken over" if claim.deliveries else "counting a speculative copy"
@@ -250,49 +246,46 @@ class Stepper:
             if isinstance(delta, Failure):
                 self._fail(spec, claim, delta)
                 continue
-            batch.claims.append(claim)
-            batch.deltas.append(delta)
-            batch.seconds.append(time.thread_time() - started)
-            batch.copied.append(claim.seq in copies)
-        if sizes := [claim.split.length for claim in batch.claims if claim.seq not in copies]:
+            batch.append(Counted(claim, delta, time.thread_time() - started, claim.seq in copies))
+        if sizes := [counted.claim.split.length for counted in batch if not counted.copied]:
             seconds = time.monotonic() - begun
-            cpu = 0.0 if spec.tasks else sum(batch.seconds)  # a task runs in another process
+            # A task runs in another process.
+            cpu = 0.0 if spec.tasks else sum(counted.seconds for counted in batch)
             self._work.add(Work(spec.name, time.time(), seconds, cpu, len(sizes), sum(sizes)))
         return batch
 
     def _count_one(self, spec: JobSpec, claim: Claim) -> bytes | Failure:
         if spec.tasks:
             tasks = import_module("wc.worker.map_reduce_task")  # only map and reduce tasks need it
-            task = tasks.Task(spec, claim, self._replicas, self._config)
+            task = tasks.Task(spec, claim, self.replicas, self.config)
             leased = self._under_lease(spec.name, claim, task)
-            return count_split(spec, claim, self._name, task, lambda: task.counters(leased))
+            return count_split(spec, claim, self.name, task, lambda: task.counters(leased))
         pieces = reader(spec, claim.split)
         leased = self._under_lease(spec.name, claim, pieces)
-        store = self._replicas.by_name[claim.home].job(spec.name)
+        store = self.replicas.by_name[claim.home].job(spec.name)
         count = partial(self._variants[spec.commit].count, store, spec, leased)
-        return count_split(spec, claim, self._name, pieces, lambda: count(csv_part(pieces)))
+        return count_split(spec, claim, self.name, pieces, lambda: count(csv_part(pieces)))
 
     def _under_lease(self, job: str, claim: Claim, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Yield a split's chunks, raising SplitAbandoned if the lease is lost."""
-        for piece in self._crash.with_crash_point(pieces):
+        for piece in pieces:
             if self._leases.lost(job, claim):
                 raise SplitAbandoned("lost the lease")
             yield piece
+            self.crash.at("while-counting")
 
     def _fail(self, spec: JobSpec, claim: Claim, failure: Failure) -> None:
         if not claim.deliveries and (failure.host_specific or not failure.final):
             return  # a speculative copy's local or temporary failure is not held against the split
-        limit = self._config.max_deliveries
-        host = self._config.host
-        others = [r.name for r in self._replicas.available() if r.name != host]
+        others = [r.name for r in self.replicas.available() if r.name != self.config.host]
         self._leases.release(spec.name, [claim])
         try:
             dead = self._queue(spec, claim).fail(
                 claim,
                 failure.error,
                 final=failure.final,
-                max_deliveries=limit,
-                consumer=self._name,
+                max_deliveries=self.config.max_deliveries,
+                consumer=self.name,
                 others=others if failure.host_specific else (),
             )
         except Unavailable as error:
@@ -303,21 +296,22 @@ class Stepper:
 
     # Commit and release.
 
-    def _commit(self, spec: JobSpec, batch: Batch, leased: list[Claim]) -> None:
+    def _commit(self, spec: JobSpec, batch: list[Counted], leased: list[Claim]) -> None:
         try:
-            if batch.claims:
-                self._crash.at("before-commit")
-                quorum = spec.write_quorum or self._config.write_quorum
+            if batch:
+                self.crash.at("before-commit")
+                quorum = spec.write_quorum or self.config.write_quorum
                 variant = self._variants[spec.commit]
-                deltas = list(map(compress, batch.deltas)) if spec.compressed else batch.deltas
-                new = self._committer.commit(spec.name, batch.claims, deltas, quorum, variant)
-                seconds = zip(batch.seconds, new, strict=True)
-                if wasted := sum(s for s, was_new in seconds if not was_new):
-                    self._note_waste(spec, batch.claims[0], wasted)
-                copied = sum(c and was_new for c, was_new in zip(batch.copied, new, strict=True))
-                repair_logs.note_losses(self._config.jobs / spec.name, self._worker, copied=copied)
-                home = batch.claims[0].home
-                repair_logs.note_copied(self._config.jobs / spec.name, self._worker, {home: copied})
+                claims = [counted.claim for counted in batch]
+                deltas = [compress(c.delta) if spec.compressed else c.delta for c in batch]
+                new = self._committer.commit(spec.name, claims, deltas, quorum, variant)
+                results = list(zip(batch, new, strict=True))
+                if wasted := sum(counted.seconds for counted, was_new in results if not was_new):
+                    self._note_waste(spec, claims[0], wasted)
+                copied = sum(counted.copied and was_new for counted, was_new in results)
+                folder = self.config.jobs / spec.name
+                repair_logs.note_losses(folder, self._worker, copied=copied)
+                repair_logs.note_copied(folder, self._worker, {claims[0].home: copied})
         except ShutdownRequested:
             pass
         finally:
@@ -326,7 +320,7 @@ class Stepper:
 
     def _note_waste(self, spec: JobSpec, claim: Claim, seconds: float) -> None:
         with suppress(Unavailable):
-            self._replicas.by_name[claim.home].job(spec.name).note_waste(seconds)
+            self.replicas.by_name[claim.home].job(spec.name).note_waste(seconds)
 
     def _queue(self, spec: JobSpec, claim: Claim) -> WorkQueue:
-        return self._replicas.by_name[claim.home].queue(spec.name)
+        return self.replicas.by_name[claim.home].queue(spec.name)

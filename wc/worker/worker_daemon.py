@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from contextlib import suppress
 
 from wc.backends.backend_types import Unavailable
 from wc.backends.replica_set import ReplicaSet
@@ -115,10 +116,8 @@ class Worker:
 
     def _settled(self, spec: JobSpec) -> bool:
         for replica in self._replicas.available():
-            try:
+            with suppress(Unavailable):
                 return replica.job(spec.name).status(spec.origins).settled
-            except Unavailable:
-                continue
         return False
 
     def _idle(self, seconds: float) -> None:

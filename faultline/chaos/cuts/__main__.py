@@ -1,4 +1,7 @@
-"""Entry point for `scripts/cut_sets`, which runs a chaos trial for each selected set of links."""
+"""Entry point for `scripts/cut_sets`, which runs a chaos trial for each selected set of links.
+
+The results are reported as JSON, plain text or Markdown.
+"""
 
 from __future__ import annotations
 
@@ -7,24 +10,26 @@ import random
 import secrets
 import sys
 import time
+from collections.abc import Iterable
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
+from statistics import median
+from typing import Any
 
-from faultline.chaos.cuts import cut_report
-from faultline.chaos.cuts.cut_report import EXACT, INEXACT, UNKNOWN, Coverage, Trial, words
 from faultline.chaos.scenario import Scenario, Step
 from faultline.chaos.scenario_runner import SCENARIO, Runner, trials
 from faultline.dispatch.temporary_cluster import own_cluster
+from faultline.experiments.experiment_runner import machine
 from faultline.faults.network import topology
-from faultline.faults.network.topology import Cuts, representative
+from faultline.faults.network.topology import Cut, Cuts, representative
 from faultline.history.verdict import INVALID, VALID
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.output import exit_on_broken_pipe
 from provision.reporting.printer import AnyResult, Printer
-from provision.reporting.result import Listener
+from provision.reporting.result import Listener, Result
 
 #: Short lease and adoption timeouts let a partition outlast both within a few seconds.
 TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after": 2}}
@@ -32,11 +37,19 @@ TRIES = 3
 #: How long a short partition lasts, and how long a long one continues after the lease and adoption
 #: timeouts, in seconds.
 SHORT, BEYOND = 1.0, 4.0
+EXACT, INEXACT, UNKNOWN = "exact", "not exact", "unknown"
+COMMAND = "scripts/cut_sets"
+MEDIANS = """
+The last four columns are medians. They show how many splits were counted before the partition, how
+many remained when it started, and how long the partition and the whole trial lasted.
+
+| blocked links | sets | exact | mid-job | counted | remaining | partition (s) | total (s) |
+| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |"""
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog=cut_report.COMMAND,
+        prog=COMMAND,
         description="Test every combination of blocked links between workers and Redis servers. "
         "Each trial blocks one set of links in the middle of a job, then heals the network, "
         "repairs the replicas and verifies every count. With three hosts there are 511 sets, and "
@@ -77,16 +90,16 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
         inventory = open_inventory(str(own.inventory) if own else options.inventory)
         runner = stack.enter_context(trials(inventory, listener))
         listener.say(f"testing {chosen}, shuffled with --seed {options.seed}")
-        stack.callback(lambda: listener.say("\n".join(cut_report.summary(coverage))))
+        stack.callback(lambda: listener.say("\n".join(_summary(coverage))))
         for links in sets:
             coverage.trials.append(trial := _tried(runner, links))
-            listener.say(cut_report.progress(coverage))
+            listener.say(_progress(coverage))
             if own and trial.problem:
                 own.keeps_files = True
             if trial.verdict != EXACT and not options.keep_going:
                 break
     if options.report:
-        options.report.write_text(cut_report.page(coverage))
+        options.report.write_text(page(coverage))
     return coverage.result()
 
 
@@ -135,7 +148,7 @@ def _tried(runner: Runner, links: Cuts) -> Trial:
     """
     inventory, began = runner.inventory, time.monotonic()
     is_long = links == representative(links, [host.name for host in inventory.hosts])
-    seconds, steps = SHORT, [Step(0.0, f"partition --links {words(links)} --for 10m")]
+    seconds, steps = SHORT, [Step(0.0, f"partition --links {_words(links)} --for 10m")]
     if is_long:
         expired = max(inventory.workers.lease_seconds, inventory.job.adopt_after) + 1.0
         # Workers only take over splits once the queue is empty, so restore their full speed.
@@ -160,6 +173,153 @@ def _played(runner: Runner, plan: Scenario, trial: Trial) -> Trial:
     file = runner.runs.path / found["run"] / SCENARIO
     trial.replay = f"fab chaos --inventory {runner.inventory.path} --schedule {file}"
     return trial
+
+
+@dataclass
+class Trial:
+    """The result of blocking one set of links.
+
+    - ``before``: the number of splits applied before the partition.
+    - ``after``: the number of splits remaining when the partition started.
+    - ``is_long``: whether the partition lasted long enough for leases to expire and for hosts to
+      take over each other's splits.
+    - ``replay``: a command that reproduces the trial.
+    """
+
+    links: tuple[Cut, ...]
+    job: str = ""
+    verdict: str = UNKNOWN
+    reason: str = ""
+    splits: int = 0
+    before: int = 0
+    after: int = 0
+    cut_seconds: float = 0.0
+    seconds: float = 0.0
+    tries: int = 1
+    is_long: bool = False
+    takeovers: int = 0
+    adoptions: int = 0
+    replay: str = ""
+
+    @property
+    def in_the_middle(self) -> bool:
+        return self.before > 0 and self.after > 0
+
+    @property
+    def problem(self) -> str:
+        """The reason why the trial failed or was inconclusive, or "" if it passed."""
+        if self.verdict != EXACT or self.in_the_middle:
+            return self.reason
+        return "no job was in progress when the links were blocked"
+
+
+def _words(links: Iterable[Cut]) -> str:
+    """Format links for `fab partition --links`, such as h1:h1,h2:h3."""
+    return ",".join(f"{a}:{b}" for a, b in sorted(links))
+
+
+@dataclass
+class Coverage:
+    """The trials that have been run so far.
+
+    ``chosen_sets`` is the number of link sets to test, and ``chosen`` describes how they were
+    selected.
+    """
+
+    chosen_sets: int
+    chosen: str
+    seed: int
+    trials: list[Trial] = field(default_factory=list)
+    began: float = field(default_factory=time.monotonic)
+
+    @property
+    def failed(self) -> list[Trial]:
+        return [trial for trial in self.trials if trial.problem]
+
+    def result(self) -> AnyResult:
+        """Return the overall result of the trials.
+
+        The result is a failure if any count was wrong, or unknown if some sets of links remain
+        untested.
+        """
+        found = self.as_dict()
+        if found["not_exact"]:
+            return Result(found, failed="At least one set of links produced incorrect counts.")
+        is_covered = found["run"] - len(self.failed) == self.chosen_sets
+        return Result(found, unknown="" if is_covered else "Some sets of links were not tested.")
+
+    def as_dict(self) -> dict[str, Any]:
+        verdicts = [trial.verdict for trial in self.trials]
+        return {
+            "sets": self.chosen_sets,
+            "chosen": self.chosen,
+            "seed": self.seed,
+            "run": len(verdicts),
+            "exact": verdicts.count(EXACT),
+            "not_exact": verdicts.count(INEXACT),
+            "unknown": verdicts.count(UNKNOWN),
+            "in_the_middle": sum(trial.in_the_middle for trial in self.trials),
+            "retried": sum(trial.tries - 1 for trial in self.trials),
+            "long": sum(trial.is_long for trial in self.trials),
+            "takeovers": sum(trial.takeovers for trial in self.trials),
+            "adoptions": sum(trial.adoptions for trial in self.trials),
+            "seconds": round(time.monotonic() - self.began, 1),
+            "by_links": [
+                _row(count, [trial for trial in self.trials if len(trial.links) == count])
+                for count in sorted({len(trial.links) for trial in self.trials})
+            ],
+            "trials": [
+                asdict(trial) | {"in_the_middle": trial.in_the_middle} for trial in self.trials
+            ],
+        }
+
+
+def _row(links: int, trials: list[Trial]) -> dict[str, Any]:
+    """Build a table row that summarizes the trials with a given number of blocked links."""
+    return {
+        "links": links,
+        "run": len(trials),
+        "exact": sum(trial.verdict == EXACT for trial in trials),
+        "in_the_middle": sum(trial.in_the_middle for trial in trials),
+    } | {
+        key: round(median(getattr(trial, key) for trial in trials), 1)
+        for key in ("before", "after", "cut_seconds", "seconds")
+    }
+
+
+def _progress(coverage: Coverage) -> str:
+    """Format a progress line for the latest trial, including the estimated time remaining."""
+    done, trial = len(coverage.trials), coverage.trials[-1]
+    left = (coverage.chosen_sets - done) * (time.monotonic() - coverage.began) / done
+    return (
+        f"{done}/{coverage.chosen_sets}  {_words(trial.links)}  {trial.verdict}, {trial.before} "
+        f"splits before, {trial.after} after, {trial.seconds:.1f} s; {left / 60:.0f} min left"
+    )
+
+
+def _summary(coverage: Coverage) -> list[str]:
+    """Summarize the results, with a command to reproduce each failure."""
+    texts = [
+        "tested {run} of {sets} sets of links in {seconds:.0f} s: {exact} exact,"
+        " {not_exact} not exact, {unknown} unknown",
+        "partitioned mid-job: {in_the_middle}, retries: {retried}",
+        "long partitions: {long}, takeovers: {takeovers}, adoptions: {adoptions}",
+    ]
+    texts = [text.format_map(coverage.as_dict()) for text in texts]
+    for trial in coverage.failed:
+        again = f"{COMMAND} --links {_words(trial.links)}"
+        texts.append(f"{trial.verdict}: {trial.problem}\n  to reproduce: {again}")
+        if trial.replay:
+            texts[-1] += f"\n  or, on a provisioned cluster: {trial.replay}"
+    return texts
+
+
+def page(coverage: Coverage) -> str:
+    """Format the results as a Markdown report."""
+    lines = [machine(), f"{coverage.chosen}, seed {coverage.seed}", *_summary(coverage)]
+    rows = [f"| {' | '.join(map(str, row.values()))} |" for row in coverage.as_dict()["by_links"]]
+    title = "# Counts under every combination of blocked links\n"
+    return "\n".join([title, *(f"- {line}" for line in lines), MEDIANS, *rows, ""])
 
 
 if __name__ == "__main__":

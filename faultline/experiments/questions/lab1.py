@@ -23,14 +23,10 @@ def cluster(lab: LabCluster) -> Arms:
         {"2 processes": ratio(1 / min(2, len(os.sched_getaffinity(0))), None)},
     )
 
-    def count() -> float:
-        lab.cluster()
-        return lab.seconds(text)
-
     return {
         "serial": partial(lab.script, "serial.py", text),
         "2 processes": partial(lab.script, "parallel.py", text, "2"),
-        "the cluster": count,
+        "the cluster": lab.timed_job(text),
     }
 
 
@@ -38,11 +34,6 @@ def cluster(lab: LabCluster) -> Arms:
 def commits(lab: LabCluster) -> Arms:
     """Is it faster to send a file's counts in a batch than one word at a time?"""
     text = lab.text(lab.pick(0.5, 1))
-
-    def count(commit: str) -> float:
-        lab.cluster(redis={"replication": "single"})
-        return lab.seconds(text, "--commit", commit)
-
     names = {
         "ZINCRBY a word": "per-word",
         "a pipeline of ZINCRBY": "pipeline",
@@ -55,7 +46,8 @@ def commits(lab: LabCluster) -> Arms:
         "only a few round trips per split.",
         dict.fromkeys(list(names)[1:], LOWER),
     )
-    return {label: partial(count, commit) for label, commit in names.items()}
+    job = partial(lab.timed_job, text, redis={"replication": "single"})
+    return {label: job("--commit", commit) for label, commit in names.items()}
 
 
 @experiment("Lab 1", "MB a second", yes="lower")
@@ -100,15 +92,10 @@ def skew(lab: LabCluster) -> Arms:
             "the same, no file cut": ratio(least, 1 + (WORKERS - 1) * max(sizes) / total),
         },
     )
-
-    def count(pattern: str, *options: str) -> float:
-        lab.cluster(slow=True)
-        return lab.seconds(pattern, *options)
-
     return {
-        "110 equal files": partial(count, lab.text(size, (1,) * total)),
-        "one ten times larger": partial(count, skewed),
-        "the same, no file cut": partial(count, skewed, "--split-size", "1GB"),
+        "110 equal files": lab.timed_job(lab.text(size, (1,) * total), slow=True),
+        "one ten times larger": lab.timed_job(skewed, slow=True),
+        "the same, no file cut": lab.timed_job(skewed, "--split-size", "1GB", slow=True),
     }
 
 

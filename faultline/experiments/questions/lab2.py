@@ -33,12 +33,8 @@ def crashes(lab: LabCluster) -> Arms:
         with lab.broken(crash, "crash-worker --off --all"):
             return lab.seconds(text)
 
-    def undisturbed() -> float:
-        lab.cluster()
-        return lab.seconds(text)
-
     points = REACHED[::2] if lab.quick else REACHED
-    return {"no crash": undisturbed, **{point: partial(count, point) for point in points}}
+    return {"no crash": lab.timed_job(text), **{point: partial(count, point) for point in points}}
 
 
 @experiment("Lab 2")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 from faultline.experiments.lab import LEASE_SECONDS, LabCluster
 from faultline.experiments.model import Arms, experiment
@@ -15,19 +16,17 @@ RATE = 100
 LATENCY = "latency of 99 % of the files, ms"
 
 
-def latency(lab: LabCluster, rate: float, *options: str, faults: tuple[str, ...] = ()) -> float:
-    """Run a stream and return its 99th percentile latency in milliseconds."""
+def latency(
+    lab: LabCluster, rate: float, *options: str, faults: tuple[str, ...] = (), **settings: Any
+) -> float:
+    """Run a stream on a cluster with the given settings, and return its p99 latency in ms."""
+    lab.cluster(**settings)
     return float(lab.stream(rate, *options, faults=faults)["latency"]["p99_ms"])
 
 
 @experiment("Lab 3", LATENCY)
 def rates(lab: LabCluster) -> Arms:
     """Does latency increase as files arrive faster?"""
-
-    def run(rate: float) -> float:
-        lab.cluster(slow=True)
-        return latency(lab, rate)
-
     files_per_second = lab.pick((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
     lab.explain(
         "Each file has to wait for a free worker, and the wait gets longer as the arrival rate "
@@ -35,13 +34,8 @@ def rates(lab: LabCluster) -> Arms:
         "long as the stream runs.",
         {f"{max(files_per_second):,} files/s": HIGHER},
     )
+    run = partial(latency, lab, slow=True)
     return {f"{rate:,} files/s": partial(run, rate) for rate in files_per_second}
-
-
-def latency_during(lab: LabCluster, *faults: str) -> float:
-    """Run a stream under the given faults and return its p99 latency in milliseconds."""
-    lab.cluster()
-    return latency(lab, RATE, faults=faults)
 
 
 @experiment("Lab 3", "latency of the slowest file, ms")
@@ -77,7 +71,7 @@ def slow_workers(lab: LabCluster) -> Arms:
 
     def slowed() -> float:
         # Slow the worker for the whole stream, or too few files are delayed to affect the p99.
-        p99 = latency_during(lab, "slow-worker --cpu 5 --for 24h --unmeasured")
+        p99 = latency(lab, RATE, faults=("slow-worker --cpu 5 --for 24h --unmeasured",))
         lab.fab("restore-worker")
         return p99
 
@@ -87,9 +81,9 @@ def slow_workers(lab: LabCluster) -> Arms:
         {"one at 5 % of a core": HIGHER, "one stands still": about(1)},
     )
     return {
-        "none": partial(latency_during, lab),
+        "none": partial(latency, lab, RATE),
         "one at 5 % of a core": slowed,
-        "one stands still": partial(latency_during, lab, "pause-worker --for 3"),
+        "one stands still": partial(latency, lab, RATE, faults=("pause-worker --for 3",)),
     }
 
 
@@ -98,8 +92,8 @@ def backpressure(lab: LabCluster) -> Arms:
     """Does dropping files or adding workers reduce latency under overload?"""
 
     def run(rate: float, policy: str) -> float:
-        lab.cluster(slow=True, workers={"max_per_host": 4})
-        return latency(lab, rate, "--policy", policy, "--in-flight", "200")
+        options = ("--policy", policy, "--in-flight", "200")
+        return latency(lab, rate, *options, slow=True, workers={"max_per_host": 4})
 
     flood = 4000
     lab.explain(

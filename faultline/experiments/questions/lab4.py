@@ -41,16 +41,12 @@ def redis_crash(lab: LabCluster) -> Arms:
         "and the counts. The driver keeps the list of files on disk and requeues every split "
         "that is missing from the checkpoint."
     )
-
-    def count(pattern: str, *faults: str) -> float:
-        lab.cluster(slow=True, redis=FREQUENT_CHECKPOINTS)
-        return lab.seconds(pattern, faults=faults)
-
+    job = partial(lab.timed_job, slow=True, redis=FREQUENT_CHECKPOINTS)
     return [
-        {"no crash": partial(count, text), "one crash": partial(count, text, KILL)},
+        {"no crash": job(text), "one crash": job(text, faults=[KILL])},
         {
-            "many files, no crash": partial(count, many),
-            "many files, a crash at once": partial(count, many, KILL),
+            "many files, no crash": job(many),
+            "many files, a crash at once": job(many, faults=[KILL]),
         },
     ]
 
@@ -87,24 +83,17 @@ def before_reading(lab: LabCluster) -> Arms:
 def checkpoints(lab: LabCluster) -> Arms:
     """Does a job take longer with more frequent checkpoints?"""
     text = lab.text(lab.pick(60, 400), (1,) * 64)
-
-    def count(**redis: Any) -> float:
-        lab.cluster(redis={"replication": "single", **redis})
-        return lab.seconds(text)
-
-    arms = {"none": partial(count, durability="none")}
+    settings: dict[str, dict[str, Any]] = {"none": {"durability": "none"}}
     for seconds in lab.pick((1,), (60, 10, 5, 1)):
-        arms[f"every {seconds:g} s"] = partial(
-            count, durability="checkpoint", checkpoint_seconds=seconds
-        )
-    arms["a log of each write"] = partial(count, durability="aof")
+        settings[f"every {seconds:g} s"] = {"checkpoint_seconds": seconds}
+    settings["a log of each write"] = {"durability": "aof"}
     lab.explain(
         "Redis writes checkpoints in the background, so each one costs only a fork and some CPU "
         "time, and a short job may finish before any is due. An append-only file adds a write to "
         "each commit, but the commit does not wait for the disk.",
-        dict.fromkeys(list(arms)[1:], ratio(1, None)),
+        dict.fromkeys(list(settings)[1:], ratio(1, None)),
     )
-    return arms
+    return {label: lab.timed_job(text, redis=SINGLE | redis) for label, redis in settings.items()}
 
 
 @experiment("Lab 4", yes="right")
@@ -139,13 +128,7 @@ def synchronous(lab: LabCluster) -> Arms:
     """Does a job take longer if each commit must reach two of three servers?"""
     size = lab.pick(50, 200)
     texts = {"large files": lab.text(size, (1,) * 8), "small files": lab.text(size, (1,) * 800)}
-
     three = majority()
-
-    def count(pattern: str, redis: dict[str, Any]) -> float:
-        lab.cluster(redis=redis)
-        return lab.seconds(pattern)
-
     servers = {"one server": {"replication": "single"}, f"three ({three['replication']})": three}
     _, of_three = servers
     lab.explain(
@@ -155,7 +138,7 @@ def synchronous(lab: LabCluster) -> Arms:
         {f"large files, {of_three}": ratio(1, None), f"small files, {of_three}": HIGHER},
     )
     return [
-        {f"{name}, {label}": partial(count, text, redis) for label, redis in servers.items()}
+        {f"{name}, {label}": lab.timed_job(text, redis=redis) for label, redis in servers.items()}
         for name, text in texts.items()
     ]
 

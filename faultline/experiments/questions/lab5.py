@@ -18,7 +18,7 @@ from faultline.wc_client.job_hosts import Answer
 from provision.reporting.formats import format_size
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
-from wc.transfer.state_records import Dots, read
+from wc.transfer.state_file import Dots, read
 
 #: Disable background repair, so that only `fab read-repair` repairs the replicas.
 MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}
@@ -116,12 +116,8 @@ def replicas(lab: LabCluster) -> Arms:
         "the cost of counting stays the same.",
         {"three replicas": ratio(1, HOSTS)},
     )
-
-    def count(mode: str) -> float:
-        lab.cluster(redis={"replication": mode})
-        return lab.seconds(text)
-
-    return {"one Redis": partial(count, "single"), "three replicas": partial(count, "crdt")}
+    modes = {"one Redis": "single", "three replicas": "crdt"}
+    return {name: lab.timed_job(text, redis={"replication": mode}) for name, mode in modes.items()}
 
 
 @experiment("Lab 5", "time of a commit, ms")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 import time
 from dataclasses import replace
 from random import Random
@@ -10,13 +9,13 @@ from typing import cast
 
 from faultline.faults.answers import Begun, Ended, Hit, PowerCut
 from faultline.faults.fault_call import FaultCall
-from faultline.faults.injection import LastingInjection, end, end_faults
+from faultline.faults.injection import LastingInjection, begin, end
 from faultline.faults.kind import HOST, FaultPlan, Kind
 from faultline.faults.past_faults import describe_losses
 from faultline.faults.targets import Target
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults import power
-from provision.agent.faults.engine import EndFaults, StartFault
+from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.full_disk import FillDisk
 from provision.agent.history import summarize_losses
 from provision.host.disk_image import refusal
@@ -43,29 +42,12 @@ POWER_CUT = replace(
 )  # fmt: skip
 
 
-class _HostInjection(LastingInjection):
-    """Injects one fault into several hosts.
-
-    The fault's unique ID is used as its target name. Otherwise, it would replace any earlier fault
-    that has the same target.
-    """
-
-    def __init__(self, request: FaultCall, kind: Kind) -> None:
-        super().__init__(request, kind)
-        self.id = kind.id(secrets.token_hex(3))
-
-    def order(self, target: Target, plan: FaultPlan, seconds: float) -> StartFault:  # noqa: ARG002
-        return plan.request(self.kind, self.id, self.id, seconds)
-
-
 def fill_disk(request: FaultCall, *, off: bool) -> Result[Begun | Ended]:
     if off:
         if request.for_ is not None or request.random:
             raise UsageError("--off can only be combined with --host.")
         return end(request, FILL_DISK)
-    with _HostInjection(request, FILL_DISK) as fault:
-        fault.begin(dict.fromkeys(fault.targets, FaultPlan("out of disk space", FillDisk())))
-        return fault.finish()
+    return begin(request, FILL_DISK, lambda _: FaultPlan("out of disk space", FillDisk()))
 
 
 def power_cut(request: FaultCall) -> Result[PowerCut]:
@@ -83,7 +65,7 @@ def power_cut(request: FaultCall) -> Result[PowerCut]:
         return cast("Result[PowerCut]", fault.finish())
 
 
-class _PowerCut(_HostInjection):
+class _PowerCut(LastingInjection):
     """Cuts the power to the target hosts.
 
     All the hosts are frozen first, so that none of them can react when another one goes down.
@@ -127,8 +109,7 @@ class _PowerCut(_HostInjection):
 
     def power_on(self, targets: list[Target]) -> None:
         hosts = [target.host for target in targets]
-        endings = end_faults(self.hosts, hosts, EndFaults(ids=[self.id]))
-        for name, ending in self.succeeded(endings).items():
+        for name, ending in self.end_faults(hosts, EndFaults(ids=[self.shared_id])).items():
             if any(fault["fault"] == self.kind.name for fault in ending["left"]):
                 self.say(
                     f"{name} is still off because of an earlier power cut. Run `fab power-on`."

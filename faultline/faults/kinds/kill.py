@@ -14,8 +14,7 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
-from provision.agent.faults.client_signals import KillClient
-from provision.agent.faults.program_faults import Kill, Stop
+from provision.agent.faults.program_faults import Kill, KillClient, Stop
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Inventory

@@ -16,10 +16,8 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import (
     FaultReport,
     NoEffectError,
-    end_faults,
     entry,
     heal_hint,
-    interrupted,
     job_may_be_running,
 )
 from faultline.faults.kind import LINKS, FaultPlan, Kind, fork_rng
@@ -33,7 +31,7 @@ from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.interfaces import ListInterfaces
 from provision.agent.faults.partition_faults import Partition
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts, split_results
+from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.result import Result
 
@@ -74,10 +72,10 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     report.say(f"{name}: {'would apply' if dry_run else 'applying'} {command} for {seconds:g} s")
     if not firewall:
         report.say(stalls.NOTE)
-    with Hosts(inventory) as hosts:
+    with report.connect(inventory):
         if spec.delay:
-            spec = delay.choose_backend(hosts, spec, report)
-        plans = _plans(hosts, spec, tag, report)
+            spec = delay.choose_backend(spec, report)
+        plans = _plans(spec, tag, report)
         # Use the fault's ID as its target, so that partitions stack instead of replacing each
         # other.
         orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
@@ -87,32 +85,28 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
         if dry_run or report.errors:
             return report.result()
         if spec.ports and (spec.dead or spec.delay) and not unmeasured:
-            _warn_of_closed_ports(hosts, spec, report)
+            _warn_of_closed_ports(spec, report)
         until = time.monotonic() + seconds
-        try:
-            if not _begin(hosts, orders, report):
-                return report.result()
-            if spec.delay and not unmeasured:
-                delay.measure(hosts, spec, report, until)
-            if spec.dead and not unmeasured:
-                _measure(hosts, spec, report, until)
-            may_drift = spec.dead and len(inventory.replicas) > 1
-            if may_drift and request.listener.is_person and job_may_be_running(hosts):
-                report.say(
-                    "A job is running. Run `fab status --watch` to see the replicas diverge."
-                )
-        except KeyboardInterrupt:
-            raise interrupted([name]) from None
+        report.sent.append(name)
+        if not _begin(orders, report):
+            return report.result()
+        if spec.delay and not unmeasured:
+            delay.measure(spec, report, until)
+        if spec.dead and not unmeasured:
+            _measure(spec, report, until)
+        may_drift = spec.dead and len(inventory.replicas) > 1
+        if may_drift and request.listener.is_person and job_may_be_running(report.hosts):
+            report.say("A job is running. Run `fab status --watch` to see the replicas diverge.")
     report.say(heal_hint(seconds, "heal"))
     report.say(f"To heal only this partition, run `fab heal --only {name}`.")
     return report.result()
 
 
 def _plans(
-    hosts: Hosts, spec: PartitionSpec, tag: str, report: FaultReport[Partitioned]
+    spec: PartitionSpec, tag: str, report: FaultReport[Partitioned]
 ) -> dict[Host, FaultPlan]:
     """Ask the hosts for their addresses, plan their rules, and report whatever stays open."""
-    inventory, answer = hosts.inventory, report.answer
+    hosts, inventory, answer = report.hosts, report.hosts.inventory, report.answer
     request = ListInterfaces(queues=spec.shaped)
     asked = inventory.hosts if spec.cuts and answer["firewall"] else ()
     interfaces, failed = split_results(hosts.each(lambda host: hosts.call(host, request), asked))
@@ -128,11 +122,9 @@ def _plans(
     return plans
 
 
-def _warn_of_closed_ports(
-    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned]
-) -> None:
+def _warn_of_closed_ports(spec: PartitionSpec, report: FaultReport[Partitioned]) -> None:
     """Name the ports that are already blocked, so that this is not mistaken for our effect."""
-    rows, _ = reachability.matrix(hosts, CONNECT_TIMEOUT, spec.ports)
+    rows, _ = reachability.matrix(report.hosts, CONNECT_TIMEOUT, spec.ports)
     for host, row in rows.items():
         if closed := [name for name, reason in row.items() if reason]:
             report.listener.warn(
@@ -152,12 +144,12 @@ def _rules(order: StartFault) -> list[str]:
     ]
 
 
-def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:
+def _begin(orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:
     """Apply a partition on all affected hosts. On failure, roll it back and return False."""
-    accepted = report.succeeded(hosts.each(lambda host: hosts.call(host, orders[host]), orders))
-    if len(accepted) < len(orders):
+    replies = report.hosts.each(lambda host: report.hosts.call(host, orders[host]), orders)
+    if len(report.succeeded(replies)) < len(orders):
         report.say("The partition could not be applied on every host, so it is being rolled back.")
-        report.succeeded(end_faults(hosts, orders, EndFaults(ids=[report.answer["id"]])))
+        report.end_faults(orders, EndFaults(ids=[report.answer["id"]]))
         return False
     for host, order in orders.items():
         report.answer["faults"].append(entry(order, host.name) | {"text": order.text})
@@ -165,17 +157,15 @@ def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Par
     return True
 
 
-def _measure(
-    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
-) -> None:
+def _measure(spec: PartitionSpec, report: FaultReport[Partitioned], until: float) -> None:
     """Measure reachability, and report an error for any blocked link that still works.
 
     `until` is the time at which the partition heals, on the monotonic clock. A measurement that
     finishes after that time is inconclusive.
     """
-    inventory = hosts.inventory
+    inventory = report.hosts.inventory
     ports = spec.ports or (inventory.redis.port,)
-    rows, failed = reachability.matrix(hosts, CONNECT_TIMEOUT, spec.ports)
+    rows, failed = reachability.matrix(report.hosts, CONNECT_TIMEOUT, spec.ports)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
     title = "Measured reachability" if capabilities(inventory).has_firewall else "Reachability"

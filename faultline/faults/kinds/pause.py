@@ -7,8 +7,7 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import begin
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
-from provision.agent.faults.client_signals import PauseClient
-from provision.agent.faults.program_faults import Pause
+from provision.agent.faults.program_faults import Pause, PauseClient
 from provision.reporting.result import Result
 
 PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, targets_clients=True, drawn_as="pause")

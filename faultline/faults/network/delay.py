@@ -11,7 +11,7 @@ from faultline.faults.injection import FaultReport, NoEffectError
 from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
 from provision.agent.probe import MeasureRoundTrips
-from provision.connect.hosts import Hosts, split_results
+from provision.connect.hosts import split_results
 from provision.host.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.schema import Host
 from provision.reporting.formats import format_list
@@ -24,14 +24,13 @@ SPARE_SECONDS, LONGEST_SECONDS = 0.8, 10.0
 MIN_DELAY_FRACTION = 0.9
 
 
-def choose_backend(
-    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned]
-) -> PartitionSpec:
+def choose_backend(spec: PartitionSpec, report: FaultReport[Partitioned]) -> PartitionSpec:
     """Choose how to delay packets: netem if all sending hosts support it, otherwise NFQUEUE.
 
     If NFQUEUE is needed, report an error for each receiving host that does not support it.
     Unreachable hosts are reported later, when the partition is applied.
     """
+    hosts = report.hosts
 
     def lacking(trial: str, names: set[str]) -> list[str]:
         def run(host: Host) -> int:
@@ -48,15 +47,13 @@ def choose_backend(
     return replace(spec, by_nfqueue=True)
 
 
-def measure(
-    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
-) -> None:
+def measure(spec: PartitionSpec, report: FaultReport[Partitioned], until: float) -> None:
     """Measure round-trip times between all hosts to check that the delay took effect.
 
     Report an error for any round trip that is too fast. `until` is the time at which the delay
     ends, on the monotonic clock. A measurement that finishes after that time is inconclusive.
     """
-    inventory = hosts.inventory
+    hosts, inventory = report.hosts, report.hosts.inventory
     seconds = min(2 * (spec.delay + spec.jitter) + SPARE_SECONDS, LONGEST_SECONDS)
     ends = list(product(inventory.hosts, spec.ports or (inventory.redis.port,)))
 

@@ -100,14 +100,14 @@ def plan(
     texts: list[str] = []
     queues: list[Queue] = []
     lost, matches, packets = _lost(spec.loss), _matches(spec.ports), _packets(spec.ports)
-    if lost is not None or spec.dead:
+    if spec.dead or spec.loss is not None:
         if senders:
-            drops = [f"{match} {lost or ''} -j DROP" for match in matches]
+            drops = [f"{match} {lost} -j DROP" for match in matches]
             rules += _rules(coverage, host, senders, "filter", "INPUT", drops)
             texts.append(_text(spec, f"{packets} from {_names(senders)}"))
         if replicas:
             user, port = inventory.worker_user, inventory.redis.port
-            match = f"-p tcp --dport {port} -m owner --uid-owner {user} {lost or ''} -j DROP"
+            match = f"-p tcp --dport {port} -m owner --uid-owner {user} {lost} -j DROP"
             rules += [
                 Rule(table="filter", hook="OUTPUT", text=f"-d {peer.address} {match}")
                 for peer in replicas
@@ -191,14 +191,14 @@ def _matches(ports: tuple[int, ...]) -> list[str]:
     return [f"-p {protocol} {pair}" for protocol in ("tcp", "udp") for pair in pairs]
 
 
-def _lost(percent: float | None) -> str | None:
+def _lost(percent: float | None) -> str:
     """Return an iptables condition that randomly matches the given percentage of packets.
 
-    Return None if --loss was not given.
+    Return "", which matches every packet, if --loss was not given.
     """
-    if percent is None:
-        return None
-    return f"-m statistic --mode random --probability {percent / 100:.6f}" if percent < 100 else ""
+    if percent is None or percent >= 100:
+        return ""
+    return f"-m statistic --mode random --probability {percent / 100:.6f}"
 
 
 def _text(spec: PartitionSpec, packets: str) -> str:

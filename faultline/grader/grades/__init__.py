@@ -1,1 +1,1 @@
-"""Schedule grading runs, store the results and write the reports. Runs on the controller."""
+"""Store the results of grading runs, and write the reports. Runs on the controller."""

@@ -17,9 +17,8 @@ from typing import Any, Literal
 import msgspec
 
 from cgroups.common.file_locks import try_lock
-from faultline.grader.grading import GradedRun
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.sandbox_messages import LABS, WORDS
+from faultline.grader.sandbox.sandbox_messages import LABS, WORDS, Outcome
 from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import UsageError
 
@@ -73,6 +72,23 @@ def grader_version() -> str:
     """Return a hash of the grader's code, which changes more often than faultline's version."""
     files = sorted(Path(__file__).parents[1].rglob("*.py"))
     return hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest()[:16]
+
+
+@dataclass(frozen=True)
+class GradedRun:
+    """One run of a submission, with its verdict.
+
+    ``number`` identifies the run and is also its random seed. ``limit`` is the timeout in seconds.
+    ``words`` is the verdict so far on whether the submission counts correctly without faults.
+    """
+
+    submission: str
+    fault: str
+    number: int
+    limit: float
+    verdict: RunVerdict
+    outcome: Outcome
+    words: RunVerdict | None = None
 
 
 @dataclass

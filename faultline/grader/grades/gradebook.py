@@ -1,27 +1,49 @@
-"""Write grades.csv and one feedback file per submission."""
+"""Write grades.csv, and each student's feedback as Markdown that also reads as plain text."""
 
 from __future__ import annotations
 
 import csv
 import io
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from statistics import median
+from textwrap import fill, indent
 from typing import Any
 
-from cgroups.common.wording import sentence
-from faultline.grader.escaping import cells
-from faultline.grader.grades.feedback import feedback
-from faultline.grader.grades.grade_store import FEEDBACK, GRADES, GradeRecord
+from cgroups.common.wording import plural, sentence
+from faultline.grader.escaping import cells, plain
+from faultline.grader.grades.grade_store import (
+    FEEDBACK,
+    GRADES,
+    GradedRun,
+    GradeRecord,
+    Result,
+    Settings,
+)
 from faultline.grader.grades.points import earned, total
-from faultline.grader.sandbox.sandbox_messages import WORDS
+from faultline.grader.judge import RunVerdict
+from faultline.grader.sandbox.sandbox_messages import FAULTS, WORDS, WORDS_QUESTION
 from provision import user_files
+from provision.reporting.formats import format_list, format_size
+from provision.reporting.output import with_program_name
 
 #: Characters and names that Windows does not allow in file names.
 UNSAFE = re.compile(r'[<>:"/\\|?*]')
 RESERVED = re.compile(r"(?i)(con|prn|aux|nul|com\d|lpt\d)(?![^.])")
 #: The maximum file name length. Even at 4 bytes per character, this stays under 255 bytes.
 MAX_NAME_LENGTH = 50
+WIDTH = 100
+SUMMARY: Mapping[Result, str] = {
+    "correct": "All counts were correct. Well done!",
+    "wrong": "Your submission failed some of the tests. The details are below.",
+    "unknown": "Some runs were inconclusive, so they neither passed nor failed. Your instructor "
+    "will review them.",
+    "unfinished": "Your submission is still being graded.",
+}
+#: How many lines to show from the end of the output.
+LINES = 15
 
 
 def grade_rows(
@@ -84,3 +106,154 @@ def _file_names(submissions: Sequence[str]) -> Iterator[str]:
             name = f"{base}-{number}"
         used.add(name.lower())
         yield f"{name}.md"
+
+
+def feedback(record: GradeRecord, points: Mapping[str, float]) -> str:
+    return "\n".join(_parts(record, points))
+
+
+def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
+    yield f"# Feedback for {record.submission}\n"
+    if record.reason:
+        yield _wrap(f"Your submission was not graded. {sentence(record.reason)}") + "\n"
+        yield "Submit one directory or .zip file with `worker.py` and the files it needs.\n"
+        return
+    faults = record.settings.faults
+    of_each = earned(points, record.results)
+    yield f"{SUMMARY[record.overall]}\n"
+    for name, result in record.results.items():
+        won = f", {of_each[name]} of {points[name]:g} points" if name in points else ""
+        if name == WORDS:
+            method = "get_top_words()" if record.settings.is_replicated else "top()"
+            is_checked = not record.settings.keep_client
+            top = f", and {method} works" if is_checked else f"; {method} was not checked"
+            yield f"- {name} ({WORDS_QUESTION}{top}): **{result}**{won}"
+        else:
+            yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
+    if points:
+        yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
+    if record.result(WORDS) == "wrong" and record.words and record.words.wrong:
+        yield "\n" + _wrap(
+            "Your counts differ from the serial count even without faults. The fault tests "
+            "therefore use your own fault-free result as the baseline, provided that it covers "
+            "every input file."
+        )
+    if record.settings.versions:
+        yield f"\nYour code ran with {record.settings.versions}."
+    yield from _measurements(record)
+    if words := record.unexplained_words:
+        yield f"\n## {WORDS}: {words.result}\n"
+        yield from _reason(words)
+    explained: dict[tuple[str, str], str] = {}
+    for fault in faults:
+        failed = next((run for run in record.under(fault) if not run.verdict.correct), None)
+        if not failed:
+            continue
+        yield f"\n## {fault}: {failed.verdict.result} in run {failed.number}\n"
+        same = explained.setdefault((failed.verdict.cause, failed.outcome.traceback), fault)
+        if same == fault:
+            yield from _explain(record.settings, failed)
+        else:
+            yield f'The cause is the same as in the "{same}" test.'
+    yield ""
+
+
+def _measurements(record: GradeRecord) -> Iterator[str]:
+    faults = record.settings.faults
+    if texts := [text for fault in faults for text in describe_measurements(record.under(fault))]:
+        yield "\n## Measurements\n"
+        yield from (f"{_wrap(text)}\n" for text in texts)
+        yield _wrap(
+            "These are the medians of the correct runs. Timings are noisy if the machine is busy, "
+            "as it is when several submissions are graded together."
+        )
+
+
+def _runs(record: GradeRecord, fault: str) -> str:
+    """Summarize the runs of one fault test in a phrase such as "**correct** in 3 runs"."""
+    runs, result = record.under(fault), record.result(fault)
+    failed = [str(run.number) for run in runs if not run.verdict.correct]
+    if not failed:
+        return f"**{result}** in {plural(len(runs), 'run')}"
+    more = record.settings.runs - len(runs)
+    skipped = f" ({plural(more, 'remaining run')} skipped)" if more else ""
+    return f"**{result}** in {'run' if len(failed) == 1 else 'runs'} {format_list(failed)}{skipped}"
+
+
+def _reason(verdict: RunVerdict) -> Iterator[str]:
+    yield _wrap(f"Reason: {plain(verdict.cause)}")
+    if verdict.words:
+        word, (expected, found) = next(iter(verdict.words.items()))
+        yield f"\nThe count for {word!r} should be {expected}, but it was {found}."
+        if verdict.wrong > 1:
+            yield f"In total, {verdict.wrong:,} words have the wrong count."
+
+
+def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
+    outcome = run.outcome
+    yield from _reason(run.verdict)
+    if outcome.broken:
+        yield "\nInjected faults (times are from the start of the run):\n"
+        yield from (f"- {text}" for text in outcome.broken)
+    if outcome.traceback:
+        yield f"\nThe first exception was:\n\n{_code(outcome.traceback)}"
+    if outcome.output.strip():
+        last = "\n".join(outcome.output.rstrip().splitlines()[-LINES:])
+        yield f"\nYour program's output ended with:\n\n{_code(last)}"
+    command = f"fab grade . --faults {run.fault} --runs 1 --seed {run.number}"
+    command += f" --timeout {settings.seconds:g}"
+    command += " --keep-client" if settings.keep_client else ""
+    for name in ("data", "python", "requirements"):
+        command += f" --{name} {shlex.quote(value)}" if (value := getattr(settings, name)) else ""
+    yield "\nTo reproduce this result, run the following in the directory that contains worker.py:"
+    yield f"\n    {with_program_name(command)}"
+
+
+def _wrap(text: str) -> str:
+    return fill(text, WIDTH, break_long_words=False, break_on_hyphens=False)
+
+
+def _code(text: str) -> str:
+    """Format text as an indented code block, so that it is not interpreted as Markdown."""
+    return indent("\n".join(map(plain, text.expandtabs().splitlines())), "    ")
+
+
+def describe_measurements(runs: Sequence[GradedRun]) -> Iterator[str]:
+    """Yield sentences with the median timings and traffic of one test's correct runs.
+
+    They help students answer the questions of lab 5.
+    """
+    found = [run.outcome.measurements for run in runs if run.verdict.correct]
+
+    def middle(name: str) -> float:
+        return median(one[name] for one in found if name in one)
+
+    def cost(name: str) -> str:
+        extra = format_size(max(0, middle(f"{name}_bytes") - middle("read_bytes")))
+        return f"{1000 * middle(f'{name}_seconds'):,.0f} ms and {extra} of extra traffic"
+
+    if ratios := [
+        one["three_servers_seconds"] / one["one_server_seconds"]
+        for one in found
+        if "one_server_seconds" in one
+    ]:
+        spread = f" (between {min(ratios):.2f} and {max(ratios):.2f})" if len(ratios) > 1 else ""
+        yield (
+            f"Counting took {middle('three_servers_seconds'):.2f} s with three servers and "
+            f"{middle('one_server_seconds'):.2f} s with one. The ratio was "
+            f"{median(ratios):.2f}{spread}."
+        )
+    elif any("three_servers_seconds" in one for one in found):
+        yield (
+            "The slowdown could not be measured, because the submission did not finish when "
+            "AvailableRedis was given a single address."
+        )
+    if any("repair_seconds" in one for one in found):
+        yield (
+            f"Without repair, get_top_words() took {1000 * middle('read_seconds'):,.0f} ms and "
+            f"transferred {format_size(middle('read_bytes'))} for {middle('files'):.0f} files."
+        )
+        yield (
+            f"With read repair, it took {cost('repair')} to restore {middle('missing_copies'):.0f} "
+            f"missing copies of files, or {cost('idle_repair')} if nothing was missing."
+        )

@@ -13,10 +13,9 @@ from typing import Any, TypedDict
 from cgroups.common.wording import plural
 from faultline.grader.causes import exception
 from faultline.grader.escaping import cells, plain
-from faultline.grader.grades.feedback import describe_measurements
-from faultline.grader.grades.grade_store import GradeRecord
+from faultline.grader.grades.grade_store import GradedRun, GradeRecord
+from faultline.grader.grades.gradebook import describe_measurements
 from faultline.grader.grades.points import earned, total
-from faultline.grader.grading import GradedRun
 from provision.reporting.formats import format_duration, format_size
 from provision.reporting.result import Listener, Result, reasons
 
@@ -99,10 +98,9 @@ class Progress:
                 cause = plain(words.cause)
                 self.listener.say(f"{record.submission} (words): {words.result}. {cause}")
 
-    def end(
-        self, records: Sequence[GradeRecord], rows: Sequence[Mapping[str, Any]], caveats: list[str]
-    ) -> Result[Grades]:
+    def end(self, rows: Sequence[Mapping[str, Any]], caveats: list[str]) -> Result[Grades]:
         """Build the command's final result from the records and the ``rows`` of grades.csv."""
+        records = self._records
         common = common_failure(records)
         answer = Grades(
             runs=[

@@ -205,15 +205,12 @@ def load_library(redis: Any) -> str:
             return ""
         path = files[0]
     source = path.read_bytes()
-    if not (error := _load(redis, source)):
-        return ""
-    text = _as_utf8(source)
-    if text != source:
+    error, text = _load(redis, source), _as_utf8(source)
+    if error and text != source:
         path.write_bytes(text)
-        if not (error := _load(redis, text)):
-            return ""
+        error = _load(redis, text)
     # A file without a library header is probably a script for EVAL.
-    if path.name != LIBRARY and not text.startswith(b"#!"):
+    if not error or (path.name != LIBRARY and not text.startswith(b"#!")):
         return ""
     return f"{path.name}: {re.sub(r'@?user_function: ?', 'line ', error)}"
 

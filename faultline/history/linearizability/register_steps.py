@@ -11,8 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from faultline.history.operation import FAIL, OK, Operation
-from faultline.history.operation_values import canonical
+from faultline.history.operation import FAIL, OK, Operation, canonical
 
 T = TypeVar("T")
 

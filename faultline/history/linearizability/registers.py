@@ -11,7 +11,6 @@ from contextlib import suppress
 from functools import partial
 
 from cgroups.common.wording import plural
-from faultline.history.evidence import quote_errors
 from faultline.history.linearizability.register_steps import (
     EMPTY,
     RegisterStep,
@@ -23,10 +22,9 @@ from faultline.history.linearizability.register_steps import (
 )
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.zones import Zones
-from faultline.history.operation import FAIL, Operation, shortened
-from faultline.history.operation_values import canonical
+from faultline.history.operation import FAIL, Operation, canonical, shortened
 from faultline.history.shrinking import shrink
-from faultline.history.verdict import INVALID, UNKNOWN, Verdict
+from faultline.history.verdict import INVALID, UNKNOWN, Verdict, quote_errors
 
 #: A function that returns a non-linearizable subset of the given steps, or [].
 Checker = Callable[[Sequence[RegisterStep]], Sequence[RegisterStep]]

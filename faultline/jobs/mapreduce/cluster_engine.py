@@ -1,7 +1,8 @@
 """Run map-reduce on the cluster as a map job followed by a reduce job.
 
 Both are ordinary jobs whose splits are tasks, so leases, takeovers and speculative copies work as
-usual. To resume after an interruption, run the same command with the job's name.
+usual. The app's files and packages are sent to the hosts first. To resume after an interruption,
+run the same command with the job's name.
 """
 
 from __future__ import annotations
@@ -9,45 +10,66 @@ from __future__ import annotations
 import dataclasses
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
+from typing import cast
 
 from msgspec.structs import replace
 
-from cgroups.common.wording import sentence
+from cgroups.common.wording import plural, sentence
 from faultline.jobs import job_lookup, old_jobs
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import require_same
-from faultline.jobs.mapreduce import app_shipping, job_output
+from faultline.jobs.mapreduce import job_output
 from faultline.jobs.mapreduce.cluster_request import MapReduceRequest
 from faultline.jobs.plan_files import plan, size_of
-from faultline.jobs.progress import progress_bar, workers
-from faultline.jobs.progress.job_progress import Progress, follow
+from faultline.jobs.progress import workers
+from faultline.jobs.progress.job_progress import Progress, follow, progress_bar
 from faultline.jobs.progress.job_results import figures, summary_lines
 from faultline.jobs.progress.run_recording import try_to_record
+from faultline.jobs.run_map_reduce import Output
 from faultline.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
-from provision.connect.contract import ConnectorError
-from provision.reporting.exit_codes import FAILED, CommandError
-from provision.reporting.result import Listener
+from provision.connect.contract import CommandFailed, ConnectionFailed, ConnectorError
+from provision.connect.factory import capabilities
+from provision.connect.hosts import results_or_raise
+from provision.inventory.schema import Host, Inventory
+from provision.reporting.exit_codes import FAILED, CommandError, Detached
+from provision.reporting.formats import format_list
+from provision.reporting.result import Listener, Result
 from wc.core.files.redaction import printable
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
+from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
-from wc.jobs.tasks import Tasks
+from wc.jobs.tasks import VERSION, Tasks
 from wc.mapreduce.apps.combiner_check import evenly
 from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.job_summary import maps_warning, require_usable_records
 from wc.requests.input_requests import ListFiles, Row
-from wc.requests.map_reduce_requests import CheckCombiner, ClearTasks, EndTasks, OpenTasks
+from wc.requests.map_reduce_requests import (
+    AppReply,
+    CheckApp,
+    CheckCombiner,
+    ClearTasks,
+    EndTasks,
+    InstallApp,
+    OpenTasks,
+    PlatformReply,
+    ReadPlatform,
+    SaveApp,
+)
 from wc.requests.word_requests import ReadTop
 
 #: The index of the "do not split this file" flag in a row returned by `plan`.
 WHOLE = 4
+
+#: The Python version and architecture of each reachable host, by host name.
+Platforms = Mapping[str, PlatformReply]
 
 
 class IncompleteJobError(CommandError):
@@ -57,12 +79,33 @@ class IncompleteJobError(CommandError):
     code = FAILED
 
 
-def run(  # noqa: PLR0915
-    cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: Callable[[], None]
+def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:
+    begun: list[str] = []
+    with JobHosts(inventory) as cluster:
+        try:
+            summary = _run(cluster, job, listener, begun)
+        except KeyboardInterrupt:
+            if not begun:
+                raise
+            raise Detached(
+                f"The job is still running. Run the same command with --name {job.name} to follow "
+                "its progress and get the output."
+            ) from None
+    for warning in summary["warnings"]:
+        listener.warn(warning)
+    text = (
+        f"{summary['output']}: {plural(summary['lines'], 'line')} in {summary['seconds']:.1f} s "
+        f"({plural(summary['maps'], 'map task')}, {plural(summary['reduces'], 'reduce task')})"
+    )
+    return Result(cast(Output, summary), [text])
+
+
+def _run(  # noqa: PLR0915
+    cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: list[str]
 ) -> Answer:
     """Run a map-reduce job and return its summary (see wc/mapreduce/job_summary.py).
 
-    ``begun`` is called just before the workers are allowed to start.
+    Each phase's job name is added to ``begun`` just before the workers are allowed to start.
 
     Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
     started or its output cannot be written. A failed request to a host raises HostError, and other
@@ -72,7 +115,7 @@ def run(  # noqa: PLR0915
     origins = cluster.inventory.origins
     if is_local := job_output.is_output_local(cluster.inventory, request.tasks.output):
         job_output.require_available(Path(request.tasks.output))
-    hosts, version = app_shipping.platforms(cluster)
+    hosts, version = _platforms(cluster)
     if existing := _latest_phase(cluster, request):
         tasks, warnings = _tasks_to_resume(request, existing)
     else:
@@ -83,12 +126,12 @@ def run(  # noqa: PLR0915
     opened = cluster.call_first(
         origins, OpenTasks(tasks=tasks, publishes=not is_local, inputs=globs)
     )
-    with _cleanup_on_error(cluster, request, resumed=opened["known"]) as keep:
+    with _cleanup_on_error(cluster, request, begun, resumed=opened["known"]):
         if existing and not opened["known"]:
             raise _files_gone(existing.name)
         if tasks.shipped and not existing:
-            app_shipping.ship(cluster, request, hosts, listener)
-        app = app_shipping.check(cluster, tasks, hosts)
+            _ship_app(cluster, request, hosts, listener)
+        app = _check_app(cluster, tasks, hosts)
         tasks = replace(tasks, reader=app["reader"])
         rows, findings = _inputs(cluster, opened["inputs"], tasks, listener)
         files = [
@@ -103,16 +146,12 @@ def run(  # noqa: PLR0915
         def follow_tasks(
             name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
         ) -> SubmittedJob:
-            def began(_: str) -> None:
-                keep()
-                begun()
-
             phase = request.phase(name, tasks, rows, split)
-            job = submit(cluster, dataclasses.replace(phase, utf16=findings.utf16), began)
+            job = submit(cluster, dataclasses.replace(phase, utf16=findings.utf16), begun.append)
             if job.attached and not opened["known"]:
                 raise _files_gone(job.name)
             listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
-            with listener.live(progress_bar.reporter) as report:
+            with listener.live(progress_bar) as report:
                 progress = follow(cluster, job.spec, report, is_new=not job.attached)
             _report_and_record(cluster, job, progress, listener)
             return job
@@ -132,7 +171,7 @@ def run(  # noqa: PLR0915
         tasks = replace(tasks, kind="reduce", maps=maps.name)
         reduces = follow_tasks(request.name, tasks, rows, "auto")
         if tasks.shipped:
-            app_shipping.save(cluster, reduces.spec, tasks, listener)
+            _save_app(cluster, reduces.spec, tasks, listener)
         summary = _collect(cluster, tasks, reduces.name, request.name, app["escapes"])
         cluster.call_first(origins, ClearTasks(tasks=tasks))
     return {
@@ -185,23 +224,17 @@ def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes
 
 @contextmanager
 def _cleanup_on_error(
-    cluster: JobHosts, request: MapReduceRequest, *, resumed: bool
-) -> Iterator[Callable[[], None]]:
+    cluster: JobHosts, request: MapReduceRequest, begun: list[str], *, resumed: bool
+) -> Iterator[None]:
     """Delete the intermediate files after an error, unless workers might still need them.
 
-    This context manager yields a callback, which must be called just before the workers start. From
-    then on, the files are only deleted if tasks fail permanently.
+    A job's name must be added to ``begun`` just before the workers start. From then on, the files
+    are only deleted if tasks fail permanently.
     """
-    keeps = resumed
-
-    def keep() -> None:
-        nonlocal keeps
-        keeps = True
-
     try:
-        yield keep
+        yield
     except BaseException as error:
-        if not keeps or isinstance(error, IncompleteJobError):
+        if not (resumed or begun) or isinstance(error, IncompleteJobError):
             try:
                 cluster.call_first(cluster.inventory.origins, ClearTasks(tasks=request.tasks))
             except HostError as problem:
@@ -224,7 +257,7 @@ def _report_and_record(
     """Summarize the job's tasks and record the run. Raises IncompleteJobError if tasks failed."""
     data = recorded.ask(cluster, job.name, job.spec.created)
     table = workers.lines(workers.of_run(cluster, job.name, data), listener.out)
-    for line in (*table, *summary_lines(job.spec, progress)):
+    for line in table + summary_lines(job.spec, progress):
         listener.say(line)
     results = {"complete": progress.complete, **figures(job.spec, progress)}
     try_to_record(cluster, job.spec, results, listener, recorded_data=data)
@@ -298,4 +331,90 @@ def _ignored_changes(
         yield (
             f"The output does not reflect the current input, because {printable(min(changed)[0])} "
             f"was added, changed or removed after job {request.name} started. {remedy}"
+        )
+
+
+def _platforms(cluster: JobHosts) -> tuple[Platforms, int]:
+    """Return the hosts' platforms, and the newest version of jobs that they can all run.
+
+    Hosts that are down are skipped. Raises HostError if no host responds, or if one is too old.
+    """
+    answers = cluster.call_each(cluster.inventory.hosts, ReadPlatform(tasks=True))
+    for answer in answers.values():
+        if isinstance(answer, HostError) and answer.is_outdated:
+            raise answer
+    hosts = {name: answer for name, answer in answers.items() if not isinstance(answer, HostError)}
+    if not hosts:
+        results_or_raise(answers)
+    return hosts, min(VERSION, *[answer["tasks"] for answer in hosts.values()])
+
+
+def _ship_app(
+    cluster: JobHosts, request: MapReduceRequest, hosts: Platforms, listener: Listener
+) -> None:
+    """Install the app in the job's shared directory, using one host for each platform.
+
+    Raises JobError if a package cannot be downloaded, or ConnectorError if a host fails.
+    """
+    # These imports are slow, and few apps need them.
+    from provision.build import pip_bundles  # noqa: PLC0415
+    from provision.build.wheels import Platform, WheelError  # noqa: PLC0415
+
+    shipment, wanted = Shipment(request.tasks.uploads), format_list(request.pip)
+    installers: dict[Path, Host] = {}
+    # Start with the oldest Python, because its packages also suit later patch releases.
+    for name in sorted(hosts, key=lambda name: hosts[name]["python"]):
+        installers.setdefault(
+            shipment.bundle(hosts[name]["python"], hosts[name]["machine"]),
+            cluster.inventory.host(name),
+        )
+    if request.archive:
+        _upload(cluster, next(iter(installers.values())), request.archive, shipment.archive)
+    for path, host in installers.items():
+        if request.pip:
+            listener.say(f"installing {wanted} for the hosts")
+            platform = Platform(tuple(hosts[host.name]["python"]), hosts[host.name]["machine"])
+            try:
+                bundle = pip_bundles.bundle(request.pip, platform)
+            except WheelError as error:
+                raise JobError(f"Cannot install {wanted} on {host.name}. {error}") from None
+            _upload(cluster, host, bundle.content, path)
+        cluster.call(host, InstallApp(tasks=request.tasks))
+
+
+def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
+    user = cluster.inventory.worker_user
+    try:
+        cluster.connector(host).put(content, str(path), user=user, timeout=None)
+    except CommandFailed as error:
+        raise HostError(
+            host.name,
+            f"Cannot upload the app to {path.parent} ({error.result.stderr.strip()}). Use --folder "
+            "to choose a shared directory with enough free space.",
+        ) from None
+
+
+def _check_app(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> AppReply:
+    """Load the app on the hosts, and return its settings.
+
+    Raises HostError if a reachable host cannot run the app.
+    """
+    chosen = [*map(cluster.inventory.host, hosts)]
+    if capabilities(cluster.inventory).is_local:  # the hosts have the same user, files and Python
+        return cluster.call_first(chosen, CheckApp(tasks=tasks))
+    answers = cluster.call_each(chosen, CheckApp(tasks=tasks)).values()
+    loaded = [answer for answer in answers if not isinstance(answer, HostError)]
+    for error in (answer for answer in answers if isinstance(answer, HostError)):
+        if not loaded or not isinstance(error.__cause__, ConnectionFailed):
+            raise error
+    return loaded[0]
+
+
+def _save_app(cluster: JobHosts, spec: JobSpec, tasks: Tasks, listener: Listener) -> None:
+    """Keep the uploads with a finished job, so that `fab verify` can run the same app later."""
+    answers = cluster.call_each(cluster.origins(spec), SaveApp(tasks=tasks, job=spec.name)).values()
+    if all(isinstance(answer, HostError) for answer in answers):
+        listener.warn(
+            "No host could keep a copy of the app's files, so `fab verify` cannot check this job. "
+            f"{next(iter(answers))}"
         )

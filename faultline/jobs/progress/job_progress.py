@@ -1,8 +1,10 @@
-"""Follow a job's progress on all of its hosts until it finishes.
+"""Follow a job's progress on all of its hosts until it finishes, and show it to the user.
 
 Each host is watched by a separate thread. If a host stops responding, it is shown as unreachable
 and the thread keeps retrying. Meanwhile, the other hosts report on its splits. The job runs whether
 or not anyone is watching.
+
+Progress is shown as a live bar, or as periodic lines if the output is redirected.
 """
 
 from __future__ import annotations
@@ -10,22 +12,30 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import Literal, TextIO, get_args
 
-from faultline.jobs.progress.job_state import JobState, ask, job_state, merge_wait_reasons
+from cgroups.common.wording import plural
+from faultline.jobs.progress.job_state import (
+    JobState,
+    ask,
+    format_wait,
+    job_state,
+    merge_wait_reasons,
+    silent_steps,
+)
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import format_duration, format_size
+from provision.reporting.output import folded, with_program_name
 from wc.core.flow import pacing
-from wc.core.replies import HostProgress, Phase
+from wc.core.replies import COUNTING_PHASES, HostProgress, Phase
+from wc.jobs.spec import JobSpec
 from wc.requests.job_requests import ReadProgress, WatchJob
-
-if TYPE_CHECKING:  # slow to import, and `status` does not need it
-    from wc.jobs.spec import JobSpec
 
 #: The intervals between connection attempts and between progress reports, in seconds.
 RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
@@ -33,6 +43,13 @@ RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
 STATE_SECONDS = 3.0
 #: How long to wait for an unreachable origin after all other origins have finished, in seconds.
 LAST_SECONDS = 10.0
+
+#: The interval between progress lines when the output is not a terminal.
+LINE_SECONDS = 5.0
+#: The maximum width of a line when the output is not a terminal, in columns.
+PIPED_WIDTH = 100
+#: The limits on the bar's width, in columns. It shrinks to leave room for the text.
+SHORTEST_BAR, LONGEST_BAR = 5, 30
 
 
 class JobDeleted(CommandError):
@@ -123,6 +140,11 @@ class Progress:
     @property
     def complete(self) -> bool:
         return all(outcome["complete"] for outcome in self.outcomes.values())
+
+    @property
+    def dead(self) -> dict[str, str]:
+        """The error for each failed split. Several origins may report the same split."""
+        return {dot: why["error"] for o in self.outcomes.values() for dot, why in o["dead"].items()}
 
     @property
     def stats(self) -> Counter[str]:
@@ -278,3 +300,89 @@ def _follow_origin(
             if not stop.is_set():  # otherwise, `follow` may have newer figures
                 origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
         stop.wait(RETRY_SECONDS)
+
+
+def line(progress: Progress) -> str:
+    """Format a progress line with the phase, splits, bytes, throughput and time remaining."""
+    rate = progress.rate
+    left = (progress.bytes - progress.counted) / rate if rate else 0.0
+    state = progress.state
+    parts = [
+        f"{state.state if state else progress.phase}: {progress.settled:,}/"
+        f"{plural(progress.splits, 'split')}",
+        f"{format_size(progress.counted)} of {format_size(progress.bytes)}",
+    ]
+    if rate:
+        parts.append(f"{format_size(rate)}/s")
+    if left > 0 and not state and progress.phase in COUNTING_PHASES:
+        parts.append(f"about {format_duration(left)} left")
+    return ", ".join(parts)
+
+
+def notes(progress: Progress) -> list[str]:
+    """Return what is holding up the job, to be shown below the progress line.
+
+    An unreachable host's error is left to `fab status`. It usually says how to bring the host back,
+    which the job may not need.
+    """
+    state, errors = progress.state, progress.errors
+    if state and state.waits_for:
+        errors = state.silent
+        waits = [format_wait(step) for step in state.waits_for if step not in silent_steps(errors)]
+    else:
+        known = {f"replica {host}" for host in errors}
+        waits = [
+            f"{what}: {why}" for what, why in progress.wait_reasons.items() if what not in known
+        ]
+    return [*(f"{host} is unreachable (run `fab status` for details)" for host in errors), *waits]
+
+
+def indented(texts: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:
+    """Indent notes, and wrap them to ``width`` columns."""
+    return [folded(f"  {with_program_name(' '.join(text.split()))}", width) for text in texts]
+
+
+class _Lines:
+    """Prints a progress line at the start of each phase, and then every LINE_SECONDS.
+
+    The notes below the line are only repeated if they have changed.
+    """
+
+    def __init__(self, out: TextIO) -> None:
+        self._out = out
+        self._last_line = ("", 0.0)
+        self._notes: list[str] = []
+
+    def __call__(self, progress: Progress) -> None:
+        if progress.phase == "waiting":  # no host has responded yet
+            return
+        phase, printed = self._last_line
+        if progress.phase != phase or time.monotonic() - printed > LINE_SECONDS:
+            self._last_line = (progress.phase, time.monotonic())
+            earlier, self._notes = self._notes, indented(notes(progress))
+            changed = self._notes if self._notes != earlier else []
+            print(line(progress), *changed, sep="\n", file=self._out, flush=True)
+
+
+@contextmanager
+def progress_bar(out: TextIO) -> Iterator[Callable[[Progress], None]]:
+    """Yield a function that shows a job's progress, as a bar on a terminal or as plain lines."""
+    if not out.isatty():
+        yield _Lines(out)
+        return
+    # These modules are slow to import and only needed on a terminal.
+    from rich.console import Console, Group  # noqa: PLC0415
+    from rich.live import Live  # noqa: PLC0415
+    from rich.progress_bar import ProgressBar  # noqa: PLC0415
+    from rich.table import Table  # noqa: PLC0415
+    from rich.text import Text  # noqa: PLC0415
+
+    with Live(console=Console(file=out), refresh_per_second=10) as live:
+
+        def show(progress: Progress) -> None:
+            text, width, row = line(progress), live.console.width, Table.grid(padding=(0, 1))
+            room = max(SHORTEST_BAR, min(LONGEST_BAR, width - len(text) - 1))
+            row.add_row(ProgressBar(max(1, progress.bytes), progress.counted, room), Text(text))
+            live.update(Group(row, *map(Text, indented(notes(progress), width))))
+
+        yield show

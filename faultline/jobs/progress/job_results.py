@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, TypedDict
+from collections.abc import Mapping
+from typing import TypedDict
 
 from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.progress.job_state import events, losses
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import Answer
 from provision.reporting.formats import format_duration, format_list, format_size
-from wc.core.replies import JobFacts
-
-if TYPE_CHECKING:  # slow to import, and `status` does not need them
-    from faultline.jobs.revisions import Revision
-    from wc.jobs.spec import JobSpec
+from wc.jobs.spec import JobSpec
 
 #: The summary mentions publishing if it took longer than this.
 PUBLISHING_SECONDS = 1.0
@@ -96,31 +93,6 @@ def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
     return present or list(outcomes.values())
 
 
-def losses(hosts: Collection[JobFacts | Answer]) -> dict[str, int]:
-    """Return how many splits had to be recounted or copied because Redis lost data."""
-    return {kind: sum(host["losses"][kind] for host in hosts) for kind in ("recounted", "copied")}
-
-
-def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
-    """Summarize any takeovers, speculative copies, duplicates, failures and losses on one line."""
-    numbers = {**stats, **lost}
-    parts = [
-        plural(numbers[key], singular, several)
-        for key, singular, several in (
-            ("takeovers", "split taken over", "splits taken over"),
-            ("speculations", "speculative copy of a straggler", "speculative copies of stragglers"),
-            ("duplicates", "duplicate discarded", "duplicates discarded"),
-            ("failures", "failure", "failures"),
-            ("recounted", "lost split recounted", "lost splits recounted"),
-            ("copied", "split copied between replicas", "splits copied between replicas"),
-        )
-        if numbers.get(key)
-    ]
-    if stats.get("wasted_ms"):
-        parts.append(f"{stats['wasted_ms'] / 1000:.1f} s of work wasted")
-    return ", ".join(parts)
-
-
 def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     """Format the summary of a finished job."""
     dead = dead_lines(progress)
@@ -182,52 +154,15 @@ def uncounted_lines(shed: int, unsent: int) -> list[str]:
 
 def dead_lines(progress: Progress) -> list[str]:
     """List any failed splits with their errors."""
-    # Several origins may report the same dead split.
-    dead = {dot: error for o in progress.outcomes.values() for dot, error in o["dead"].items()}
-    if not dead:
+    if not (dead := progress.dead):
         return []
     more = len(dead) - SHOWN_DEAD
     return [
         f"{plural(len(dead), 'split')} failed:",
-        *(f"  {dot}: {why['error']}" for dot, why in sorted(dead.items())[:SHOWN_DEAD]),
+        *(f"  {dot}: {error}" for dot, error in sorted(dead.items())[:SHOWN_DEAD]),
         *([f"  and {more} more (see `fab status --json`)"] if more > 0 else []),
     ]
 
 
 def _rate(count: int, seconds: float) -> str:
     return f"{format_size(count / seconds if seconds else 0.0)}/s"
-
-
-def revision_line(name: str, changes: Revision) -> str:
-    """Summarize a revision on one line."""
-    files = _changed_files(changes)
-    if not files:
-        return f"job {name}: no new, changed or deleted files"
-    return (
-        f"job {name}: {files} ({plural(changes.counted, 'split')} to count, "
-        f"{plural(changes.retracted_splits, 'split')} to retract)"
-    )
-
-
-def outdated_line(name: str, changes: Revision) -> str:
-    """Return the warning that a job's files have changed since they were counted."""
-    verb = "is" if changes.is_certain else "may be"
-    return (
-        f"Job {name} {verb} out of date ({_changed_files(changes)}). Run "
-        f"`fab start-job --name {name} --update` to count only the changes. To delete the job and "
-        "recount from scratch, use --replace instead of --update."
-    )
-
-
-def _changed_files(changes: Revision) -> str:
-    return ", ".join(
-        plural(count, singular, several)
-        for count, singular, several in (
-            (changes.new, "new file", "new files"),
-            (changes.changed, "changed file", "changed files"),
-            (changes.maybe_changed, "possibly changed file", "possibly changed files"),
-            (changes.deleted, "deleted file", "deleted files"),
-            (changes.retracted, "retracted file", "retracted files"),
-        )
-        if count
-    )

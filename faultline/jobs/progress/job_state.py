@@ -2,18 +2,18 @@
 
 Each host reports on its replica and driver in reply to ReadState. The slowest part of the
 job determines the overall state. Splits from retracted files are left out of all numbers, even if
-they had already been counted.
+they had already been counted. `losses` and `events` summarize what went wrong along the way.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
 from cgroups.common.wording import plural
 from faultline.wc_client import drift
-from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
 from provision.inventory.schema import Host
 from provision.reporting.formats import format_list
 from wc.core.replies import (
@@ -351,3 +351,28 @@ def _not_ended(jobs: dict[str, JobFacts]) -> list[str]:
         for host, job in jobs.items()
         if not job["published"] or (host in job["origins"] and not job["outcome"])
     ]
+
+
+def losses(hosts: Collection[JobFacts | Answer]) -> dict[str, int]:
+    """Return how many splits had to be recounted or copied because Redis lost data."""
+    return {kind: sum(host["losses"][kind] for host in hosts) for kind in ("recounted", "copied")}
+
+
+def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
+    """Summarize any takeovers, speculative copies, duplicates, failures and losses on one line."""
+    numbers = {**stats, **lost}
+    parts = [
+        plural(numbers[key], singular, several)
+        for key, singular, several in (
+            ("takeovers", "split taken over", "splits taken over"),
+            ("speculations", "speculative copy of a straggler", "speculative copies of stragglers"),
+            ("duplicates", "duplicate discarded", "duplicates discarded"),
+            ("failures", "failure", "failures"),
+            ("recounted", "lost split recounted", "lost splits recounted"),
+            ("copied", "split copied between replicas", "splits copied between replicas"),
+        )
+        if numbers.get(key)
+    ]
+    if stats.get("wasted_ms"):
+        parts.append(f"{stats['wasted_ms'] / 1000:.1f} s of work wasted")
+    return ", ".join(parts)

@@ -20,7 +20,7 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from faultline.jobs.progress import job_progress, job_results
 from faultline.runs import recorded
@@ -34,10 +34,8 @@ from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.result import Listener
 from wc.core.files.redaction import without_secrets
+from wc.jobs.spec import JobSpec
 from wc.requests.stream_requests import ListDropped
-
-if TYPE_CHECKING:  # slow to import
-    from wc.jobs.spec import JobSpec
 
 
 def try_to_record(

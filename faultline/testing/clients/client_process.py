@@ -27,7 +27,7 @@ from typing import NoReturn
 from faultline.history.journal import Journal
 from faultline.history.recording import History, NoAnswer, clock
 from faultline.testing.clients.channel import call
-from faultline.testing.clients.restore_globals import install_import_hook
+from faultline.testing.clients.globals_snapshot import install_import_hook
 from provision.agent.programs.process_tree import KILL_PROGRAM
 from provision.agent.programs.reaper import adopt_orphans, exit_with
 
@@ -143,7 +143,7 @@ def main() -> None:
     """Read a client's settings from stdin, run the client, and exit with the same status.
 
     This process stays behind as the client's parent, and restarts the client whenever a fault kills
-    it. See provision/agent/faults/client_signals.py for the faults.
+    it. See provision/agent/faults/program_faults.py for the faults.
     """
     signal.pthread_sigmask(signal.SIG_BLOCK, {KILL_PROGRAM})
     adopt_orphans()

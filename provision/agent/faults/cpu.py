@@ -37,8 +37,9 @@ class LimitCpu(Fault):
 
     def clean_up_after_reboot(self, folder: str, record: Record) -> None:
         # Emulated cgroups are ordinary files. Real ones are gone, and healing would recreate them.
-        if hierarchy().limit(self.group) is not None:
-            self.heal(folder, record)
+        with _groups() as groups:
+            if groups.limit(self.group) is not None:
+                self.heal(folder, record)
 
     def check(self, folder: str, record: Record) -> str:
         with _groups() as groups:

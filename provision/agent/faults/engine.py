@@ -156,15 +156,13 @@ class StartFault(Request[Any]):
             time.sleep(min(record.seconds_left, until_due, LONGEST_SLEEP_SECONDS))
             if why_vanished(folder, record) or self.fault.is_over(folder, record):
                 with records.lock():  # check again, in case the injection was still in progress
-                    if _stop_if_vanished(folder, record):
-                        return
-                    if self.fault.is_over(folder, record):
+                    if _stop_if_vanished(folder, record) or self.fault.is_over(folder, record):
                         return
 
 
 class ListFaults(Request[list[ActiveFault]]):
     def run(self, folder: str) -> list[ActiveFault]:
-        return _describe(folder, _in_effect(folder, Records(folder).all()))
+        return _in_effect(folder, Records(folder).all())
 
 
 class CheckFaults(Request[None]):
@@ -192,7 +190,7 @@ class EndFaults(Request[Ending]):
     def run(self, folder: str) -> Ending:
         records, errors = Records(folder), []
         matching = [one for one in records.all() if self._matches(one.id, one.fault, one.target)]
-        ended = _describe(folder, _in_effect(folder, matching))
+        ended = _in_effect(folder, matching)
         for record in matching:
             try:
                 with records.lock():
@@ -201,18 +199,18 @@ class EndFaults(Request[Ending]):
                 errors.append(f"{record.id}: {error}")
         if errors:
             raise OSError("\n".join(errors))
-        vanished = self._claim_vanished(records)
+        vanished = self._claim_vanished(folder)
         ended = [fault for fault in ended if all(one["id"] != fault["id"] for one in vanished)]
         for name in {fault["keeps_down"] for fault in ended} - {"", lifecycle.ALL_PROGRAMS}:
             if self.wait:
                 lifecycle.await_start(folder, name)
         return Ending(ended=ended, left=ListFaults().run(folder), vanished=vanished)
 
-    def _claim_vanished(self, records: Records) -> list[dict[str, Any]]:
+    def _claim_vanished(self, folder: str) -> list[dict[str, Any]]:
         """Return the matching faults that vanished, and log that they are no longer expected."""
         now, faults = time.time(), []
         with suppress(OSError):  # the log must never get in the way of healing
-            faults = history.since(history.read(records.folder), 0 if self.ids else now)
+            faults = history.since(history.read(folder), 0 if self.ids else now)
         vanished = [
             one
             for one in faults
@@ -221,7 +219,7 @@ class EndFaults(Request[Ending]):
         for fault in vanished:
             if fault["vanished"]["until"] > now:
                 fault["vanished"]["until"] = now
-                history.add(records.folder, fault)
+                history.add(folder, fault)
         return vanished
 
     def _matches(self, fault_id: str, kind: str, target: str) -> bool:
@@ -231,7 +229,7 @@ class EndFaults(Request[Ending]):
 
 def ended_by_reboot(folder: str) -> list[ActiveFault]:
     """Return the faults that a reboot has ended, but whose records have not been removed yet."""
-    return _describe(folder, list(filter(_is_ended_by_reboot, Records(folder).all())))
+    return [_describe(folder, one) for one in Records(folder).all() if _is_ended_by_reboot(one)]
 
 
 def end_earlier_boots(folder: str) -> None:
@@ -289,25 +287,22 @@ def _is_ended_by_reboot(record: Record) -> bool:
     return record.predates_boot and not decode(record.effect).survives_reboot
 
 
-def _in_effect(folder: str, records: list[Record]) -> list[Record]:
+def _in_effect(folder: str, records: list[Record]) -> list[ActiveFault]:
     return [
-        record
+        _describe(folder, record)
         for record in records
         if not (_is_ended_by_reboot(record) or decode(record.effect).is_over(folder, record))
     ]
 
 
-def _describe(folder: str, records: list[Record]) -> list[ActiveFault]:
-    return [
-        ActiveFault(
-            id=record.id,
-            fault=record.fault,
-            target=record.target,
-            text=record.text,
-            seconds_left=round(record.seconds_left, 1),
-            stale=not (record.seconds_left and Records(folder).timer(record.id)),
-            keeps_down=lifecycle.kept_down_by(record),
-            ports=record.effect["arguments"].get("ports", []),
-        )
-        for record in records
-    ]
+def _describe(folder: str, record: Record) -> ActiveFault:
+    return ActiveFault(
+        id=record.id,
+        fault=record.fault,
+        target=record.target,
+        text=record.text,
+        seconds_left=round(record.seconds_left, 1),
+        stale=not (record.seconds_left and Records(folder).timer(record.id)),
+        keeps_down=lifecycle.kept_down_by(record),
+        ports=record.effect["arguments"].get("ports", []),
+    )

@@ -21,7 +21,7 @@ from cgroups.processes import Process
 from provision.agent import history
 from provision.agent.dedicated_disk import Disk, run
 from provision.agent.durable_files import opened
-from provision.agent.fault_records import Record, Records
+from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
@@ -123,7 +123,7 @@ def _cut_if_due(data: str) -> None:
         disk.mount()
         shortened = _drop_cache(disk, data)
         Path(data, DONE).write_text(json.dumps([killed, shortened]))
-        history.add_losses(Records(data).folder, Path(data, DUE).read_text(), shortened)
+        history.add_losses(data, Path(data, DUE).read_text(), shortened)
     finally:
         Path(data, DUE).unlink()  # a failed power cut must not keep the host down
         Path(data, FROZEN).unlink(missing_ok=True)

@@ -1,19 +1,27 @@
-"""Kill, pause or stop a supervised program.
+"""Kill, pause or stop a supervised program, or a client that a test started.
 
 `record.before` holds the PID and start time of the main process, so that a restarted process is
 never signalled by mistake.
+
+The clients of `cluster.clients()` do not run under supervisord. Instead, each has a parent process
+that restarts it after a kill (faultline/testing/clients/client_process.py). The parent's command
+line ends with MARKER, the host's data directory and the client's process name, such as "client-1".
 """
 
+import os
 import signal
 from contextlib import suppress
 from typing import ClassVar
 
 from cgroups import processes
+from cgroups.common.waiting import attempts
 from cgroups.processes import Process
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, supervisord
+from provision.agent.programs.process_tree import EFFECT_SECONDS, POLL_SECONDS, ProcessTree
 
+MARKER = "faultline-client"
 RESUMED = "something else resumed the process"
 
 
@@ -34,7 +42,7 @@ def target(record: Record) -> Process:
     return main
 
 
-def was_resumed(tree: process_tree.ProcessTree) -> bool:
+def _was_resumed(tree: ProcessTree) -> bool:
     """Return True if one of a paused program's processes has received SIGCONT.
 
     Pausing leaves a second SIGSTOP pending. SIGCONT discards it, but being killed does not.
@@ -78,7 +86,7 @@ class Pause(Fault):
         _resume(record)
 
     def check(self, folder: str, record: Record) -> str:
-        if not was_resumed(process_tree.of(target(record))):
+        if not _was_resumed(process_tree.of(target(record))):
             return ""
         # Stopping a program resumes it, so that it can exit.
         is_stopping = supervisord.info(folder, self.program)["statename"] == "STOPPING"
@@ -119,3 +127,86 @@ class Stop(Fault):
         with suppress(OSError):
             return supervisord.info(folder, self.program)["statename"] in ("STARTING", "RUNNING")
         return False
+
+
+def running_clients(folder: str) -> dict[str, Process]:
+    """Return the parent process of each client on a local host, by process name."""
+    found: dict[str, Process] = {}
+    for process in processes.all_processes():  # oldest first, so parents precede their forks
+        words = processes.command_line(process.pid)
+        if words[3:5] == [MARKER, folder]:
+            # Another user's cluster can have the same path in a different mount namespace.
+            cluster = os.path.dirname(folder)
+            with suppress(OSError):
+                if os.path.samefile(
+                    f"/proc/{process.pid}/root{os.path.realpath(cluster)}", cluster
+                ):
+                    found.setdefault(words[5], process)
+    return found
+
+
+def _identify_client(folder: str, name: str) -> list[int]:
+    """Return a client's PID and start time. Raises OSError if it is not running."""
+    for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):  # the parent may be about to restart it
+        parent = running_clients(folder).get(name)
+        if not parent or parent.state == "T":
+            break
+        if members := process_tree.descendants(parent.pid):
+            return [members[0].pid, members[0].start]
+    raise OSError(f"{name} is not running. It has finished, or another fault is keeping it down.")
+
+
+def _client_tree(client: Process) -> ProcessTree:
+    return ProcessTree(processes.look(client.parent), with_top=False)
+
+
+class PauseClient(Pause):
+    """Pause a client and its children with SIGSTOP."""
+
+    program: str
+
+    def prepare(self, folder: str) -> list[int]:
+        return _identify_client(folder, self.program)
+
+    def inject(self, folder: str, record: Record) -> None:
+        _client_tree(target(record)).pause()
+
+    def heal(self, folder: str, record: Record) -> None:
+        if (client := processes.find(*record.before)).is_alive:
+            _client_tree(client).resume()
+
+    def check(self, folder: str, record: Record) -> str:
+        is_resumed = _was_resumed(_client_tree(target(record)))
+        return RESUMED if is_resumed and not self.is_over(folder, record) else ""
+
+
+class KillClient(Fault):
+    """Kill a client and its children. To keep the client down, its parent is left paused."""
+
+    program: str
+    keep_down: bool = False
+
+    def prepare(self, folder: str) -> list[int]:
+        return _identify_client(folder, self.program)
+
+    def inject(self, folder: str, record: Record) -> None:
+        tree = _client_tree(target(record))
+        try:
+            # Pause the parent first, so that we cannot kill the client's replacement as well.
+            ProcessTree(tree.top, with_top=True, with_descendants=False).pause()
+            tree.top.send(process_tree.KILL_PROGRAM)
+            tree.kill()
+        finally:
+            if not self.keep_down:
+                tree.top.send(signal.SIGCONT)
+
+    def heal(self, folder: str, record: Record) -> None:
+        self._parent(record).send(signal.SIGCONT)
+
+    def is_over(self, folder: str, record: Record) -> bool:
+        return not self._parent(record).is_alive
+
+    def _parent(self, record: Record) -> Process:
+        """Find the parent through the client, which remains a zombie while its parent is paused."""
+        parent = processes.look(processes.find(*record.before).parent)
+        return parent if MARKER in processes.command_line(parent.pid) else Process(0)

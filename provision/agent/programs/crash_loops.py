@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from provision.agent import history
-from provision.agent.fault_records import Records
 from provision.agent.programs import supervisord
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
@@ -59,7 +58,7 @@ def settle(folder: str) -> None:
 
 
 def _from_log(folder: str) -> dict[str, CrashLoop]:
-    faults = history.since(history.read(Records(folder).folder), 0)
+    faults = history.since(history.read(folder), 0)
     kills = [fault for fault in faults if fault["fault"].startswith(KILLING)]
     healed = [fault for fault in faults if fault["ended"]]
     started: dict[str, float] = {}

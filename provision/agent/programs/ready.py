@@ -60,10 +60,10 @@ class AwaitReady(Request[dict[str, NotReady]]):
             time.sleep(POLL_SECONDS * (4 if "run" in waiting.values() else 1))
         if waiting or not self.steady:
             return {name: found[name] for name in waiting}
-        from provision.agent import fault_records, history  # noqa: PLC0415 - slow
+        from provision.agent import history  # noqa: PLC0415 - slow
 
         time.sleep(1)
-        exits = history.parse(history.read(fault_records.Records(folder).folder, "exits"))
+        exits = history.parse(history.read(folder, "exits"))
         recent = (one for one in exits if one["at"] >= began)
         return {one["process"]: _not_ready("does not run", int(one["at"])) for one in recent}
 

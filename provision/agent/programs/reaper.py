@@ -42,7 +42,7 @@ FOREGROUND = (
 
 class Reaper:
     def __init__(self, data: str, group: str) -> None:
-        self._records, self._group = Path(data, "run", "faults"), group
+        self._data, self._group = data, group
         self._name = group.rpartition("/")[2]
         self._mark = Path(data, "run", f"{self._name}.reaper")
         self._tree = ProcessTree(processes.look(os.getpid()), with_top=False)
@@ -161,7 +161,7 @@ class Reaper:
 
     def _record(self, text: str) -> None:
         entry = {"process": self._name, "at": time.time(), "text": text}
-        history.add(self._records, entry, "exits")
+        history.add(self._data, entry, "exits")
 
     def _say(self, text: str) -> None:
         with suppress(OSError):  # supervisord may be gone

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from functools import cache
 from ipaddress import ip_address
 from typing import cast
 
@@ -76,9 +75,9 @@ class Authority:
         current = read(self.survey.facts[host].host_certificate, self.certificate)
         copies = {self.survey.hash_on(host, name): name for name in (CLIENT_KEY, SERVER_KEY)}
         if current and current.key_hash in copies and current.addresses == (host.address,):
-            key = self._stored_key(copies[current.key_hash], current.key_hash)
+            key = self.survey.stored(copies[current.key_hash], current.key_hash)
         else:
-            key, current = _generated_key(), None
+            key, current = Key.of(new_key()), None
         if not current or current.expires < self.now + HOST_LIFETIME / 2:
             current = for_host(
                 host.name, host.address, key.read(), self.key.read(), self.now + HOST_LIFETIME
@@ -89,21 +88,13 @@ class Authority:
         held = self.survey.votes(CA_KEY)
         trusted = Counter(one.key_hash for one in self.installed.values())
         for digest, _ in (trusted + held).most_common():
-            key = self._stored_key(CA_KEY, digest)
+            key = self.survey.stored(CA_KEY, digest)
             if digest not in held:
                 self.survey.require_all_hosts("certificate authority")
             elif digest in trusted or is_key(key.read()):
                 return key
         self.survey.require_all_hosts("certificate authority")
-        return _generated_key()
-
-    def _stored_key(self, name: str, digest: str) -> Key:
-        return Key(digest, cache(lambda: self.survey.fetch(name, digest)))
-
-
-def _generated_key() -> Key:
-    pem = new_key()
-    return Key(sha256(pem), lambda: pem)
+        return Key.of(new_key())
 
 
 def new_key() -> bytes:

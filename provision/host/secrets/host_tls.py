@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 
 from provision.host import layout, operations
-from provision.host.actions import Action, Command, PreconditionError
 from provision.host.facts import Facts
+from provision.host.operations import Action, Command, PreconditionError
 from provision.host.secrets.secret_files import (
     BRING_BACK,
     Identity,

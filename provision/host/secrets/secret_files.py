@@ -1,22 +1,33 @@
-"""Find the secrets that the hosts already have in etc/secrets/, and install secrets there."""
+"""Find the secrets that the hosts already have in etc/secrets/, and install secrets there.
+
+The Redis passwords are generated once and shared by all hosts.
+"""
 
 from __future__ import annotations
 
 import hashlib
+import secrets
+import threading
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 
+from provision import old_installations
 from provision.host import operations
-from provision.host.actions import Action, PreconditionError
 from provision.host.facts import Facts
-from provision.host.layout import secret_path
+from provision.host.layout import CREDENTIALS, secret_path
+from provision.host.operations import Action, PreconditionError
+from provision.host.redis_users import PROGRAMS, USERS
+from provision.host.supervision import REDIS, SENTINEL
 from provision.inventory.schema import Host, Inventory
 
+RANDOM_BYTES = 32
 BRING_BACK = (
     "Bring each unreachable host back up, or remove it from the inventory if it was never"
     " provisioned or is gone for good."
 )
+_fetching = threading.Lock()
 
 
 @dataclass(frozen=True)
@@ -25,6 +36,10 @@ class Key:
 
     sha256: str
     read: Callable[[], bytes]
+
+    @classmethod
+    def of(cls, content: bytes) -> Key:
+        return cls(sha256(content), lambda: content)
 
 
 @dataclass(frozen=True)
@@ -70,7 +85,17 @@ class Survey:
         """Count the hosts that have each version of a secret. Ties go to the first host."""
         return Counter(digest for host in self.facts if (digest := self.hash_on(host, name)))
 
-    def fetch(self, name: str, digest: str) -> bytes:
+    def stored(self, name: str, digest: str) -> Key:
+        """Return an existing secret. It is fetched only once, even if several threads read it."""
+        fetch = cache(self._fetch)
+
+        def read() -> bytes:
+            with _fetching:
+                return fetch(name, digest)
+
+        return Key(digest, read)
+
+    def _fetch(self, name: str, digest: str) -> bytes:
         """Read a secret from a host whose copy has the hash `digest`.
 
         Raises PreconditionError if the file has changed since the facts were gathered.
@@ -91,6 +116,32 @@ class Survey:
                 f"Cannot reach {', '.join(self.unreachable)}, which may hold the only copy of the"
                 f" cluster's {secret}. {BRING_BACK}"
             )
+
+
+def choose_passwords(survey: Survey) -> dict[str, Key]:
+    """Return the most common password for each user, or a new one if no host has any.
+
+    Raises PreconditionError if a missing password may be on an unreachable host.
+    """
+    hashes = {user: votes.most_common(1)[0][0] for user in USERS if (votes := survey.votes(user))}
+    acl_files = (facts.redis_users for facts in survey.facts.values())
+    existing = old_installations.existing_redis_users(USERS, acl_files)
+    if lost := [user for user in existing if user not in hashes]:
+        survey.require_all_hosts(f"Redis passwords for {', '.join(lost)}")
+    new = {user: Key.of(secrets.token_urlsafe(RANDOM_BYTES).encode()) for user in USERS}
+    return new | {user: survey.stored(user, digest) for user, digest in hashes.items()}
+
+
+def install_passwords(
+    facts: Facts, inventory: Inventory, host: Host, chosen: Mapping[str, Key], clients: Reader
+) -> Iterator[Action]:
+    """Install the Redis passwords and the object store credentials."""
+    folder, redis = inventory.folder(host), inventory.redis_user
+    peers = (REDIS, SENTINEL) if inventory.redis.replication == "wait" else ()
+    readers = dict.fromkeys(PROGRAMS, clients) | {"peer": Reader(redis, redis, peers)}
+    for user in USERS:
+        yield from secret(facts, folder, user, chosen[user], readers.get(user, Reader()))
+    yield from secret(facts, folder, CREDENTIALS, Key.of(inventory.credentials()), clients)
 
 
 def sha256(content: bytes) -> str:

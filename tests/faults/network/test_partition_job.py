@@ -26,6 +26,7 @@ from tests.faults.network.wires import heal, partition, rules
 from tests.netns import CHECKOUT, poll
 from tests.wc.support import mutants
 from wc.backends.redis import functions
+from wc.jobs.findings import Findings
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 HOSTS = ("h1", "h2", "h3")
@@ -64,7 +65,7 @@ def submit_job(cluster, folder, job):
     pattern = f"{folder}/*.txt"
     request = JobRequest(pattern, job, {"split_size": SPLIT_BYTES})
     with JobHosts(cluster.inventory) as hosts:
-        shares = files_by_origin(hosts, request)
+        shares = files_by_origin(hosts, request, print, Findings())
         spec = replace(specify(cluster.inventory, request, shares), batch=1)
         prepare(hosts, Submission(spec, shares), HOSTS)
         activate(hosts, spec)

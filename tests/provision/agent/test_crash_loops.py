@@ -5,7 +5,6 @@ from datetime import datetime
 import pytest
 
 from provision.agent import history
-from provision.agent.fault_records import Records
 from provision.agent.programs import crash_loops, supervisord
 from tests.netns import poll
 from tests.provision.agent.supervised import supervising
@@ -81,7 +80,7 @@ def test_injected_kills_are_not_a_crash_loop(tmp_path, clock, target, is_loop):
     write_log(tmp_path, clock, [2, 2, 2], "terminated by SIGKILL")
     (tmp_path / "run").mkdir()
     fault = {"id": "kill-1", "fault": "kill", "target": target, "began": START, "ended": None}
-    history.add(Records(str(tmp_path)).folder, fault)
+    history.add(str(tmp_path), fault)
     assert bool(crash_loops.find(str(tmp_path), RUNNING)) == is_loop
 
 

@@ -91,7 +91,7 @@ class FakeHost:
         return [fault["id"] for fault in self.list() if fault["stale"]]
 
     def history(self, since: float = 0) -> list[dict[str, Any]]:
-        return history.since(history.read(self.records.folder), since)
+        return history.since(history.read(str(self.folder)), since)
 
     def list(self) -> list[dict[str, Any]]:
         return self.run(ListFaults())
@@ -470,7 +470,7 @@ def test_the_history_is_rotated_when_it_grows_too_large(
         host.request(id=f"kill-{number}", target=f"worker-{number}", seconds=0).run(
             str(host.folder)
         )
-    kept = [one["target"] for one in history.since(history.read(host.records.folder), 0)]
+    kept = [one["target"] for one in history.since(history.read(str(host.folder)), 0)]
     assert 2 <= len(kept) < 10
     assert kept[-1] == "worker-19"
     # Make the history unwritable by replacing it with a folder. Faults should still work.

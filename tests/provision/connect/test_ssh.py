@@ -19,9 +19,10 @@ from provision.connect.contract import CommandFailed, CommandTimedOut, Connectio
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARD, SshConnector
 from provision.destroy import destroy
-from provision.exclusive import ProvisionError, exclusive_hosts
+from provision.exclusive import exclusive_hosts
 from provision.host.plan import Options
 from provision.host.redis_users import USERS
+from provision.reporting.exit_codes import ProvisionError
 from provision.step_reporter import Reporter
 from tests.netns import SECONDS, TestCluster, poll
 

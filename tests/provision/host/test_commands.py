@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from provision.host import operations
-from provision.host.actions import Command, WriteFile
 from provision.host.facts import Facts
+from provision.host.operations import Command, WriteFile
 from tests.netns import poll, unique_name
 
 LOCKED_APT_GET = """#!/bin/sh

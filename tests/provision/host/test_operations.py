@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from provision.host import operations, supervision
-from provision.host.actions import PreconditionError
 from provision.host.facts import Facts, PathFact, UserFact
+from provision.host.operations import PreconditionError
 
 FOLDER = Path(__file__).parents[2] / "data" / "operations"
 CASES = [

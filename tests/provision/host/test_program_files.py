@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from provision.agent.programs import prepare
-from provision.host.actions import PreconditionError
+from provision.host.operations import PreconditionError
 from provision.host.program_files import pack_files
-from provision.inventory.command_lines import split
+from provision.inventory.programs import split
 
 
 class Node:

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from provision.host import server_commands
-from provision.host.actions import PreconditionError
 from provision.host.facts import Facts, lines
+from provision.host.operations import PreconditionError
 from provision.host.site import software
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory

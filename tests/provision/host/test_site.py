@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import platform
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,16 +13,17 @@ from typing import Any
 import pytest
 
 from provision.host import config_files
-from provision.host.actions import Command, PreconditionError
-from provision.host.facts import Facts
-from provision.host.layout import program_names
+from provision.host.facts import Facts, PathFact
+from provision.host.layout import program_names, secret_path
+from provision.host.operations import Command, PreconditionError
 from provision.host.redis_users import USERS
-from provision.host.secrets.passwords import Secrets, missing_secrets
+from provision.host.secrets.secret_files import Key, Survey, choose_passwords
 from provision.host.site import Site, check_format
 from provision.inventory.inventory_file import load
 from wc.core.config import load as load_config
 from wc.core.versions import FORMAT
 
+PASSWORDS = dict.fromkeys(USERS, Key.of(b"password"))
 INVENTORY = """
 [cluster]
 name = "lab"
@@ -40,7 +42,7 @@ def test_only_an_ssh_host_gets_a_systemd_unit(tmp_path: Path, connection: str, u
     text = INVENTORY.format(connection=connection).replace("[[hosts]]", f"{known}[[hosts]]", 1)
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
-    site = Site(inventory, inventory.hosts[0], Secrets({}, lambda *_: b""))
+    site = Site(inventory, inventory.hosts[0], PASSWORDS)
     facts = replace(Facts(), systemd=True)
     assert (site._unit(facts) is not None) == unit
 
@@ -62,7 +64,7 @@ def test_the_repair_daemon_runs_only_if_it_is_enabled_and_there_are_several_repl
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     for host in inventory.hosts:
-        site = Site(inventory, host, Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
+        site = Site(inventory, host, PASSWORDS)
         programs = config_files.render("programs.conf", site._values(Facts(), "/env")).decode()
         assert ("-m wc.replication.anti_entropy" in programs) == runs
         assert ("repair" in program_names(inventory, host)) == runs
@@ -88,7 +90,7 @@ def test_a_host_gets_a_scaler_only_if_it_has_a_driver_and_spare_workers(
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     for host in inventory.hosts:
-        site = Site(inventory, host, Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
+        site = Site(inventory, host, PASSWORDS)
         programs = config_files.render("programs.conf", site._values(Facts(), "/env")).decode()
         for part in ("[eventlistener:", "[program:extra-workers]", "stdout_capture_maxbytes"):
             assert (part in programs) == (host.name in scaled), part
@@ -117,22 +119,35 @@ def test_most_of_the_memory_is_divided_among_the_redis_servers_on_a_machine(
     text += f'[[hosts]]\nname = "h2"\naddress = "198.18.0.2"\n{tables}'
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
-    site = Site(inventory, inventory.hosts[0], Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
+    site = Site(inventory, inventory.hosts[0], PASSWORDS)
     values = site._values(replace(Facts(), memory=10_000_000_000), "/env")
     assert f"maxmemory {expected}\n" in config_files.render("redis.conf", values).decode()
 
 
-def test_a_new_redis_user_is_not_expected_to_have_a_password() -> None:
+def test_a_new_redis_user_is_not_expected_to_have_a_password(tmp_path: Path) -> None:
     """If no ACL file mentions a user, the user is new in this version and has no password yet."""
-    no_host, fresh = [], Facts()
-    older = replace(Facts(), redis_users=frozenset(USERS[:-1]))
-    current = replace(Facts(), redis_users=frozenset(USERS))
-    assert missing_secrets({}, no_host) == list(USERS)
-    assert missing_secrets({}, [fresh]) == list(USERS)
-    some = dict.fromkeys(USERS[:-1], "hash")
-    assert missing_secrets(some, [fresh, older]) == []
-    assert missing_secrets(some, [fresh, older, current]) == [USERS[-1]]
-    assert missing_secrets(some | {USERS[-1]: "hash"}, [current]) == []
+    (tmp_path / "inventory.toml").write_text('[cluster]\nname = "lab"\nhosts = 4\n')
+    inventory = load(tmp_path / "inventory.toml")
+
+    def choose(stored: Sequence[str], *acl_files: Sequence[str]) -> dict[str, Key]:
+        """Choose the passwords, given one ACL file for each reachable host."""
+        file, facts = PathFact("file", "600", "root", "root", sha256="hash"), {}
+        for host, users in zip(inventory.hosts, acl_files, strict=False):
+            paths = {secret_path(inventory.folder(host), user): file for user in stored}
+            facts[host] = Facts(paths=paths, redis_users=frozenset(users))
+        return choose_passwords(Survey(inventory, facts, lambda *_: b""))
+
+    fresh, older, current = (), USERS[:-1], USERS
+    with pytest.raises(PreconditionError, match=f"passwords for {', '.join(USERS)}\\."):
+        choose(())
+    with pytest.raises(PreconditionError, match=f"passwords for {', '.join(USERS)}\\."):
+        choose((), fresh)
+    assert [key.sha256 == "hash" for key in choose(older, fresh, older).values()] == [
+        user in older for user in USERS
+    ]
+    with pytest.raises(PreconditionError, match=f"passwords for {USERS[-1]}\\."):
+        choose(older, fresh, older, current)
+    assert {key.sha256 for key in choose(current, current).values()} == {"hash"}
 
 
 def test_a_host_is_refused_if_a_newer_version_provisioned_it() -> None:
@@ -164,7 +179,7 @@ def test_each_durability_setting_configures_redis_and_the_driver(
     text = INVENTORY.format(connection="netns") + f"[redis]\n{keys}\n"
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
-    site = Site(inventory, inventory.hosts[0], Secrets(dict.fromkeys(USERS, "0"), lambda *_: b""))
+    site = Site(inventory, inventory.hosts[0], PASSWORDS)
     values = site._values(replace(Facts(), redis=(7, 0, 15)), "/env")
     rendered = config_files.render("redis.conf", values).decode().splitlines()
     assert [line for line in lines if line not in rendered] == []
@@ -178,7 +193,7 @@ def test_each_durability_setting_configures_redis_and_the_driver(
 def netns_site(tmp_path: Path) -> Site:
     (tmp_path / "inventory.toml").write_text(INVENTORY.format(connection="netns"))
     inventory = load(tmp_path / "inventory.toml")
-    return Site(inventory, inventory.hosts[0], Secrets({}, lambda *_: b""))
+    return Site(inventory, inventory.hosts[0], PASSWORDS)
 
 
 @pytest.mark.parametrize("state", ["STARTING", "RUNNING", "BACKOFF"])

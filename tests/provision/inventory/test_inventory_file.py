@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import toml
 
-from provision.inventory.command_lines import fill, shell_word, split
 from provision.inventory.inventory_file import InventoryError, load
+from provision.inventory.programs import fill, shell_word, split
 
 HOSTS = [{"name": "h1", "address": "198.18.0.1"}, {"name": "h2", "address": "198.18.0.2"}]
 THREE = [*HOSTS, {"name": "h3", "address": "198.18.0.3"}]
@@ -243,17 +243,17 @@ def test_an_invalid_inventory_is_refused_with_one_clear_message(case: str, tmp_p
     document, expected = REFUSED[case]
     with pytest.raises(InventoryError) as caught:
         load(write(tmp_path, document))
-    assert len(caught.value.problems) == 1
-    assert caught.value.problems[0].startswith(f"{tmp_path}/inventory.toml: ")
+    assert len(str(caught.value).splitlines()) == 1
+    assert str(caught.value).splitlines()[0].startswith(f"{tmp_path}/inventory.toml: ")
     for fact in expected.split(" ... "):
-        assert fact in caught.value.problems[0]
+        assert fact in str(caught.value).splitlines()[0]
 
 
 def test_all_problems_are_reported_at_once(tmp_path: Path) -> None:
     document = {"redis": {"port": 0}, "workers": {"x": 1}, "job": {"top": -1}}
     with pytest.raises(InventoryError) as caught:
         load(write(tmp_path, document))
-    assert len(caught.value.problems) == 3
+    assert len(str(caught.value).splitlines()) == 3
 
 
 @pytest.mark.parametrize("text", ["[cluster", "a = ", "[[hosts]]\nname = 'a\n"])
@@ -377,7 +377,7 @@ FILLED = {
 
 @pytest.mark.parametrize("text", FILLED)
 def test_placeholders_in_braces_are_filled_in(text: str) -> None:
-    assert fill(text, "h2", ADDRESSES, "/d") == FILLED[text]
+    assert fill(text, "h2", ADDRESSES, "/d", ADDRESSES) == FILLED[text]
 
 
 def test_a_backslash_joins_lines() -> None:

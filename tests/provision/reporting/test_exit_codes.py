@@ -25,7 +25,7 @@ def fails_with(error: BaseException) -> Callable[[], int]:
 
 ERRORS = [
     (UsageError("--top: no"), "usage", 2, "--top: no"),
-    (InventoryError(["a", "b"]), "inventory", 2, "a\nb"),
+    (InventoryError("a\nb"), "inventory", 2, "a\nb"),
     (ConnectionFailed("h1: down"), "host", 2, "h1: down"),
     (Declined("Nothing was changed."), "declined", 1, "Nothing was changed."),
     (KeyboardInterrupt(), "interrupted", 130, "Interrupted.*again.*"),

@@ -9,8 +9,8 @@ import pytest
 from tests.wc.support.cluster import eventually
 from wc.backends.modes import own_server
 from wc.core import config
-from wc.driver.checkpoint_loop import MEASURED_BYTES, CheckpointLoop
 from wc.replication import checkpoints
+from wc.replication.checkpoints import MEASURED_BYTES, CheckpointLoop
 
 
 def history(cluster):

@@ -1,6 +1,7 @@
 """One driver, the leader, adds up a job's counts and shares the totals with the other drivers."""
 
 from contextlib import ExitStack, closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +15,10 @@ from wc.backends.redis.result_store import ResultStore
 from wc.core.flow import host_speed
 from wc.counts import delta, kernel
 from wc.driver import publisher
+from wc.driver.job_context import JobContext
 from wc.driver.publisher import FEW_WORDS, SUM_TIMEOUT, SumLeadership
+from wc.jobs.job_folder import JobFolder
+from wc.jobs.spec import JobSpec
 
 pytestmark = pytest.mark.cluster
 
@@ -34,7 +38,9 @@ def tally(words):
 
 def leadership(replicas, job=JOB):
     """Return the SumLeadership of the host that ``replicas`` belongs to."""
-    return SumLeadership(replicas, replicas.all[0], job, HOSTS)
+    spec = JobSpec(job, "", "whitespace", "strict", 1, 1, HOSTS, True, 0.0)
+    config = SimpleNamespace(host=replicas.all[0].name)
+    return SumLeadership(JobContext(spec, JobFolder(Path(job)), replicas, config))
 
 
 @pytest.fixture

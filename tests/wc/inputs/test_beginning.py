@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from wc.inputs.encoding_check import explain_invalid_utf8
+from wc.inputs.encodings import explain_invalid_utf8
 from wc.inputs.expand import InputError, expand
 from wc.jobs.job_options import Reading
 

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from wc.counts import delta, kernel
-from wc.inputs.csv_boundaries import record_batches
-from wc.inputs.csv_reader import RecordReader
+from wc.inputs.csv_reader import RecordReader, record_batches
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
 from wc.verify import file_text, serial_csv

@@ -13,8 +13,8 @@ import pytest
 from tests.netns import poll
 from tests.wc.support import csv_truth
 from wc.counts import delta, kernel
-from wc.inputs import csv_boundaries, csv_reader, encodings
-from wc.inputs.csv_boundaries import Boundaries
+from wc.inputs import csv_reader, encodings
+from wc.inputs.csv_reader import Boundaries
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.text import csv_records
@@ -28,8 +28,8 @@ EXAMPLES = 100
 @pytest.fixture
 def rng(monkeypatch):
     """Return a seeded random generator, and shrink the blocks used to search for boundaries."""
-    monkeypatch.setattr(csv_boundaries, "FIRST_READ", 2)
-    monkeypatch.setattr(csv_boundaries, "LARGEST_READ", 16)
+    monkeypatch.setattr(csv_reader, "FIRST_READ", 2)
+    monkeypatch.setattr(csv_reader, "LARGEST_READ", 16)
     return random.Random(1)
 
 
@@ -102,7 +102,7 @@ def test_a_quoted_field_is_not_split_even_if_its_contents_look_like_records(rng,
 def test_splitting_a_csv_file_does_not_change_its_counts_in_any_dialect(
     rng, save, monkeypatch, longest
 ):
-    for module in (csv_records, csv_boundaries, csv_reader):
+    for module in (csv_records, csv_reader):
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
         sep, end = rng.choice(",;\t|"), rng.choice(["\n", "\r\n", "\r"])
@@ -127,7 +127,7 @@ def boundaries(data, reads):
 
 
 def test_workers_agree_on_boundaries_even_after_a_record_that_is_too_long(rng, monkeypatch):
-    monkeypatch.setattr(csv_boundaries, "LONGEST_RECORD", 8)
+    monkeypatch.setattr(csv_reader, "LONGEST_RECORD", 8)
     for _ in range(EXAMPLES):
         data = f"text\n{noise(rng, most=80)}".encode()
         reused = boundaries(data, [])

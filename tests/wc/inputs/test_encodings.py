@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from wc.inputs.encodings import WrongEncoding
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import BadInput
-from wc.inputs.transcoding import WrongEncoding
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest, group_small_files
 from wc.jobs.manifests.splits import Split

@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from wc.inputs.directory_walk import Walk
-from wc.inputs.globs import matcher
+from wc.inputs.globs import Walk, matcher
 
 NAMES = ["a.txt", "b.txt", "ab.txt", ".hidden.txt", "x[1].txt", "b-1.csv", "b]c.txt", "aa.txt"]
 FOLDERS = ["", "one", "one/two", "one/.secret", "three"]

@@ -24,7 +24,6 @@ from werkzeug.serving import make_server
 from wc.inputs import storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
-from wc.inputs.storage import storage_clients, writing
 from wc.jobs.job_options import Reading
 from wc.mapreduce.formats.output_directory import digests, publish, require_available
 
@@ -197,12 +196,12 @@ def test_the_stall_timeout_applies_to_downloads_but_not_uploads(
 ) -> None:
     """A slow upload looks like a stall, because the server is silent until a chunk is complete."""
     monkeypatch.setenv("AWS_USER_AGENT", "mine")
-    monkeypatch.setattr(storage_clients, "STALL_TIMEOUT", "1ms")
+    monkeypatch.setattr(storage, "STALL_TIMEOUT", "1ms")
     agents = set()
     bucket.refuse = lambda request: agents.add(request.user_agent.string) or time.sleep(0.05)
-    writing.upload(parts / "part-00002", bucket.url("large"))
+    storage.upload(parts / "part-00002", bucket.url("large"))
     assert (bucket.contents(), agents) == (["large"], {"mine"})
-    options = storage_clients.client_options("s3")
+    options = storage.client_options("s3")
     assert options["timeout"] == "1h"
     assert options.get("read_timeout") == "1ms" or version("obstore").startswith(("0.8.", "0.9."))
 

@@ -22,7 +22,7 @@ from tests.netns import poll
 from tests.wc.mapreduce import shipped_app, workers
 from tests.wc.mapreduce.workers import run_app
 from tests.wc.support.cluster import Port
-from wc.mapreduce.engines import spark_driver
+from wc.mapreduce.engines import spark
 
 #: Spark's directory. scripts/test installs Spark separately, because it is so large.
 SPARK = os.environ.get("FAULTLINE_SPARK", "")
@@ -87,7 +87,7 @@ def shared_java(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Java]:
         patch.setenv("PATH", f"{venv}/bin", prepend=os.pathsep)
         patch.setenv("SPARK_LOCAL_DIRS", str(home))
         patch.setenv("WORKER_HOME", str(home))
-        with spark_driver.connect("local[1]") as context:
+        with spark.connect("local[1]") as context:
             patch.undo()
             gateway = context._gateway
             context.stop()

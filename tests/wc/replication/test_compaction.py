@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,12 +14,14 @@ from wc.backends.backend_types import Commit
 from wc.backends.redis import result_store
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
+from wc.core import config
 from wc.counts.delta import DeltaError
 from wc.driver import mid_job_compaction
+from wc.driver.job_context import JobContext
 from wc.driver.mid_job_compaction import MidJobCompaction
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import compaction
-from wc.replication.delta_archive import Archive
 from wc.replication.merged_view import View
 
 pytestmark = pytest.mark.cluster
@@ -207,7 +210,8 @@ def test_a_running_job_is_compacted_only_if_that_saves_memory(
     spec = JobSpec(JOB, "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
     own = job.replicas.by_name["h1"]
     store = own.job(JOB)
-    compaction = MidJobCompaction(job.replicas, own, spec, Archive(tmp_path), max_bytes=1)
+    settings = replace(config.load(job.cluster.node("h1").config_path), compact_bytes=1)
+    compaction = MidJobCompaction(JobContext(spec, JobFolder(tmp_path), job.replicas, settings))
     for _ in range(2):  # the first step only measures the deltas
         status = store.status(spec.origins)
         compaction.note_vocabulary(status, distinct)

@@ -16,6 +16,7 @@ from watchdog.events import EventsLostEvent
 from tests.wc.support.cluster import eventually
 from tests.wc.support.disk import no_room
 from wc.inputs.expand import InputError
+from wc.jobs.job_options import Reading
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.stream import arrivals, left_out, watched_folder
@@ -38,7 +39,7 @@ def watched_manifest() -> StreamManifest:
 def watching(tmp_path: Path, manifest: StreamManifest, since: float = 0.0) -> Iterator[Arrivals]:
     """Watch the folder ``in`` for files that arrive after the Unix time ``since``."""
     (tmp_path / "in").mkdir(exist_ok=True)
-    watched = Arrivals(str(tmp_path / "in"), since, tmp_path)
+    watched = Arrivals(str(tmp_path / "in"), since, tmp_path, Reading())
     watched.begin(manifest)
     try:
         yield watched
@@ -72,7 +73,7 @@ def test_a_folder_is_rejected_with_advice_if_it_cannot_be_watched(
 
 def test_watching_resumes_when_a_missing_folder_reappears(tmp_path: Path) -> None:
     folder, manifest = tmp_path / "new", watched_manifest()
-    watched = Arrivals(str(folder), 0.0, tmp_path)
+    watched = Arrivals(str(folder), 0.0, tmp_path, Reading())
     watched.begin(manifest)
     try:
         for number in (1, 2):
@@ -232,7 +233,7 @@ def test_a_rotated_and_compressed_log_is_counted_once(tmp_path: Path) -> None:
 def test_a_host_accepts_no_more_files_after_losing_its_arrivals_log(tmp_path: Path) -> None:
     """The replicas have a split that is not in the log, so a new file might reuse its number."""
     (tmp_path / "in").mkdir()
-    watched, manifest = Arrivals(str(tmp_path / "in"), 0.0, tmp_path), watched_manifest()
+    watched, manifest = Arrivals(str(tmp_path / "in"), 0.0, tmp_path, Reading()), watched_manifest()
     watched.begin(manifest, 1)
     (tmp_path / "in/new.txt").write_text("word")
     assert not watched.take(manifest)
@@ -245,7 +246,7 @@ def test_files_are_added_later_if_they_arrive_while_the_disk_is_full(tmp_path: P
     (tmp_path / "in").mkdir()
     for name in "abc":
         (tmp_path / "in" / name).write_text("word")
-    manifest, watched = watched_manifest(), Arrivals(str(tmp_path / "in"), 0.0, tmp_path)
+    manifest, watched = watched_manifest(), Arrivals(str(tmp_path / "in"), 0.0, tmp_path, Reading())
     watched.begin(manifest)
     try:
         # The disk fills up while the second of the three files is being logged.

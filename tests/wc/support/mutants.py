@@ -211,7 +211,7 @@ PYTHON = (
     PythonBug(
         "a base is copied without the counts of local retractions",
         "wc.replication.read_repair:Repair._contents",
-        "return search_deltas(sources, self._job, origin, seqs, self._archive)",
+        "return search_deltas(sources, self.job, origin, seqs, self.archive)",
         "return {}",
     ),
 )
@@ -227,7 +227,7 @@ PROCESSES = (
     PythonBug(
         "expired leases are never taken over",
         "wc.worker.step:Stepper._requests",
-        "int(self._config.lease_seconds * 1000)",
+        "int(self.config.lease_seconds * 1000)",
         "10**9",
         is_elusive=True,
     ),

@@ -14,7 +14,7 @@ import redis
 
 from tests.wc.support.cluster import Cluster
 from wc.backends.backend_types import Unavailable
-from wc.backends.redis.guarded_client import Guard, GuardedPipeline, GuardedRedis
+from wc.backends.redis.replica import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config
 

@@ -17,11 +17,10 @@ from wc.cli.main import main
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
-from wc.replication import side_by_side
+from wc.replication import repair_jobs
 from wc.transfer.state_export import _Origin, export
-from wc.transfer.state_file import StateError
+from wc.transfer.state_file import StateError, read
 from wc.transfer.state_merge import merge_file
-from wc.transfer.state_records import read
 
 pytestmark = pytest.mark.cluster
 
@@ -58,7 +57,7 @@ class ExportableJob(ReplicatedJob):
 
 @pytest.fixture
 def job(stepped, tmp_path, monkeypatch):
-    monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)  # there are no commits to wait for
+    monkeypatch.setattr(repair_jobs, "QUIET_SECONDS", 0)  # there are no commits to wait for
     with closing(ExportableJob(stepped, tmp_path)) as job:
         yield job
 

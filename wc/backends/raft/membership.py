@@ -49,26 +49,23 @@ class Member:
         losing its disk.
         """
         try:
-            return self._next_step()
+            state, missing = self._state()
+            if state != "uninitialized":
+                return missing
+            states = {name: self._state_of(name) for name in self._others}
+            if "up" in states.values():
+                return self._join()
+            if silent := [name for name, state in states.items() if state is None]:
+                return (
+                    f"waiting for {', '.join(silent)} to respond before creating a cluster, in"
+                    " case one already exists"
+                )
+            if self.name != self._first:
+                return f"{self._first} has not created the cluster yet"
+            self._own.execute_command("RAFT.CLUSTER", "INIT")
+            return f"{self.name} has created the cluster and is about to become its leader"
         except (redis.RedisError, OSError) as error:
             return error_message(error)
-
-    def _next_step(self) -> str:
-        state, missing = self._state()
-        if state != "uninitialized":
-            return missing
-        states = {name: self._state_of(name) for name in self._others}
-        if "up" in states.values():
-            return self._join()
-        if silent := [name for name, state in states.items() if state is None]:
-            return (
-                f"waiting for {', '.join(silent)} to respond before creating a cluster, in case"
-                " one already exists"
-            )
-        if self.name != self._first:
-            return f"{self._first} has not created the cluster yet"
-        self._own.execute_command("RAFT.CLUSTER", "INIT")
-        return f"{self.name} has created the cluster and is about to become its leader"
 
     def _join(self) -> str:
         """Join the Raft cluster.

@@ -18,12 +18,16 @@ import math
 import re
 import socket
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
+import hiredis
 import redis
 from redis.backoff import NoBackoff
+from redis.client import Pipeline
+from redis.connection import HiredisRespSerializer
 from redis.retry import Retry
 
 from wc.backends import breaker
@@ -32,7 +36,6 @@ from wc.backends.breaker import Breaker
 from wc.backends.error_counts import ErrorCounts
 from wc.backends.redis import functions
 from wc.backends.redis.cuts import StallingConnection
-from wc.backends.redis.guarded_client import GuardedRedis, Packer
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
@@ -48,6 +51,7 @@ from wc.jobs.spec import JobSpec
 T = TypeVar("T")
 #: A connection pool factory that takes the response timeout in seconds.
 Pools = Callable[[float], redis.ConnectionPool]
+Guard = Callable[[Callable[[], Any]], Any]
 
 CONNECT_SECONDS = 1.0
 ANSWER_SECONDS = 4.0
@@ -61,6 +65,8 @@ POLL_SECONDS = 0.1
 REFUSAL_SECONDS = 3.0
 #: A replica that rejects a write again within this many seconds has not recovered in between.
 RELAPSE_SECONDS = 5.0
+#: Arguments of LARGE_BYTES or more are sent in chunks. The socket timeout applies per chunk.
+LARGE_BYTES, PIECE_BYTES = 1 << 16, 4 << 20
 
 #: Exceptions that mean the server did not respond. Any other RedisError is a response.
 _NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
@@ -157,14 +163,13 @@ class Replica:
         """Return the job's results on this replica."""
         return ResultStore(self.client, name)
 
-    def statuses(self, jobs: Iterable[JobSpec]) -> dict[str, JobStatus]:
+    def statuses(self, jobs: Sequence[JobSpec]) -> dict[str, JobStatus]:
         """Fetch the status of several jobs in one round trip, keyed by job name."""
         pipe: Any = self.client.pipeline(transaction=False)
-        names = []
         for spec in jobs:
-            names.append(spec.name)
             pipe.fcall_ro(*self.job(spec.name).status_call(spec.origins))
-        return dict(zip(names, map(status.parse, pipe.execute()), strict=True))
+        replies = zip(jobs, pipe.execute(), strict=True)
+        return {spec.name: status.parse(reply) for spec, reply in replies}
 
     def queue(self, job: str) -> WorkQueue:
         """Return the job's queues on this replica."""
@@ -325,3 +330,76 @@ def error_message(error: Exception) -> str:
         text = f"{text.rstrip('.')}. {USERS_CHANGED}"
     code = getattr(error, "status_code", None)
     return f"{code} {text}" if code and not text.startswith(code) else text
+
+
+class GuardedPipeline(Pipeline):
+    """A pipeline that passes through the guard function once, rather than once per command."""
+
+    guard: Guard
+
+    def execute(self, raise_on_error: bool = True) -> list[Any]:
+        commands = self.command_stack
+
+        def attempt() -> list[Any]:
+            self._prepare(commands)
+            return Pipeline.execute(self, raise_on_error)
+
+        return self.guard(attempt)  # type: ignore[no-any-return]
+
+    def _prepare(self, commands: list[Any]) -> None:
+        self.command_stack = list(commands)  # each attempt clears the stack
+
+
+class GuardedRedis(redis.Redis):
+    """A client that passes each round trip through ``guard`` for retries and error handling.
+
+    The guard decides whether to send a call, and translates any errors. It normally checks each
+    command or pipeline separately. Use ``guarded`` to check a sequence of round trips just once, so
+    that the sequence cannot be blocked halfway through.
+    """
+
+    pipelines = GuardedPipeline
+
+    def __init__(self, guard: Guard, pool: redis.ConnectionPool) -> None:
+        self.guard = guard
+        super().__init__(connection_pool=pool)
+        self.auto_close_connection_pool = True
+        self.unguarded = redis.Redis(connection_pool=pool)
+
+    def guarded(self, work: Callable[[redis.Redis], T]) -> T:
+        """Run all of ``work`` through the guard function once, rather than once per command.
+
+        ``work`` receives a client that bypasses the guard.
+        """
+        return self.guard(lambda: work(self.unguarded))  # type: ignore[no-any-return]
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        attempt: Any = super().execute_command
+        return self.guard(lambda: attempt(*args, **options))
+
+    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> GuardedPipeline:
+        pipeline = self.pipelines(
+            self.connection_pool, self.response_callbacks, transaction, shard_hint
+        )
+        pipeline.guard = self.guard
+        return pipeline
+
+
+class Packer(HiredisRespSerializer):
+    """A faster version of redis-py's command serializer.
+
+    A command can have up to 500 arguments, and checking each one is slow. They are therefore passed
+    straight to hiredis, and checked only if that fails. A large final argument, such as packed word
+    counts, is sent without being copied.
+    """
+
+    def pack(self, *args: Any) -> list[Any]:
+        with suppress(TypeError):
+            if isinstance(value := args[-1], bytes) and len(value) >= LARGE_BYTES:
+                head = b"".join(self.pack(*args[:-1], b"")).removesuffix(b"0\r\n\r\n")
+                starts = range(0, len(value), PIECE_BYTES)
+                pieces = (memoryview(value)[start : start + PIECE_BYTES] for start in starts)
+                return [b"%b%d\r\n" % (head, len(value)), *pieces, b"\r\n"]
+            if " " not in args[0]:  # leave two-word commands to redis-py
+                return [hiredis.pack_command(args)]
+        return super().pack(*args)  # type: ignore[no-any-return]

@@ -1,25 +1,27 @@
-"""Read and write the counts of a job's splits on one replica.
+"""Read and write a job's results on one replica: the counts of its splits, and their metadata.
 
-This is the last step in Python before Redis. Each write calls a function in wc/backends/lua/:
+This is the last step in Python before Redis. Most writes call a function in wc/backends/lua/:
 
 - ``commit``, from a worker (wc/worker/committer.py), calls `wc_commit` in commit.lua.
 - ``apply`` and ``retract``, mostly from read repair (wc/replication/read_repair.py), call
   `wc_apply` and `wc_retract` in merge.lua.
 - ``rebase`` and ``trim`` (wc/replication/compaction.py) call the functions in compaction.lua.
+- Writes of metadata, such as manifests and failed splits, mostly go through job.lua.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
 import redis
 
 from wc.backends.backend_types import Commit, Extent, Rejected, Unavailable
-from wc.backends.redis.job_metadata import JobMetadata
+from wc.backends.redis.job_registry import batches
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.publication import Publication
 from wc.core import bitmap
@@ -66,8 +68,8 @@ class Reading:
         return self.extent.complete or 0 < limit <= self.extent.words
 
 
-class ResultStore(JobMetadata, Publication):
-    """One job's results on one replica. The base classes cover all but the per-split counts."""
+class ResultStore(Publication):
+    """One job's results on one replica. The base class covers the published counts."""
 
     def __init__(self, client: redis.Redis, job: str) -> None:
         self._redis: Any = client
@@ -151,9 +153,7 @@ class ResultStore(JobMetadata, Publication):
 
     def _merge(self, function: str, origin: str, pairs: Iterable[tuple[int, bytes]]) -> list[int]:
         names = self.keys.results(origin)
-        args: list[Any] = [origin]
-        for seq, delta in pairs:
-            args += (seq, delta)
+        args = [origin, *chain.from_iterable(pairs)]
         return [int(result) for result in self._redis.fcall(function, len(names), *names, *args)]
 
     # Compaction.
@@ -179,9 +179,7 @@ class ResultStore(JobMetadata, Publication):
         """
         staged = self.keys.staged(origin)
         names = [*self.keys.results(origin), staged]
-        args = [origin, through, excluded, digest]
-        for seq, delta in contained:
-            args += (seq, delta)
+        args = [origin, through, excluded, digest, *chain.from_iterable(contained)]
         try:
             # Stage the base in a key to avoid copying it into Lua. The transaction prevents another
             # client from overwriting it before it is installed.
@@ -204,8 +202,7 @@ class ResultStore(JobMetadata, Publication):
     def trim(self, origin: str, seqs: Sequence[int]) -> None:
         """Delete the individual counts of the given splits, provided they have been compacted."""
         names = self.keys.results(origin)
-        for start in range(0, len(seqs), TRIM_DOTS):
-            batch = seqs[start : start + TRIM_DOTS]
+        for batch in batches(seqs, TRIM_DOTS):
             self._redis.fcall("wc_trim", len(names), *names, origin, *batch)
 
     def archived(self, origin: str) -> tuple[int, str]:
@@ -233,8 +230,7 @@ class ResultStore(JobMetadata, Publication):
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
         """Return the checksum of each split's counts, or b"" for a missing or compacted split."""
         key, checksums = self.keys.deltas(origin), []
-        for start in range(0, len(seqs), CHECKSUMS):
-            batch = seqs[start : start + CHECKSUMS]
+        for batch in batches(seqs, CHECKSUMS):
             checksums += self._redis.fcall_ro("wc_checksums", 1, key, *batch)
         return checksums
 
@@ -403,6 +399,91 @@ class ResultStore(JobMetadata, Publication):
         for origin in origins:
             pipe.memory_usage(self.keys.deltas(origin), samples=SAMPLES)
         return {origin: size or 0 for origin, size in zip(origins, pipe.execute(), strict=True)}
+
+    # Manifests.
+
+    def seal(self, origin: str, revision: int, total: int, retracted: int) -> None:
+        """Mark a revision of a host's input file list as complete.
+
+        ``total`` is the number of splits, and ``retracted`` is how many of them have been
+        retracted. Raises Rejected if the revision was already marked complete with a different
+        total.
+        """
+        args = [origin, revision, total, retracted]
+        self._redis.fcall("wc_seal", 1, self.keys.manifest, *args)
+
+    def keep_manifest(self, origin: str, revision: int, packed: bytes) -> None:
+        """Store a copy of a host's input file list, replacing only an older revision."""
+        self._redis.fcall("wc_keep", 1, self.keys.files, origin, revision, packed)
+
+    def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
+        """Return a host's input file list as (revision, packed data).
+
+        Return None if this replica has no copy of the list.
+        """
+        packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
+        return None if packed is None else (int(revision), packed)
+
+    # Failed splits.
+
+    def dead(self) -> dict[str, Any]:
+        """Return the error for each failed split, keyed by "ORIGIN/seq"."""
+        raw = self._redis.hgetall(self.keys.dead)
+        return {dot.decode(): json.loads(error) for dot, error in raw.items()}
+
+    def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
+        """Record splits that failed on another replica.
+
+        ``dead`` maps sequence numbers to errors. A split is skipped if it has already been
+        committed, retracted or marked as failed on this replica.
+        """
+        keys = self.keys
+        errors = chain.from_iterable((seq, json.dumps(error)) for seq, error in dead.items())
+        names = [keys.dead, keys.applied(origin), keys.retracted(origin), keys.manifest]
+        self._redis.fcall("wc_bury", len(names), *names, origin, *errors)
+
+    def retry_dead(self, origin: str, attempt: int) -> int:
+        """Clear the failures recorded before ``attempt``, so that the splits can be retried.
+
+        This affects only the splits assigned to host ``origin``. Return the number of failures
+        cleared. If one of those failures is reported again later, it is ignored. See JobStatus for
+        the current attempt number.
+        """
+        names = [self.keys.manifest, self.keys.dead, self.keys.errors]
+        return int(self._redis.fcall("wc_revive", len(names), *names, origin, attempt))
+
+    # A stream's time windows.
+
+    def keep_window(self, number: int, window: str) -> None:
+        """Store the word counts for one time window of a stream (see wc/stream/windows.py)."""
+        self._redis.hset(self.keys.windows, number, window)
+
+    def windows(self) -> dict[int, Any]:
+        """Return a stream's stored time windows, keyed by window number."""
+        raw = self._redis.hgetall(self.keys.windows)
+        return {int(number): json.loads(window) for number, window in raw.items()}
+
+    def window_numbers(self) -> set[int]:
+        """Return the set of window numbers that have been stored."""
+        return set(map(int, self._redis.hkeys(self.keys.windows)))
+
+    def packed_windows(self, numbers: Sequence[int]) -> list[bytes | None]:
+        """Return the raw JSON for each window, or None if it is missing."""
+        return self._hmget(self.keys.windows, numbers)
+
+    # Statistics.
+
+    def note_stopped(self) -> None:
+        """Record that this host's driver has stopped sending splits for the stream."""
+        self._redis.hset(self.keys.stats, "stopped", 1)
+
+    def note_waste(self, seconds: float) -> None:
+        """Record time wasted on splits that another worker committed first."""
+        self._redis.hincrby(self.keys.stats, "wasted_ms", round(seconds * 1000))
+
+    def latencies(self) -> list[float]:
+        """Return how long this host's recent splits took, in seconds, from queuing to commit."""
+        return [float(value) for value in self._redis.lrange(self.keys.latency, 0, -1)]
 
 
 def _take_dots(replies: Iterator[Any]) -> DotSets:

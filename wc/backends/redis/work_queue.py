@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Any
 
 import redis
@@ -43,11 +44,9 @@ class WorkQueue:
         The pairs must be in ascending order. A split is added only if its sequence number is the
         highest so far.
         """
-        args: list[Any] = [origin]
-        for seq, split in splits:
-            args += (seq, split.to_json())
+        args = chain.from_iterable((seq, split.to_json()) for seq, split in splits)
         names = [self.keys.tasks(origin), self.keys.manifest]
-        return int(self._redis.fcall("wc_enqueue", len(names), *names, *args))
+        return int(self._redis.fcall("wc_enqueue", len(names), *names, origin, *args))
 
     def inject(self, origin: str, splits: Iterable[DueSplit]) -> int:
         """Enqueue streaming splits with latency tracking, and return the new backlog size."""
@@ -85,9 +84,7 @@ class WorkQueue:
         Splits that are already committed, retracted or queued are skipped. Afterward, workers can
         claim any entry in the queue that is not leased.
         """
-        args: list[Any] = []
-        for seq, split in splits:
-            args += (seq, split.to_json())
+        args = chain.from_iterable((seq, split.to_json()) for seq, split in splits)
         keys = self.keys
         names = [keys.tasks(origin), keys.applied(origin), keys.retracted(origin)]
         return int(self._redis.fcall("wc_requeue", len(names), *names, *args))

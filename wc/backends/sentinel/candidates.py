@@ -20,8 +20,7 @@ from typing import Any
 import redis
 
 from wc.backends.sentinel import sentinels
-from wc.backends.sentinel.sentinel_setup import Setup, say
-from wc.backends.sentinel.sentinels import Login
+from wc.backends.sentinel.sentinels import Login, Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 

@@ -16,8 +16,7 @@ from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
 
 from wc.backends.backend_types import Commit, Unavailable
 from wc.backends.redis import keys
-from wc.backends.redis.guarded_client import GuardedRedis
-from wc.backends.redis.replica import Replica
+from wc.backends.redis.replica import GuardedRedis, Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.sentinel import sentinels
@@ -72,7 +71,9 @@ class SentinelReplica(Replica):
         with suppress(Unavailable):
             info = self.client.info("replication")
         end = info.get("master_repl_offset", 0)
-        connected = [value for key, value in info.items() if _is_replica(key, value)]
+        # The INFO fields slave0, slave1 and so on describe the replicas.
+        fields = [value for key, value in info.items() if key.removeprefix("slave").isdigit()]
+        connected = [value for value in fields if isinstance(value, dict)]
         offsets = {(each["ip"], int(each["port"])): int(each["offset"]) for each in connected}
         rows = []
         for server in config.servers:
@@ -141,8 +142,3 @@ def _role(named: bool, followed: bool, *, primary_answers: bool) -> str:
     if followed:
         return "replica"
     return "away" if primary_answers else "unknown"
-
-
-def _is_replica(key: str, value: Any) -> bool:
-    """Return True if an INFO field describes a replica (slave0, slave1 and so on)."""
-    return key.removeprefix("slave").isdigit() and isinstance(value, dict)

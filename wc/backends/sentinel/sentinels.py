@@ -1,12 +1,14 @@
-"""Ask the Sentinels which server is the primary."""
+"""Ask the Sentinels which server is the primary, and read their setup from servers.json."""
 
 from __future__ import annotations
 
 import threading
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
+import msgspec
 import redis
 
 from wc.backends.redis.replica import options
@@ -15,6 +17,8 @@ from wc.core.config import ReplicaAddress, TLSFiles
 
 #: How many seconds to wait for one Sentinel before trying the next.
 ANSWER_SECONDS = 1.0
+#: The Redis user that servers and Sentinels use to talk to each other.
+USER = "peer"
 
 
 @dataclass(frozen=True)
@@ -101,3 +105,46 @@ def states(
             if service in masters:
                 answers[address.name] = masters[service]
     return answers
+
+
+class Setup(msgspec.Struct, frozen=True):
+    """The contents of servers.json.
+
+    ``service`` is the Sentinel service name and ``program`` is the path to the Redis executable.
+    The ``etc`` directory holds the provisioned configuration files, ``work`` holds the live ones,
+    and ``data`` holds Redis's data. A failover starts when ``quorum`` Sentinels have not heard from
+    the primary for ``down_after`` seconds.
+    """
+
+    service: str
+    host: str
+    etc: Path
+    work: Path
+    data: Path
+    secret: Path
+    quorum: int
+    servers: tuple[ReplicaAddress, ...]
+    sentinels: tuple[ReplicaAddress, ...]
+    program: str = "redis-server"
+    down_after: float = 2.0
+    tls: TLSFiles | None = None
+
+    @classmethod
+    def read(cls, path: Path) -> Setup:
+        """Load the settings from a file. Raises OSError or ValueError on failure."""
+        return msgspec.json.decode(path.read_bytes(), type=cls, dec_hook=lambda _, path: Path(path))
+
+    @property
+    def own(self) -> ReplicaAddress:
+        return next(server for server in self.servers if server.name == self.host)
+
+    def password(self) -> str:
+        return self.secret.read_text().strip()
+
+    def login(self) -> Login:
+        return Login(USER, self.password(), self.tls)
+
+
+def say(message: str) -> None:
+    """Print a message to the program's log, without buffering."""
+    print(message, flush=True)

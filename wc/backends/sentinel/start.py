@@ -28,8 +28,7 @@ import redis
 
 from wc.backends.redis.start import repair_files
 from wc.backends.sentinel import candidates, sentinels
-from wc.backends.sentinel.sentinel_setup import Setup, say
-from wc.backends.sentinel.sentinels import Login
+from wc.backends.sentinel.sentinels import Login, Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 from wc.core.files import atomic_file

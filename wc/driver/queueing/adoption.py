@@ -1,7 +1,7 @@
 """Take over the splits of unreachable hosts.
 
-When a host's replica has been unreachable or rejecting writes for ``after`` seconds, the first
-working host in the job adopts its splits. This requires shared input files and a copy of the
+When a host's replica has been unreachable or rejecting writes for ``adopt_after_seconds``, the
+first working host in the job adopts its splits. This requires shared input files and a copy of the
 missing host's manifest. The copy normally comes from the local replica. If the host has been
 unreachable from the start, the copy comes from the plan in the job directory.
 
@@ -16,14 +16,11 @@ import logging
 import time
 from collections.abc import Callable
 
-from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
+from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
 from wc.jobs import repair_logs
-from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
-from wc.jobs.spec import JobSpec
 
 log = logging.getLogger(__name__)
 
@@ -34,21 +31,9 @@ NOTICE_SECONDS = 5.0
 class Adoption:
     """Manages an outbox for each host whose splits this driver has taken over."""
 
-    def __init__(
-        self,
-        replicas: ReplicaSet,
-        own: Replica,
-        spec: JobSpec,
-        after: float,
-        outbox: Callable[[str, Manifest], Outbox],
-        folder: JobFolder,
-    ) -> None:
-        self._replicas = replicas
-        self._own = own
-        self._spec = spec
-        self._after = after
+    def __init__(self, job: JobContext, outbox: Callable[[str, Manifest], Outbox]) -> None:
+        self._job = job
         self._outbox = outbox
-        self._folder = folder
         self._without_manifest: set[str] = set()
         self._is_stopped = False
         self.outboxes: dict[str, Outbox] = {}
@@ -64,9 +49,10 @@ class Adoption:
             self.outboxes.pop(origin).close()
 
     def away(self) -> set[str]:
-        """Return the names of the other replicas that have been failing for ``after`` seconds."""
-        others = (replica for replica in self._replicas.all if replica is not self._own)
-        return {replica.name for replica in others if replica.unavailable_seconds() > self._after}
+        """Return the other replicas that have been failing for ``adopt_after_seconds``, by name."""
+        after = self._job.config.adopt_after_seconds
+        others = (replica for replica in self._job.replicas.all if replica is not self._job.own)
+        return {replica.name for replica in others if replica.unavailable_seconds() > after}
 
     def update(self, away: set[str]) -> set[str]:
         """Take over the splits of unreachable hosts, and hand them back when the hosts recover.
@@ -76,10 +62,10 @@ class Adoption:
 
         Raises Unavailable if a request to a replica fails.
         """
-        adopted = away.intersection(self._spec.origins) if self._is_adopter(away) else set()
+        adopted = away.intersection(self._job.origins) if self._is_adopter(away) else set()
         adopted = set(filter(self._is_allowed, adopted))
         for origin in self.outboxes.keys() - adopted:
-            log.info("%s: %s is reachable again, handing its splits back", self._spec.name, origin)
+            log.info("%s: %s is reachable again, handing its splits back", self._job.name, origin)
             self.outboxes.pop(origin).close()
         return {origin for origin in sorted(adopted) if not self._adopt(origin)}
 
@@ -89,10 +75,10 @@ class Adoption:
         This is always allowed if repair is automatic. Otherwise, the user must have requested it
         during the current outage.
         """
-        if not self._spec.manual_repair:
+        if not self._job.spec.manual_repair:
             return True
-        gone_at = time.time() - self._replicas.by_name[origin].unavailable_seconds()
-        return self._folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
+        gone_at = time.time() - self._job.replicas.by_name[origin].unavailable_seconds()
+        return self._job.folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
 
     def _is_adopter(self, away: set[str]) -> bool:
         """Return True if this host is responsible for the splits of unreachable hosts.
@@ -100,9 +86,9 @@ class Adoption:
         Of the job's reachable hosts, the one whose name sorts first is responsible. No host takes
         over unless the input files are shared.
         """
-        present = {replica.name for replica in self._replicas.available()} - away
-        present.intersection_update(self._spec.origins)
-        return self._spec.shared and self._own.name == min(present, default="")
+        present = {replica.name for replica in self._job.replicas.available()} - away
+        present.intersection_update(self._job.origins)
+        return self._job.spec.shared and self._job.host == min(present, default="")
 
     def _adopt(self, origin: str) -> bool:
         outbox = self.outboxes.get(origin)
@@ -110,20 +96,20 @@ class Adoption:
         try:
             manifest = self._manifest(origin, known)
         except ManifestError as error:
-            log.error("%s: %s: %s", self._spec.name, origin, error)
+            log.error("%s: %s: %s", self._job.name, origin, error)
             return False
         if manifest is not None:
             if outbox is not None:
                 outbox.close()
             self.outboxes[origin] = self._outbox(origin, manifest)
             self.outboxes[origin].share()
-            repair_logs.note_adopted(self._folder.path, origin)
-            log.warning("%s: %s is unreachable, adopting its splits", self._spec.name, origin)
+            repair_logs.note_adopted(self._job.folder.path, origin)
+            log.warning("%s: %s is unreachable, adopting its splits", self._job.name, origin)
         elif outbox is None:
             if origin not in self._without_manifest:
                 log.warning(
                     "%s: cannot adopt %s's splits without a copy of its manifest",
-                    self._spec.name,
+                    self._job.name,
                     origin,
                 )
             self._without_manifest.add(origin)
@@ -135,7 +121,7 @@ class Adoption:
 
         Pass -1 to accept any revision.
         """
-        copy = self._own.job(self._spec.name).manifest_copy(origin)
+        copy = self._job.store.manifest_copy(origin)
         if copy is not None:
             return manifest_file.unpack(copy[1]) if copy[0] > revision else None
-        return self._folder.planned_manifest(origin) if revision < 0 else None
+        return self._job.folder.planned_manifest(origin) if revision < 0 else None

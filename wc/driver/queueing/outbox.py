@@ -18,12 +18,13 @@ from typing import Any
 from cgroups.common.wording import plural
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
+from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap, hold_points
+from wc.driver.job_context import JobContext
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
-from wc.replication.delta_archive import Archive, search_deltas
+from wc.replication.delta_archive import search_deltas
 
 log = logging.getLogger(__name__)
 
@@ -35,27 +36,16 @@ RETRACT_DOTS = 500
 
 
 class Outbox:
-    """Sends one host's splits to the queue on the ``home`` replica.
+    """Sends one host's splits to the queue on the local replica.
 
     Methods may raise Unavailable.
     """
 
-    def __init__(
-        self,
-        replicas: ReplicaSet,
-        home: Replica,
-        job: str,
-        origin: str,
-        manifest: Manifest,
-        archive: Archive,
-    ) -> None:
+    def __init__(self, job: JobContext, origin: str, manifest: Manifest) -> None:
+        self._job = job
         self.origin = origin
         self.manifest = manifest
-        self._replicas = replicas
-        self._home = home
-        self._queue = home.queue(job)
-        self._job = job
-        self._archive = archive
+        self._queue = job.own.queue(job.name)
         self._refused: dict[str, int] = {}  # replica -> retractions rejected in the last attempt
 
     def blocked_reason(self) -> str:
@@ -92,7 +82,7 @@ class Outbox:
                 return False
             queued += len(splits)
             self._queue.enqueue(self.origin, splits)
-            self._home.registry.wake(self._job)
+            self._job.own.registry.wake(self._job.name)
             hold_points.at("after-enqueue")
         return True
 
@@ -108,12 +98,12 @@ class Outbox:
         """
         sent = bitmap.bits_up_to(self.manifest.total if high is None else high)
         unsettled = bitmap.members(bitmap.difference(sent, self._settled_anywhere()))
-        dead = self._home.job(self._job).dead()
+        dead = self._job.store.dead()
         seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
         splits, _ = next(_batches((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
         if added := self._queue.requeue(self.origin, splits):
             log.warning(
-                "%s: requeued %s from %s", self._job, plural(added, "lost split"), self.origin
+                "%s: requeued %s from %s", self._job.name, plural(added, "lost split"), self.origin
             )
 
     def restore(self) -> None:
@@ -125,12 +115,8 @@ class Outbox:
 
     def seal(self) -> None:
         """Mark the manifest as fully enqueued by recording its split count on all replicas."""
-        manifest, retracted = self.manifest, self.retracted()
-        self._replicas.ask_all(
-            lambda replica: replica.job(self._job).seal(
-                self.origin, manifest.revision, manifest.total, retracted
-            )
-        )
+        revision, total, retracted = self.manifest.revision, self.manifest.total, self.retracted()
+        self._job.ask_all(lambda store: store.seal(self.origin, revision, total, retracted))
 
     def figures(self) -> dict[str, Any]:
         """Return the outbox's metrics for the recorder (wc/stream/recorder.py)."""
@@ -153,42 +139,39 @@ class Outbox:
         revision = self.manifest.revision
         packed = b""
 
-        def keep(replica: Replica) -> None:
+        def keep(store: ResultStore) -> None:
             nonlocal packed
-            store = replica.job(self._job)
             if store.status([self.origin]).origins[self.origin].copied_revision < revision:
                 packed = packed or manifest_file.pack(self.manifest)
                 store.keep_manifest(self.origin, revision, packed)
 
-        self._replicas.ask_all(keep)
+        self._job.ask_all(keep)
 
     def retract(self) -> None:
         """Apply the manifest's retractions to every replica."""
         retracted = self.manifest.retracted()
         if not retracted:
             return
-        marks = bytearray()
-        for seq in retracted:
-            bitmap.add(marks, seq)
-        answers = self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(self.origin))
+        marks = bitmap.from_members(retracted)
+        answers = self._job.ask_all(lambda store: store.dot_sets(self.origin))
         for name, dots in answers.items():
             missing = list(bitmap.members(bitmap.difference(marks, dots.retracted)))
             for start in range(0, len(missing), RETRACT_DOTS):
                 batch = missing[start : start + RETRACT_DOTS]
-                self._mark(self._replicas.by_name[name], batch, dots.through)
+                self._mark(self._job.replicas.by_name[name], batch, dots.through)
 
     def _mark(self, replica: Replica, seqs: list[int], through: int) -> None:
         inside = [seq for seq in seqs if seq <= through]
-        available = self._replicas.available()
-        deltas = search_deltas(available, self._job, self.origin, inside, self._archive)
+        available = self._job.replicas.available()
+        deltas = search_deltas(available, self._job.name, self.origin, inside, self._job.archive)
         marks = [(seq, deltas.get(seq, b"")) for seq in seqs]
         with suppress(Unavailable):
-            refused = replica.job(self._job).retract(self.origin, marks).count(-1)
+            refused = replica.job(self._job.name).retract(self.origin, marks).count(-1)
             if refused and refused != self._refused.get(replica.name):
                 log.warning(
                     "%s: %s from %s cannot be retracted on %s yet because the original counts are "
                     "not on any replica or in this host's archive (another host may have them)",
-                    self._job,
+                    self._job.name,
                     plural(refused, "compacted split"),
                     self.origin,
                     replica.name,
@@ -197,12 +180,9 @@ class Outbox:
 
     def _settled_anywhere(self) -> bytes:
         """Return a bitmap of the splits that have been applied or retracted anywhere."""
-        answers = self._replicas.ask_all(lambda r: r.job(self._job).dot_sets(self.origin))
-        settled = bytearray()
-        for seq in self.manifest.retracted():
-            bitmap.add(settled, seq)
+        answers = self._job.ask_all(lambda store: store.dot_sets(self.origin))
         bitmaps = [bits for dots in answers.values() for bits in (dots.applied, dots.retracted)]
-        return bitmap.union([*bitmaps, settled])
+        return bitmap.union([*bitmaps, bitmap.from_members(self.manifest.retracted())])
 
 
 def _batches(

@@ -6,12 +6,13 @@ import time
 from typing import Any
 
 from wc.core import bitmap
-from wc.core.config import Config
 from wc.crdt.status import JobStatus
+from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.queueing.worker_scale import WorkerDemand, WorkerScale
+from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import JobSpec, Stream
+from wc.jobs.spec import Stream
 from wc.stream.arrivals import Arrivals
 from wc.stream.injector import Injector
 from wc.stream.windows import Windows
@@ -27,8 +28,9 @@ class StreamOutbox(Outbox):
 
     manifest: StreamManifest
 
-    def __init__(self, *args: Any, spec: JobSpec, stream: Stream, config: Config) -> None:
-        super().__init__(*args)
+    def __init__(self, job: JobContext, origin: str, manifest: Manifest, stream: Stream) -> None:
+        super().__init__(job, origin, manifest)
+        spec, config = job.spec, job.config
         is_own = self.origin == config.host
         #: True if new files can still be added to the manifest.
         self._grows = bool(stream.watch) and not self.manifest.revision
@@ -40,9 +42,9 @@ class StreamOutbox(Outbox):
             last = max(bitmap.members(self._settled_anywhere()), default=0)
             self._arrivals.begin(self.manifest, last)
         self.injector = Injector(
-            self._replicas,
-            self._home,
-            self._job,
+            job.replicas,
+            job.own,
+            job.name,
             self.origin,
             self.manifest,
             stream,
@@ -56,9 +58,9 @@ class StreamOutbox(Outbox):
         if self._arrivals and stream.window:
             known = {self.origin: self.manifest}
             self._windows = Windows(
-                self._replicas, self._home, self._job, stream, known, known, self._archive
+                job.replicas, job.own, job.name, stream, known, known, job.archive
             )
-        self._origins, self._closed_at = spec.origins, 0.0
+        self._closed_at = 0.0
         self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
         self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
         self._running, self._scaled_at = config.workers_per_host, 0.0
@@ -97,7 +99,7 @@ class StreamOutbox(Outbox):
         """
         if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
             self._closed_at = time.monotonic()
-            status = self._home.job(self._job).status(self._origins)
+            status = self._job.store.status(self._job.origins)
             self._windows.close_until(status, self._arrivals.complete_until)
 
     def figures(self) -> dict[str, Any]:
@@ -105,8 +107,7 @@ class StreamOutbox(Outbox):
 
     def retracted(self) -> int:
         """Return the number of dropped splits. Raises Unavailable if Redis does not respond."""
-        store = self._home.job(self._job)
-        return store.status([self.origin]).origins[self.origin].retracted
+        return self._job.store.status([self.origin]).origins[self.origin].retracted
 
     @property
     def has_ended(self) -> bool:
@@ -131,11 +132,11 @@ class StreamOutbox(Outbox):
             self._arrivals.take_last(self.manifest)
         if self._grows:  # keep every file that arrived, since no other driver can be ahead
             return self.manifest.truncated(self.manifest.total)
-        self._home.job(self._job).note_stopped()
-        statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins))
+        self._job.store.note_stopped()
+        statuses = self._job.ask_all(lambda store: store.status(self._job.origins))
         if any(status.published for status in statuses.values()):  # already fully counted
             return self.manifest
-        sending = ", ".join(name for name in self._origins if not _has_stopped(name, statuses))
+        sending = ", ".join(name for name in self._job.origins if not _has_stopped(name, statuses))
         if sending:
             self.injector.blocked_reason = (
                 f"waiting for {sending} to stop sending before the stream can finish"

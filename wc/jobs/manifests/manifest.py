@@ -86,6 +86,9 @@ class Manifest:
         """
         return seq
 
+    def inputs_in(self, seq: int) -> int:
+        return self.inputs_until(seq) - self.inputs_until(seq - 1)
+
     def retracted(self) -> list[int]:
         """Return the sequence numbers of the retracted splits in ascending order."""
         return self._retracted

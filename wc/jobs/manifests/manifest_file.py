@@ -21,7 +21,7 @@ from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.old_files import upgrade_manifest_header
+from wc.jobs.old_formats import upgrade_manifest_header
 
 #: Version 2 adds shared splits and version 3 adds streams. The lowest possible version is written.
 VERSIONS = (1, 2, 3)

@@ -13,7 +13,7 @@ from typing import ClassVar, Literal, NamedTuple
 from wc.core.files.redaction import printable
 
 #: "mark" is uncompressed text with a byte order mark. "records" is a batch of records from an
-#: uncompressed CSV file (wc/inputs/csv_boundaries.py).
+#: uncompressed CSV file (wc/inputs/csv_reader.py).
 Compression = Literal["none", "gzip", "bzip2", "xz", "zstd", "mark", "records"]
 
 

@@ -18,7 +18,7 @@ from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
 from wc.core.files.redaction import printable
-from wc.jobs.workspace import Workspace
+from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
 from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.job_errors import AppError

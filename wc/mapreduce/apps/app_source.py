@@ -26,7 +26,7 @@ from wc.core.files import archive
 from wc.core.files.redaction import printable
 from wc.core.files.user_paths import absolute
 from wc.core.requirements import REQUIREMENT
-from wc.jobs.workspace import Workspace
+from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
 from wc.mapreduce.job_errors import AppError, CannotRunJob
 

@@ -25,7 +25,6 @@ from typing import Any
 
 from wc.core.files.redaction import printable
 from wc.mapreduce.apps.reduce_values import Loops, Values
-from wc.mapreduce.formats.readers import place
 from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.ordered_encoding import NotEncodable, encode_typed
 
@@ -110,7 +109,7 @@ class App:
     def map(self, key: Any, value: str) -> Iterable[tuple[Any, Any]]:
         """Call the app's map function on a record and return the (key, value) pairs.
 
-        Exceptions from the app propagate unchanged. Use ``map_failure`` to wrap them.
+        Exceptions from the app propagate unchanged. Use ``failure`` to wrap them.
         """
         return self.functions["map"](key, value)
 
@@ -137,10 +136,6 @@ class App:
             raise
         except FAILURES as error:
             raise self.failure(function, error, f"key {key!r}") from error
-
-    def map_failure(self, error: BaseException, key: Any) -> AppError:
-        """Wrap an exception from ``map`` in an AppError that identifies the input record."""
-        return self.failure("map", error, f"the record at {place(key, self.reader)}")
 
     def failure(self, function: str, error: BaseException, argument: str) -> AppError:
         """Wrap an exception from an app function in an AppError.

@@ -1,4 +1,4 @@
-"""The interface of an engine, and what all engines with a pool of workers have in common."""
+"""Start an engine. The local engines are defined here, and the others build on PoolEngine."""
 
 from __future__ import annotations
 
@@ -11,14 +11,18 @@ import time
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import replace
-from typing import Any, Protocol
+from importlib import import_module
+from typing import Any, cast
 
-from wc.mapreduce.engines.pool import Reply, Request
+from wc.mapreduce.engines.pool import Pool, Reply, Request
+from wc.mapreduce.engines.remote_code import ROOT
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.job_errors import AppError, CannotRunJob
 
+ENGINES = ("sequential", "processes", "dask", "spark", "ray")
 TIMEOUT_VARIABLE = "FAULTLINE_WORKER_TIMEOUT"
 #: How many seconds to wait for a worker. This is long enough for an autoscaling cluster to start
 #: a machine.
@@ -29,15 +33,29 @@ class UnusableWorker(CannotRunJob):
     """A worker lacks something that it needs to run any task."""
 
 
-class Engine(Protocol):
+def start_engine(name: str, address: str, job: MapReduceJob) -> AbstractContextManager[Engine]:
+    """Start an engine. Raises ModuleNotFoundError if it needs a package that is not installed."""
+    if name == "sequential":
+        return nullcontext(Engine())
+    if name == "processes":
+        return closing(Processes())
+    module = import_module(f"{__package__}.{name}")
+    return cast(AbstractContextManager[Engine], module.start(address, job))
+
+
+class Engine:
+    """The sequential engine, which has no workers. The other engines override both methods."""
+
     def run(self, job: MapReduceJob, method: str, names: Sequence[Any]) -> Iterator[Any]:
         """Call a method of the job once for each task name, and yield the results in any order."""
+        return map(getattr(job, method), names)
 
-    def ask_workers(self, job: MapReduceJob, method: str) -> dict[str, Any]:
+    def ask_workers(self, job: MapReduceJob, method: str) -> dict[str, Any]:  # noqa: ARG002
         """Call a method of the job on every worker, and return the results by worker name."""
+        return {}
 
 
-class PoolEngine(ABC):
+class PoolEngine(Engine, ABC):
     """An engine that runs tasks in its workers' pools.
 
     Its methods raise AppError or OSError if a task fails, and CannotRunJob if the cluster does.
@@ -89,6 +107,28 @@ def _result(reply: Reply, activity: str) -> Any:
         f"A task process{where} exited unexpectedly with {cause} while {activity}. "
         "Check whether the app exits, crashes or runs out of memory."
     )
+
+
+class Processes(PoolEngine):
+    """Runs tasks on this machine, in one process per core."""
+
+    def __init__(self) -> None:
+        self._pool, self._threads = Pool(ROOT, attempts=1), ThreadPoolExecutor(os.cpu_count())
+
+    def distribute(self, requests: list[Request]) -> Iterator[tuple[int, Reply]]:
+        indexes = {
+            self._threads.submit(self._pool.call, request): index
+            for index, request in enumerate(requests)
+        }
+        for future in as_completed(indexes):
+            yield indexes[future], future.result()
+
+    def broadcast(self, _request: Request) -> list[Reply]:
+        return []
+
+    def close(self) -> None:
+        self._pool.close()
+        self._threads.shutdown(cancel_futures=True)
 
 
 class WorkerWatch:

@@ -8,9 +8,8 @@ from contextlib import suppress
 
 from wc.core.files.redaction import is_link, printable
 from wc.core.files.user_paths import is_literal, unescape
-from wc.inputs import storage
+from wc.inputs import listing, storage
 from wc.inputs.expand import InputError
-from wc.inputs.storage import listing
 from wc.mapreduce.formats.contents import Contents
 from wc.mapreduce.formats.output_directory import PART, SUCCESS
 

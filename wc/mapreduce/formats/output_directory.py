@@ -19,18 +19,16 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, cast
 
 from wc.core.files.atomic_file import replacing, sync_folder
 from wc.core.files.redaction import printable
-from wc.inputs import storage
-from wc.inputs.storage import listing, s3, writing
+from wc.inputs import listing, s3, storage
 from wc.mapreduce.formats.contents import is_record
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"
 PART_NAME = re.compile(r"part-\d{5,}")
 #: Temporary files that a job may have been unable to delete.
-LEFTOVER = re.compile(f"{writing.PROBE}|_temporary-[0-9a-f]+")
+LEFTOVER = re.compile(f"{storage.PROBE}|_temporary-[0-9a-f]+")
 
 
 def require_available(output: str) -> None:
@@ -40,7 +38,7 @@ def require_available(output: str) -> None:
         if _is_taken(output) if storage.is_url(output) else os.path.lexists(output):
             raise FileExistsError(f"{name} already exists. Remove it or choose a different path.")
         if storage.is_url(output):
-            writing.require_writable(output)
+            storage.require_writable(output)
             return
     except storage.StorageError as error:  # its message starts with the URL
         raise storage.StorageError(f"Cannot use --output {error}") from None
@@ -100,12 +98,12 @@ def _upload(folder: Path, url: str) -> None:
         raise _conflict(url, SUCCESS)
     for name, part in parts.items():
         try:
-            writing.upload(part, f"{url}/{name}")
+            storage.upload(part, f"{url}/{name}")
         finally:  # Even if this attempt succeeds, an earlier one may have been killed.
             if part.stat().st_size > s3.CHUNK_BYTES:
                 s3.abort_uploads(f"{url}/{name}")
     for name in (*records, SUCCESS):
-        writing.upload(b"", f"{url}/{name}")
+        storage.upload(b"", f"{url}/{name}")
 
 
 def _starts_with(part: Path, url: str) -> bool:
@@ -148,7 +146,5 @@ def digests(output: str) -> dict[str, str]:
     for name, path in sorted(files.items()):
         if name != SUCCESS and not is_record(name):
             with storage.open_file(path) as file:
-                digests[name] = hashlib.file_digest(
-                    cast(Any, storage.buffered(file)), "sha256"
-                ).hexdigest()
+                digests[name] = hashlib.file_digest(storage.buffered(file), "sha256").hexdigest()
     return digests

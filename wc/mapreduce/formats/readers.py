@@ -26,9 +26,8 @@ from typing import Any, BinaryIO, NamedTuple
 from wc.core.files.redaction import printable, without_secret
 from wc.inputs import encodings
 from wc.inputs.decompress import DECOMPRESSORS
-from wc.inputs.encoding_check import explain_invalid_utf8
+from wc.inputs.encodings import Decoder, WrongEncoding, explain_invalid_utf8, line_end, line_range
 from wc.inputs.split_reader import BadInput, open_split
-from wc.inputs.transcoding import Decoder, WrongEncoding, line_end, line_range
 from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
 from wc.jobs.tasks import VERSION
 from wc.mapreduce.formats import chaining, rows
@@ -37,10 +36,6 @@ from wc.mapreduce.formats import chaining, rows
 BLOCK_BYTES = 64 << 10
 #: The key and value to pass to map().
 Record = tuple[Any, Any]
-
-
-class _NotUtf8(Exception):
-    """The input is not valid UTF-8. The argument is the offset of the invalid byte."""
 
 
 class ReadOptions(NamedTuple):
@@ -104,9 +99,6 @@ def records(
                 for (path, offset), value in islice(found, 1):
                     yield (path, 0 if offset == source.mark else offset), value
             yield from found
-        except _NotUtf8 as error:
-            reason = explain_invalid_utf8(split.path, error.args[0])
-            raise BadInput(f"{printable(split.path)} {reason}") from None
         except WrongEncoding as error:
             raise BadInput(str(error)) from None
 
@@ -292,7 +284,7 @@ def _text(source: _Source, line: bytes, position: int) -> str | None:
         offset = position + error.start
     if source.options.skip(f"{printable(source.path)} is not valid UTF-8 at byte {offset}."):
         return None
-    raise _NotUtf8(offset)
+    raise BadInput(f"{printable(source.path)} {explain_invalid_utf8(source.path, offset)}")
 
 
 READERS: dict[str, Callable[[_Source], Iterator[Record]]] = {

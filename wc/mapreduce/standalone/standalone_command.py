@@ -1,24 +1,50 @@
-"""The options, messages and exit codes of `python -m wc.mapreduce`."""
+"""The `python -m wc.mapreduce` command, with its options, messages and exit codes.
+
+It plans a job, runs it on an engine and publishes its output, without a faultline cluster.
+"""
 
 from __future__ import annotations
 
 import argparse
 import json
 import os
+import secrets
+import shutil
 import sys
-from collections.abc import Callable
-from typing import Any
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
+from typing import Any, NamedTuple
 
-from wc.core.files.user_paths import absolute
-from wc.inputs.expand import InputError
+import msgspec
+
+from cgroups.common.wording import plural, sentence
+from wc.core.files import archive
+from wc.core.files.user_paths import absolute, patterns
+from wc.inputs import storage
+from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
-from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Option
+from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Option, Reading
+from wc.jobs.manifests.manifest import InputFile, Manifest, group_small_files
+from wc.jobs.manifests.splits import Split
 from wc.mapreduce import job_summary
+from wc.mapreduce.apps import app_environment, combiner_check
 from wc.mapreduce.apps.app_environment import STDERR, STDOUT, redirected
-from wc.mapreduce.engines import ENGINES
+from wc.mapreduce.apps.app_source import AppSource
+from wc.mapreduce.engines.base import ENGINES, Engine, start_engine
+from wc.mapreduce.formats import chaining, contents
+from wc.mapreduce.formats.output_directory import PART, publish, require_available
+from wc.mapreduce.formats.readers import SPLITTABLE
+from wc.mapreduce.job import Counters, MapReduceJob
 from wc.mapreduce.job_errors import AppError, CannotRunJob
 from wc.mapreduce.sorted_runs import DamagedRun
-from wc.mapreduce.standalone.standalone_job import run
+from wc.mapreduce.standalone import mit_lab_files
+from wc.mapreduce.standalone.stored_job import StoredJob
+from wc.text.charset import codec_name
 
 EXAMPLE = (
     "python -m wc.mapreduce --app apps/grep.py --arg pattern=whale --input '/data/*.txt' "
@@ -35,6 +61,11 @@ HELP = {
     "keep": "Save human-readable copies of the intermediate files in DIR.",
 }
 PLACEHOLDERS = {"skip_bad_records": "N", "keep": "DIR", "folder": "FOLDER"}
+
+#: Without --maps, use one map task per SPLIT_BYTES of input, up to MAX_MAPS tasks.
+SPLIT_BYTES, MAX_MAPS = 16 << 20, 1000
+#: Maximum number of small files in a map task.
+FILES_PER_TASK = 64
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -95,7 +126,7 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
     descriptors = [STDOUT] if options.json else []  # Keep the app's output out of the JSON.
     try:
         with redirected(STDERR, *descriptors):
-            figures = run(options)
+            figures = _run(options)
     except ModuleNotFoundError as error:
         reason = (
             f"--engine {options.engine} requires {error.name}, which is not installed. "
@@ -117,3 +148,187 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
         out(json.dumps({"error": {"kind": "map-reduce", "message": reason}}))
     print(reason, file=sys.stderr)
     return code
+
+
+class _Plan(NamedTuple):
+    """A job, the splits on which to check its combine function, and the warnings so far."""
+
+    job: MapReduceJob
+    sample: dict[str, Split]
+    escapes: bool
+    warnings: list[str]
+
+
+def _run(options: argparse.Namespace) -> dict[str, Any]:
+    """Run a job and return its statistics (see wc/mapreduce/job_summary.py).
+
+    May raise AppError, InputError, BadInput, DamagedRun, CannotRunJob or OSError.
+    """
+    require_available(options.output)
+    if options.keep:
+        Path(options.keep).mkdir(parents=True, exist_ok=True)
+    began, output = time.monotonic(), absolute(options.output)
+    with ExitStack() as cleanup, ExitStack() as stored_files:
+        job, sample, escapes, warnings = _plan(options, cleanup)
+        cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
+        job.make_folder()
+        with start_engine(options.engine, options.address, job) as engine:
+            job = _check_workers(engine, job, options, stored_files)
+            if sample:
+                with app_environment.restored():  # The sequential engine loads the app here.
+                    warnings += next(engine.run(replace(job, splits=sample), "check_combiner", [0]))
+            counted = _progress("map", engine.run(job, "map", list(job.splits)), len(job.splits))
+            job_summary.require_usable_records(counted)
+            if options.keep:
+                if isinstance(job, StoredJob):
+                    job.fetch(job.splits)
+                mit_lab_files.write_intermediate(job, Path(options.keep))
+            reduced = engine.run(job, "reduce", range(job.reduces))
+            counted += _progress("reduce", reduced, job.reduces)
+        if isinstance(job, StoredJob):
+            _fetch_output(job, stored_files)
+        if options.keep:
+            mit_lab_files.write_results(job, Path(options.keep))
+        notes = job.notes()
+        contents.record(job.output, escapes=escapes)
+        _publish(job, output)
+    figures = job_summary.figures(counted, notes)
+    return {
+        "output": options.output,
+        "maps": len(job.splits),
+        "reduces": job.reduces,
+        "seconds": round(time.monotonic() - began, 3),
+        **figures,
+        "warnings": [*figures["warnings"], *warnings],
+    }
+
+
+def _plan(options: argparse.Namespace, cleanup: ExitStack) -> _Plan:
+    """Check the app and divide the input into map tasks. ``cleanup`` removes the app's copy."""
+    if options.address and options.engine in ("sequential", "processes"):
+        raise CannotRunJob(
+            f"--address cannot be used with --engine {options.engine}. Add --engine dask, spark "
+            "or ray to run the job on that cluster."
+        )
+    if options.packages and not os.path.isdir(options.packages):
+        raise CannotRunJob(f"--packages must be a directory, got {options.packages}.")
+    arguments = dict(argument.partition("=")[::2] for argument in options.arg)
+    source = AppSource.read(options.app)
+    try:
+        globs = patterns(json.load(sys.stdin) if options.stdin else options.input)
+    except ValueError as error:
+        raise CannotRunJob(f"--input {error}") from None
+    try:
+        encoding = codec_name(options.encoding)
+    except ValueError as error:
+        raise CannotRunJob(str(error)) from None
+    output = Path(options.output).absolute()
+    parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
+    # The job deletes this folder, so it must be unique. Containers can share a process ID.
+    folder = Path(parent).resolve() / f".{output.name}.{secrets.token_hex(4)}"
+    workspace = source.workspace(arguments)
+    if workspace.is_copy:
+        copy = cleanup.enter_context(TemporaryDirectory(prefix="faultline-app-"))
+        archive.unpack(source.archive(), Path(copy))
+        workspace = msgspec.structs.replace(workspace, directory=copy)
+    workspace = msgspec.structs.replace(workspace, packages=options.packages or "")
+    extra = MAP_REDUCE_OPTIONS.extra
+    job = MapReduceJob(
+        source.path, source.text, arguments, options.reader, {}, options.reduces, folder,
+        options.skip_bad_records, workspace, encoding=encoding, errors=options.encoding_errors,
+        options={name: getattr(options, name, default) for name, default in extra.items()},
+    )  # fmt: skip
+    with app_environment.restored():
+        reader, combines, escapes = job.app.reader, job.app.combines, job.app.escapes
+    cleanup.enter_context(app_environment.restored())  # The sequential engine loads the app again.
+    errors = "replace" if job.most_bad else job.errors  # The tasks can skip invalid lines.
+    files = expand_all(chaining.resolve(globs), Reading(errors=errors, encoding=encoding))
+    if reader not in SPLITTABLE:
+        files = [file._replace(whole=True) for file in files]
+    # The limit on bad records is per task, so grouping files would allow fewer of them in total.
+    splits = _splits(files, options.maps, 1 if job.most_bad else FILES_PER_TASK)
+    return _Plan(
+        replace(job, reader=reader, splits=splits),
+        combiner_check.sample(files, reader) if combines else {},
+        escapes,
+        [*source.warnings(arguments), *job_summary.maps_warning(options.maps, files)],
+    )
+
+
+def _splits(files: list[InputFile], maps: int, files_per_task: int) -> dict[str, Split]:
+    size = sum(file.size for file in files)
+    maps = maps or min(MAX_MAPS, size // SPLIT_BYTES + 1)
+    # Use the same split size as the MIT course: input size / M + 1.
+    split_size = size // maps + 1
+    manifest = Manifest(split_size, group_small_files(files, files_per_task, split_size))
+    return {str(seq - 1): split for seq, split in manifest.splits(1, manifest.total)}
+
+
+def _check_workers(
+    engine: Engine, job: MapReduceJob, options: argparse.Namespace, cleanup: ExitStack
+) -> MapReduceJob:
+    """Return a version of the job that every worker can run, or raise CannotRunJob."""
+    seen = engine.ask_workers(job, "sees_folder")
+    without = sorted(worker for worker, sees in seen.items() if not sees)
+    if seen and options.address and storage.is_url(options.output) and not options.folder:
+        # Prefer the store even if these workers see our directory, because others may join later.
+        stored = StoredJob.of(job, options.output)
+        cleanup.callback(stored.remove_stored_files)
+        if not (problem := _problem(engine, stored)):
+            return stored
+        if without:
+            raise CannotRunJob(problem)
+    if without:
+        raise CannotRunJob(
+            f"{_workers(without)} cannot write to {job.folder}. Set --folder to a directory that "
+            "is shared with all workers, or use an object store for --output."
+        )
+    if problem := _problem(engine, job):
+        raise CannotRunJob(problem)
+    return job
+
+
+def _problem(engine: Engine, job: MapReduceJob) -> str:
+    problems = engine.ask_workers(job, "problem")
+    failed = sorted(worker for worker, problem in problems.items() if problem)
+    return f"{_workers(failed)} cannot run the job. {problems[failed[0]]}" if failed else ""
+
+
+def _workers(names: list[str]) -> str:
+    others = f" and {plural(len(names) - 1, 'other')}" if len(names) > 1 else ""
+    return f"Worker {names[0]}{others}"
+
+
+def _fetch_output(job: StoredJob, stored_files: ExitStack) -> None:
+    parts = [PART.format(number) for number in range(job.reduces)]
+    try:
+        job.fetch(f"{directory}/{part}" for directory in ("output", "notes") for part in parts)
+    except OSError as error:
+        stored_files.pop_all()
+        raise CannotRunJob(
+            f"Cannot collect the output. {sentence(error)} "
+            f"The complete output was saved in {job.url}/output."
+        ) from error
+    stored_files.close()
+
+
+def _progress(phase: str, answers: Iterator[Counters], total: int) -> Counters:
+    """Add up the task counters as they arrive, showing progress if stderr is a terminal."""
+    counted: Counters = Counter()
+    for number, answer in enumerate(answers, 1):
+        counted.update(answer)
+        if sys.stderr.isatty():
+            end = "\n" if number == total else ""
+            print(f"\r{phase} {number}/{total}", end=end, file=sys.stderr, flush=True)
+    return counted
+
+
+def _publish(job: MapReduceJob, output: str) -> None:
+    try:
+        publish(job.output, output)
+    except OSError as error:
+        rescued = job.output.rename(f"{job.folder}-output")
+        raise CannotRunJob(
+            f"Cannot write to --output {output}: {sentence(error)} "
+            f"The complete output was saved in {rescued}."
+        ) from error

@@ -19,8 +19,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, cast
 
 from cgroups.common.wording import sentence
-from wc.inputs import storage
-from wc.inputs.storage import s3, writing
+from wc.inputs import s3, storage
 from wc.mapreduce import sorted_runs
 from wc.mapreduce.formats.output_directory import PART
 from wc.mapreduce.job import Counters, MapReduceJob
@@ -42,7 +41,7 @@ class StoredJob(MapReduceJob):
 
     def problem(self) -> str:
         try:
-            writing.upload(b"", f"{self.url}/probe")
+            storage.upload(b"", f"{self.url}/probe")
             storage.status(f"{self.url}/probe")
         except OSError as error:
             return (
@@ -56,7 +55,7 @@ class StoredJob(MapReduceJob):
     ) -> Counters:
         with self._on_worker() as job:
             counted = job.map(name, again=again, on_file=on_file)
-            writing.upload(job.folder / name, f"{self.url}/{name}")
+            storage.upload(job.folder / name, f"{self.url}/{name}")
         return counted
 
     def reduce(self, number: int) -> Counters:
@@ -66,7 +65,7 @@ class StoredJob(MapReduceJob):
             counted = job.reduce(number)
             for directory in ("output", "notes"):
                 name = f"{directory}/{PART.format(number)}"
-                writing.upload(job.folder / name, f"{self.url}/{name}")
+                storage.upload(job.folder / name, f"{self.url}/{name}")
         return counted
 
     def fetch(self, names: Iterable[str]) -> None:

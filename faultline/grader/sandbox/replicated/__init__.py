@@ -1,6 +1,6 @@
 """Run a submission for lab 5 on three hosts, each with its own network namespace and Redis.
 
-scenarios.py defines the tests in terms of cluster.py and replicas.py. The submission may store its
-counts in any form, so the grader only reads them through `AvailableRedis.get_counts()`. The markers
-in the `Task` then show which files a server has.
+scenarios.py defines the tests in terms of cluster.py. The submission may store its counts in any
+form, so the grader only reads them through `AvailableRedis.get_counts()`. The markers in the `Task`
+then show which files a server has.
 """

@@ -1,4 +1,7 @@
-"""The three hosts that run a submission, with operations to count files and cut links."""
+"""The three hosts that run a submission, with operations to count files and cut links.
+
+The replicas are read and repaired through the submission, and the test ends if they are wrong.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
 import psutil
 
@@ -19,7 +23,7 @@ from faultline.grader.sandbox.redis_service import STREAM, Entries, RedisService
 from faultline.grader.sandbox.replicated.driver_process import Driver, Reply
 from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
 from faultline.grader.sandbox.sandbox_messages import TIMED_OUT, Task
-from faultline.grader.sandbox.user_processes import descendants, is_alive, processes, select
+from faultline.grader.sandbox.user_processes import descendants, is_alive, kill, processes, select
 from provision.reporting.formats import format_list
 
 HOSTS = tuple(ADDRESSES)
@@ -29,6 +33,10 @@ WORKERS = BATCH = 2
 PATIENCE_SECONDS = 30.0
 #: How often to check for progress, and how often to check the limits.
 POLL_SECONDS, LIMITS_SECONDS = 0.01, 0.5
+#: How long the counts may take to appear on a server, in case they are written in the background.
+SETTLE_SECONDS = 3.0
+#: The number of words to ask `get_top_words` for.
+TOP = 10
 
 
 class Failed(Exception):
@@ -39,6 +47,10 @@ class TimedOut(Failed):
     """Raised if the time limit is reached before the submission can be considered stuck."""
 
 
+class WrongCounts(Failed):
+    """Raised if the replicas are wrong. The controller explains how, so the message is optional."""
+
+
 @dataclass
 class Host:
     """A host's programs.
@@ -47,7 +59,6 @@ class Host:
     that they cannot come from the driver's memory.
     """
 
-    name: str
     redis: RedisService
     driver: Driver
     reader: Driver
@@ -56,6 +67,12 @@ class Host:
         with suppress(psutil.Error):
             return select(descendants(self.driver.process.pid), is_alive)
         return []
+
+    def kill_workers(self) -> None:
+        workers = self.workers()
+        kill(workers)
+        while select(workers, is_alive):
+            time.sleep(POLL_SECONDS)
 
 
 class Cluster:
@@ -80,7 +97,7 @@ class Cluster:
                     programs = [Driver(self.limits, python, output.fileno()) for _ in range(2)]
                     redis.start()
                 self.library_error = installation.load_library(redis.client)
-                self.hosts[name] = Host(name, redis, *programs)
+                self.hosts[name] = Host(redis, *programs)
         self.began = self._checked = time.monotonic()
         self.unused = deque(task.markers)
         self.added: list[str] = []
@@ -138,14 +155,13 @@ class Cluster:
 
     def connect(self, servers: Sequence[str] = HOSTS) -> None:
         """Create an `AvailableRedis` in every driver and reader, with its own server first."""
-        calls = []
-        for host in self.hosts.values():
-            ips = [ADDRESSES[name] for name in sorted(servers, key=lambda name: name != host.name)]
+        for name, host in self.hosts.items():
+            ips = [ADDRESSES[server] for server in sorted(servers, key=lambda one: one != name)]
             host.driver.send("connect", ips, True)
             host.reader.send("connect", ips, False)
-            calls += [(host.name, host.driver), (host.name, host.reader)]
-        for name, driver in calls:
-            self.reply(name, driver)
+        for name, host in self.hosts.items():
+            self.reply(name, host.driver)
+            self.reply(name, host.reader)
 
     def start_workers(self, hosts: Iterable[str] = HOSTS) -> None:
         for host in hosts:
@@ -242,3 +258,111 @@ def _describe(cuts: Cuts) -> str:
         if cuts == isolate(HOSTS, [host]):
             return f"{host} cut off"
     return "packets dropped " + format_list(f"from {a} to {b}" for a, b in sorted(cuts))
+
+
+class Replicas:
+    """The counts on each host, as they were last read. See `Outcome` for the other attributes."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self.counts: dict[str, dict[str, int]] = {}
+        self.stage = "Without any fault or repair"
+        self.top_error = ""
+        self.have_diverged = False
+
+    def _read(self) -> list[list[int]]:
+        """Read every replica, and return how often each server has counted each added file."""
+        for name, host in self._cluster.hosts.items():
+            host.reader.send("get_counts", ADDRESSES[name])
+        for name, host in self._cluster.hosts.items():
+            counts = self._cluster.reply(name, host.reader).result
+            self.counts[name] = {str(word): int(n) for word, n in counts.items() if n}
+        markers = [self._cluster.task.markers[name] for name in self._cluster.added]
+        times = [
+            [counts.get(word, 0) // number for counts in self.counts.values()]
+            for word, number in markers
+        ]
+        if any(number > 1 for row in times for number in row):
+            raise WrongCounts
+        return times
+
+    def _are_equal(self) -> bool:
+        return all(counts == self.counts["h1"] for counts in self.counts.values())
+
+    def _differ(self) -> bool:
+        return not (all(map(all, self._read())) and self._are_equal())
+
+    def observe(self, stage: str, *, is_counted: bool = True) -> int:
+        """Check that no file was added twice, and return how many copies of files are missing.
+
+        If ``is_counted`` is true, every file must be on at least one server.
+        """
+        self.stage = stage
+        times: list[list[int]] = []
+
+        def is_file_lost() -> bool:
+            times[:] = self._read()
+            return is_counted and not all(map(any, times))
+
+        if not self._cluster.wait(is_file_lost, SETTLE_SECONDS):
+            raise WrongCounts
+        self.have_diverged |= not self._are_equal()
+        return sum(row.count(0) for row in times)
+
+    def have_converged(self) -> bool:
+        """Return whether all replicas are equal and contain every file."""
+        if not self._cluster.wait(self._differ, SETTLE_SECONDS):
+            return False
+        # Isolate the hosts, so that a reader cannot fill in gaps from another server.
+        self._cluster.cut(isolate(HOSTS, HOSTS), is_noted=False)
+        result = not self._differ()
+        self._cluster.heal()
+        return result
+
+    def repair(self, host: str, stage: str = "") -> Reply:
+        """Run read repair on one host, and check that it leaves every replica correct."""
+        self.stage = stage or f"After read repair on {host}"
+        self._cluster.note(f"read repair on {host}")
+        reply = self._cluster.call(host, "get_top_words", TOP, True)
+        if not self.have_converged():
+            raise WrongCounts(self._diagnose(host))
+        self.check_top(reply.result)
+        return reply
+
+    def _diagnose(self, repaired: str) -> str:
+        """Find out whether the replicas converge if read repair also runs on the other hosts."""
+        counts = dict(self.counts)
+        try:
+            if self._are_equal():
+                return ""
+            for host in (*(name for name in HOSTS if name != repaired), repaired):
+                self._cluster.call(host, "get_top_words", TOP, True)
+            if not self._differ():
+                return (
+                    "The replicas converged only after read repair had run on every host, so it "
+                    "probably copies counts in one direction only. A single call must update all "
+                    "three servers."
+                )
+            advice = "Running read repair on every host did not copy them either."
+            if self._cluster.task.fault in ("killed", "repairs"):  # these tests interrupt writes
+                advice += (
+                    " One possible cause is that a server marks a file as done in one step and "
+                    "adds its counts in another, so that a fault in between hides the file."
+                )
+            return advice
+        except Failed:
+            return ""
+        finally:
+            self.counts = counts
+
+    def check_top(self, top: Any) -> None:
+        """Record an error unless ``top`` lists the most frequent words of the replicas."""
+        counts = self.counts["h1"]
+        highest = sorted(counts.values(), reverse=True)[:TOP]
+        with suppress(TypeError, ValueError, KeyError):
+            if [counts[word] for word, _ in top] == [*dict(top).values()] == highest:
+                return
+        self.top_error = (
+            "get_top_words(n) must return the n most frequent words as (word, count) pairs, in "
+            f"descending order, but get_top_words({TOP}) returned {top!r:.200}"
+        )

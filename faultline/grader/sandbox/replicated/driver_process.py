@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -84,18 +84,15 @@ class HeldCommand:
     name: str
 
 
-class Gate:
+class Gate(AbstractContextManager["Gate"]):
     """A context manager that holds back a host's stepped commands, and releases them on exit."""
 
     def __init__(self, host: str) -> None:
         self._host = host
-
-    def __enter__(self) -> Gate:
         self._listener = socket.create_server(str(GATE_SOCKET), family=socket.AF_UNIX)
         self._listener.settimeout(POLL_SECONDS)
         self._held: socket.socket | None = None
         GATE_SOCKET.chmod(0o666)
-        return self
 
     def __exit__(self, *_: object) -> None:
         GATE_SOCKET.unlink()

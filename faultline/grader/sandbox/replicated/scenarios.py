@@ -14,7 +14,6 @@ from dataclasses import replace
 from signal import SIGKILL
 from statistics import median
 
-import psutil
 from redis.exceptions import RedisError
 
 from faultline.faults.network.topology import Cuts, at_random, isolate
@@ -24,13 +23,14 @@ from faultline.grader.sandbox.replicated.cluster import (
     BATCH,
     HOSTS,
     PATIENCE_SECONDS,
-    POLL_SECONDS,
+    TOP,
     Cluster,
     Failed,
+    Replicas,
     TimedOut,
+    WrongCounts,
 )
 from faultline.grader.sandbox.replicated.driver_process import Gate, HeldCommand
-from faultline.grader.sandbox.replicated.replicas import TOP, Replicas, WrongCounts
 from faultline.grader.sandbox.sandbox_messages import (
     MISSED_WRITE,
     NO_DIVERGENCE,
@@ -38,15 +38,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     Outcome,
     Task,
 )
-from faultline.grader.sandbox.user_processes import (
-    is_alive,
-    kill,
-    kill_all,
-    processes,
-    resume,
-    select,
-    suspend,
-)
+from faultline.grader.sandbox.user_processes import kill_all, processes, resume, suspend
 from provision.reporting.formats import format_list
 
 #: How long to wait for something that a paused or interrupted repair may legitimately block.
@@ -83,7 +75,7 @@ def _compare_with_one_server(cluster: Cluster, host: str, seconds: float) -> Non
             if servers == HOSTS and is_up():
                 break
             for one in cluster.hosts.values():
-                _kill(one.workers())
+                one.kill_workers()
             for one in cluster.hosts.values():
                 one.redis.client.flushall()
             cluster.connect(servers)
@@ -253,7 +245,7 @@ def _kill_during_write(
             if writes and (step.name.lower() in GET_ENTRY or is_due(writes, step)):
                 break
             writes += [step] if step.name.lower() in commands else []
-        _kill(host.workers())
+        host.kill_workers()
     cluster.reply(name, host.driver)
     if sent := format_list(dict.fromkeys(f"{step.name} to {step.server}" for step in writes)):
         cluster.note(f"worker on {name} killed during {cluster.added[-1]}, after sending {sent}")
@@ -304,12 +296,6 @@ def _diverge(cluster: Cluster, replicas: Replicas, cuts: Cuts, *, heal: bool = T
 def _note_missed_write(cluster: Cluster) -> None:
     if MISSED_WRITE not in cluster.broken:
         cluster.broken.append(MISSED_WRITE)
-
-
-def _kill(workers: list[psutil.Process]) -> None:
-    kill(workers)
-    while select(workers, is_alive):
-        time.sleep(POLL_SECONDS)
 
 
 TESTS = {test.__name__: test for test in (healthy, partition, repeated, repairs, killed, rollback)}

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from provision.host.actions import PreconditionError, WriteFile
 from provision.host.facts import Facts, PathFact
+from provision.host.operations import PreconditionError, WriteFile
 from provision.host.secrets import certificates, host_tls
 from provision.host.secrets.secret_files import Reader, Survey, sha256
 from provision.inventory.inventory_file import InventoryError, load

@@ -13,7 +13,7 @@ from tests.wc.support.texts import write_files
 from wc.backends.backend_types import Commit, Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
 from wc.backends.sentinel import candidates, sentinel_replica
-from wc.backends.sentinel.sentinel_setup import Setup
+from wc.backends.sentinel.sentinels import Setup
 from wc.counts import delta
 
 pytestmark = pytest.mark.cluster

@@ -19,9 +19,7 @@ from wc.counts import delta
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
-from wc.transfer.state_file import StateError, Writer
-from wc.transfer.state_records import (
-    TABLES,
+from wc.transfer.state_file import (
     Base,
     DeadSplit,
     Dots,
@@ -30,9 +28,10 @@ from wc.transfer.state_records import (
     Record,
     RetractedDots,
     Seal,
+    StateError,
+    Writer,
     read,
 )
-from wc.transfer.state_records import write as write_record
 
 SPEC = JobSpec("books", "/x/\udcff*.txt", "whitespace", "strict", 1, 1, ("h1", "h2"), True, 1.5)
 JOB = JobRecord("books", SPEC.to_json())
@@ -41,9 +40,9 @@ PACKED = manifest_file.pack(Manifest(100, [InputFile("/x/a.txt", 250, 7, "none",
 
 def write(path: Path, records: Iterable[Record]) -> None:
     path.unlink(missing_ok=True)
-    with closing(Writer(path, TABLES)) as writer:
+    with closing(Writer(path)) as writer:
         for record in records:
-            write_record(writer, record)
+            writer.write(record)
         writer.finish()
 
 

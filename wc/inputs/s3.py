@@ -16,7 +16,7 @@ from importlib import import_module
 from typing import Any
 from urllib.parse import quote, unquote_plus, urlencode
 
-from wc.inputs.storage.storage_errors import S3, is_anonymous, translate_errors
+from wc.inputs.storage import S3, is_anonymous, translate_errors
 
 TIMEOUT_SECONDS = 30
 #: obstore uses a multipart upload for files that are larger than this.

@@ -7,10 +7,8 @@ from itertools import takewhile
 from typing import Any
 
 from wc.core.files.user_paths import is_literal, unescape
-from wc.inputs import globs
-from wc.inputs.storage import s3
-from wc.inputs.storage.storage_clients import OBJECT_STORES, filesystem
-from wc.inputs.storage.storage_errors import REJECTED_KEY, translate_errors
+from wc.inputs import globs, s3
+from wc.inputs.storage import OBJECT_STORES, REJECTED_KEY, filesystem, translate_errors
 
 #: An empty, "." or ".." segment of a path.
 ODD_SEGMENT = re.compile(r"/\.{0,2}(?=/)|/\.{1,2}\Z")

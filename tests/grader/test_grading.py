@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from faultline.grader.grades import batch
+from faultline.grader import grading
 from faultline.grader.grades.grade_store import Settings, Store
 from faultline.grader.submissions import Submission
 from tests.netns import poll
@@ -35,11 +35,11 @@ def assert_run_is_killed(tmp_path, monkeypatch):
                 sandboxes.append(sandbox)
                 on_start()
 
-        monkeypatch.setattr(batch, "grade", grade)
+        monkeypatch.setattr(grading, "grade", grade)
         settings = Settings(("none",), 1, 1, 120, keep_client=False, all_runs=False)
         store = Store(tmp_path / "grades", settings)
         with pytest.raises(KeyboardInterrupt):
-            batch.grade_all([Submission("a", tmp_path)], store, None, None, 1, print, print)
+            grading.grade_all([Submission("a", tmp_path)], store, None, None, 1, print, print)
         assert [sandbox.returncode for sandbox in sandboxes] == [-signal.SIGKILL]
 
     return assert_run_is_killed
@@ -56,7 +56,7 @@ def test_ctrl_c_kills_a_run_that_is_being_submitted_to_the_thread_pool(
             poll(started.is_set)
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(batch, "ThreadPoolExecutor", InterruptedPool)
+    monkeypatch.setattr(grading, "ThreadPoolExecutor", InterruptedPool)
     assert_run_is_killed(started.set)
 
 
