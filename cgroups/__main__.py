@@ -50,7 +50,7 @@ def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
     """
     # Check the command rather than the group, because a user's program may also be named worker-0.
     if enter(group) and "wc.worker" in command:
-        with suppress(GroupError, OSError):
+        with suppress(OSError):
             hierarchy().set_weight(group, WORKER_WEIGHT)
     if user is not None:
         drop_root(user)
@@ -62,7 +62,7 @@ def enter(group: str) -> bool:
     """Move this process into a cgroup. On failure, print a warning and return False."""
     try:
         hierarchy().enter(group, os.getpid())
-    except (GroupError, OSError) as error:
+    except OSError as error:
         sys.stderr.write(
             f"This process failed to join its cgroup, so it cannot be slowed down. {error}\n"
         )

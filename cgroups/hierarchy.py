@@ -23,7 +23,7 @@ LEAVE_SECONDS = 10.0  # how long to wait for a killed process to leave its group
 POLL_SECONDS = 0.02
 
 
-class GroupError(Exception):
+class GroupError(OSError):
     """A cgroup operation failed."""
 
 

@@ -82,6 +82,8 @@ class V2(Hierarchy):
                     self._put(control, step)
                 if populated:
                     self._move_to_leaf(path)
+            except GroupError:
+                raise
             except OSError as error:
                 if error.errno != errno.EBUSY or time.monotonic() > deadline:
                     raise GroupError(

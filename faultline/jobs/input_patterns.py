@@ -1,6 +1,7 @@
 """Convert a job's input globs for storage and display.
 
-A job specification stores its globs as one newline-separated string.
+A job specification stores its globs as one newline-separated string. A host that does not support
+this treats the string as a single glob, so it matches nothing rather than part of the input.
 """
 
 from __future__ import annotations

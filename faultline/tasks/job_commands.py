@@ -1,4 +1,4 @@
-"""Commands that start, update and stop jobs."""
+"""Commands that start, update and stop jobs. A job's own options are in wc/jobs/job_options.py."""
 
 from collections.abc import Mapping
 from functools import partial

@@ -1,6 +1,6 @@
 """Talk to hosts that run an older version of faultline.
 
-Every request and reply passes through this module, as does the state in an agent's snapshot, so the
+The word count's replies pass through this module, as does the state in an agent's snapshot, so the
 rest of the controller only deals with today's formats. If a host does not know a command or an
 option, the request fails with a HostError that tells the user to run `fab provision`.
 """

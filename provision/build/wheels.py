@@ -103,6 +103,7 @@ def _sources() -> dict[str, bytes]:
     stub = "from provision.agent.legacy import main\nmain({!r})\n"
     sources |= {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
     sources["wc/driver/scaler.py"] = stub.format("scaler").encode()
+    sources["wc/cli/host_status.py"] = b"from wc.queries.host_status import status\n"  # old agents
     return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
 
 

@@ -3,6 +3,7 @@
 Each operation yields the actions needed to reach that state, or a NoOp if there is nothing to do.
 It raises PreconditionError if the host does not meet its requirements. Operations have no side
 effects and do not read the clock, so the same code serves `--check`, real runs and unit tests.
+Actions are plain data, so `--check` can print them and tests can compare them.
 """
 
 from __future__ import annotations

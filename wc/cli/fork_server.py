@@ -6,7 +6,6 @@ server's user and root can access the socket. If the server is down, commands ru
 
 from __future__ import annotations
 
-import argparse
 import ast
 import os
 import signal
@@ -18,7 +17,7 @@ import msgspec
 
 from wc import requests
 from wc.cli import fork_client, main
-from wc.core import forks
+from wc.core import forks, host_program
 from wc.core.config import Config
 from wc.jobs.spec import Stream
 from wc.jobs.tasks import Tasks
@@ -66,12 +65,6 @@ def _run(line: bytes) -> int:
 
 if __name__ == "__main__":
     fork_client.restart_with_fixed_seed()  # a new interpreter for each app check would add 0.1 s
-    parser = argparse.ArgumentParser(
-        prog="python -m wc.cli.fork_server",
-        description=__doc__,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="example: python -m wc.cli.fork_server --config etc/wc.json",
-    )
-    parser.add_argument("--config", required=True, help="Path to the host's wc.json.")
+    parser = host_program.parser("wc.cli.fork_server", __doc__, "1 the socket cannot be opened")
     _preload()
-    serve(fork_client.socket_path(parser.parse_args().config))
+    serve(fork_client.socket_path(str(parser.parse_args().config)))

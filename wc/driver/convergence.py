@@ -21,7 +21,7 @@ from wc.driver.queueing.outbox import Outbox
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
-from wc.replication.read_repair import Repair, Report
+from wc.replication.read_repair import Repairer, Report
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class Convergence:
     def repair(self, origins: Sequence[str]) -> Report:
         """Copy the splits of the given hosts to every replica that is missing them."""
         job, copies = self._job, not self._job.spec.manual_repair
-        report = Repair(job.replicas, job.name, origins, archive=job.archive, copies=copies).run()
+        report = Repairer(job.replicas, job.name, origins, archive=job.archive, copies=copies).run()
         if not copies:
             self._interval.lengthen()  # the job may be waiting for a manual repair
         if report.copied:

@@ -265,7 +265,7 @@ class JobRun:
         self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
         fold_started = time.monotonic()
         if self.publisher.leadership.is_leader() and not self._compaction.has_bases_ahead:
-            self.publisher.fold()  # sum incrementally, so that little work is left at the end
+            self.publisher.update_sum()  # incrementally, so that little is left at the end
             self._compaction.note_vocabulary(status, len(self.publisher.view.tally))
         self._work_seconds = time.monotonic() - work_started
         return time.monotonic() - fold_started

@@ -72,7 +72,7 @@ class Publisher:
         """Discard the running sum to free its memory."""
         self.view = View(self._job.origins)
 
-    def fold(self) -> bool:
+    def update_sum(self) -> bool:
         """Add the counts of newly applied splits to the running sum.
 
         Returns False if this replica has lost the counts for any splits. Those splits are marked as
@@ -128,7 +128,7 @@ class Publisher:
             if not self.leadership.is_late(status.digest):
                 self._interval.shorten()
                 return None
-        if not self.fold():  # adds the dots applied after the last fold
+        if not self.update_sum():  # adds the dots applied since the last update
             return None
         self.counted_at = time.time()
         if self._job.store.status(self._job.origins).digest == status.digest:  # the view matches it

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from wc.backends.redis.result_store import Reading, ResultStore
+from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.core.replies import TopWords, Words
 from wc.core.word_groups import Group, grouped
 from wc.crdt.status import JobStatus
@@ -107,7 +107,7 @@ def _with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) 
     }
 
 
-def _has_top(reading: Reading, spec: JobSpec, limit: int) -> bool:
+def _has_top(reading: ReplicaReading, spec: JobSpec, limit: int) -> bool:
     """Return True if the ``limit`` most frequent words are published and up to date.
 
     A limit of 0 means all words.

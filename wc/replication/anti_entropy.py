@@ -36,7 +36,7 @@ from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.replication.read_repair import Repair, Report
+from wc.replication.read_repair import Repairer, Report
 
 log = logging.getLogger(__name__)
 
@@ -163,7 +163,7 @@ class AntiEntropy:
 
         Only splits that belong to the hosts in ``origins`` are copied.
         """
-        repair = Repair(
+        repair = Repairer(
             self.replicas,
             spec.name,
             origins,

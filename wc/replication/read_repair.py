@@ -9,7 +9,7 @@ split is first marked as missing.
 Repair uses the same idempotent merges as commits, so it is safe to interrupt it or to run it
 concurrently with workers or another repair.
 
-``Repair.run`` is called for `fab read-repair` (repair_jobs.py), by the background daemon
+``Repairer.run`` is called for `fab read-repair` (repair_jobs.py), by the background daemon
 (anti_entropy.py) and by drivers (wc/driver/convergence.py). It writes each missing split with
 ``ResultStore.apply`` (wc/backends/redis/result_store.py), which calls wc/backends/lua/merge.lua.
 """
@@ -26,7 +26,7 @@ from typing import Any
 from cgroups.common.wording import plural
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.backends.redis.result_store import Reading
+from wc.backends.redis.result_store import ReplicaReading
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, hold_points
 from wc.core.flow.delta_batches import BATCH_BYTES, batches
@@ -72,7 +72,7 @@ class Report:
 
 
 @dataclass
-class Repair:
+class Repairer:
     """A read repair of one job.
 
     ``sources`` and ``targets`` are replica names and default to all replicas. Optionally, pass this
@@ -96,7 +96,9 @@ class Repair:
         self._everyone = self._sources | self._targets
         self._report = Report()  # of the current run
 
-    def run(self, *, check: bool = False, readings: Mapping[str, Reading] | None = None) -> Report:
+    def run(
+        self, *, check: bool = False, readings: Mapping[str, ReplicaReading] | None = None
+    ) -> Report:
         """Compare the reachable replicas and copy the missing splits.
 
         If ``check`` is true, nothing is copied. If the caller has already read the replicas, it can

@@ -1,6 +1,6 @@
 """The host's side of `fab read-repair`: repair one job or all jobs, and report what happened.
 
-The controller asks one host to run ``repair_jobs``. For each job, it runs ``Repair.run``
+The controller asks one host to run ``repair_jobs``. For each job, it runs ``Repairer.run``
 (read_repair.py) until there is nothing left to copy, and compares the replicas before and after.
 
 The comparison shows each replica's digest, how many splits it holds and its count for a sample
@@ -22,7 +22,7 @@ from cgroups.common.waiting import attempts
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
-from wc.backends.redis.result_store import Reading, ResultStore
+from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.files.redaction import without_secrets
@@ -36,7 +36,7 @@ from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.replication.read_repair import Repair, Report
+from wc.replication.read_repair import Repairer, Report
 from wc.replication.word_count import WordCount
 
 #: The maximum number of rounds per job. A running job produces new differences in every round.
@@ -49,7 +49,7 @@ MAX_LOOKUP_BYTES = 32 << 20
 QUIET_SECONDS, POLL_SECONDS = 0.5, 0.01
 
 #: One reading for each reachable replica, by name.
-Readings = Mapping[str, Reading]
+Readings = Mapping[str, ReplicaReading]
 
 
 class _Comparison(NamedTuple):
@@ -120,7 +120,7 @@ def repair_jobs(
     for spec in specs:
         folder = None if jobs is None else jobs / spec.name
         archive = None if folder is None else Archive(folder)
-        repair = Repair(
+        repair = Repairer(
             replicas, spec.name, spec.origins, sources=sources, targets=targets, archive=archive
         )
         sides = _SideBySide(replicas, spec, is_shown=spec in shown)
@@ -164,7 +164,7 @@ def repair_jobs(
     }
 
 
-def _repair(repair: Repair, sides: _SideBySide, folder: Path | None) -> _Repaired:
+def _repair(repair: Repairer, sides: _SideBySide, folder: Path | None) -> _Repaired:
     """Repair one job until a round copies nothing. ``folder`` is its directory on this host."""
     earlier = sides.read()
     before = sides.rows(earlier)
@@ -180,7 +180,7 @@ def _repair(repair: Repair, sides: _SideBySide, folder: Path | None) -> _Repaire
     return _Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings), earlier)
 
 
-def _check(repair: Repair, sides: _SideBySide) -> _Repaired:
+def _check(repair: Repairer, sides: _SideBySide) -> _Repaired:
     """Find out what one job's replicas are missing, without changing them."""
     comparison = sides.compare(sides.read())
     rows, started = sides.rows(comparison.readings), time.monotonic()
@@ -265,7 +265,9 @@ class _SideBySide:
         is_equal = limited.keys() == found.keys() and _are_equal(limited)
         return _Comparison(limited, newer) if is_equal else None
 
-    def _limit(self, replica: Replica, reading: Reading, applied: Mapping[str, bytes]) -> Reading:
+    def _limit(
+        self, replica: Replica, reading: ReplicaReading, applied: Mapping[str, bytes]
+    ) -> ReplicaReading:
         """Return a reading with only the splits in ``applied``, and the digest of those splits."""
         dots, origins = dict(reading.dots), dict(reading.status.origins)
         for origin, kept in applied.items():
@@ -278,9 +280,9 @@ class _SideBySide:
             # A replica reports an empty digest for an origin that it has no splits from.
             origins[origin] = replace(origins[origin], digest="" if digest == NO_DIGEST else digest)
         status = replace(reading.status, origins=origins)
-        return reading if status == reading.status else Reading(status, dots, None, {})
+        return reading if status == reading.status else ReplicaReading(status, dots, None, {})
 
-    def _count(self, replica: str, reading: Reading) -> int | None:
+    def _count(self, replica: str, reading: ReplicaReading) -> int | None:
         store, status = self._replicas.by_name[replica].job(self._spec.name), reading.status
         if self._word is None:
             return None if status.applied else 0

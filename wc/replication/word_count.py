@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import islice
 
 from wc.backends.backend_types import Unavailable
-from wc.backends.redis.result_store import Reading, ResultStore
+from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.core import bitmap
 from wc.counts.delta import DeltaError
 from wc.crdt.dot_sets import DotSets
@@ -34,7 +34,7 @@ class WordCount:
         """Return the word as the job stores it. Pass this to `ResultStore.read`."""
         return compose(self.word, spec.rules)
 
-    def of(self, store: ResultStore, spec: JobSpec, reading: Reading) -> int | None:
+    def of(self, store: ResultStore, spec: JobSpec, reading: ReplicaReading) -> int | None:
         """Return the word's count in the splits of ``reading``.
 
         Returns None if the replica no longer has those counts, or if a paced count is still behind.

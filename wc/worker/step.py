@@ -195,7 +195,7 @@ class Stepper:
         """Find out which of the claimed splits do not have to be counted.
 
         When Redis loses recent writes, its queue hands out splits that were already counted, and
-        that another replica may still have.
+        that another replica may still have. All claims must come from the same queue.
 
         Returns the counts that were copied from replicas, and the splits to skip, both by sequence
         number. Retracted and compacted splits are always skipped. If the job is repaired manually,

@@ -1,14 +1,12 @@
 """Limit a program's CPU time through its cgroup, and measure the effect."""
 
 import math
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import ClassVar, NotRequired, TypedDict
 
 from cgroups import processes
 from cgroups.cpu_share import probe
 from cgroups.detect import hierarchy
-from cgroups.hierarchy import GroupError, Hierarchy
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import process_tree, supervisord
@@ -24,34 +22,30 @@ class LimitCpu(Fault):
     percent: float
 
     def prepare(self, folder: str) -> float | None:
-        with _groups() as groups:
-            return groups.limit(self.group)
+        return hierarchy().limit(self.group)
 
     def inject(self, folder: str, record: Record) -> None:
-        with _groups() as groups:
-            groups.set_limit(self.group, self.percent)
+        hierarchy().set_limit(self.group, self.percent)
 
     def heal(self, folder: str, record: Record) -> None:
-        with _groups() as groups:
-            groups.set_limit(self.group, record.before)
+        hierarchy().set_limit(self.group, record.before)
 
     def clean_up_after_reboot(self, folder: str, record: Record) -> None:
         # Emulated cgroups are ordinary files. Real ones are gone, and healing would recreate them.
-        with _groups() as groups:
-            if groups.limit(self.group) is not None:
-                self.heal(folder, record)
+        if hierarchy().limit(self.group) is not None:
+            self.heal(folder, record)
 
     def check(self, folder: str, record: Record) -> str:
-        with _groups() as groups:
-            if (limit := groups.limit(self.group)) is None or not groups.is_enforced(self.group):
-                return "its CPU limit was removed"
-            if not math.isclose(limit, self.percent, rel_tol=0.01):
-                return f"its CPU limit was changed to {limit:g}%"
-            if not all(map(process_tree.is_reaper, groups.pids(self.group))):
-                return ""
-            main = supervisord.main_process(folder, record.target)
-            if not _has_started(main) or main.pid in groups.pids(self.group):
-                return ""
+        groups = hierarchy()
+        if (limit := groups.limit(self.group)) is None or not groups.is_enforced(self.group):
+            return "its CPU limit was removed"
+        if not math.isclose(limit, self.percent, rel_tol=0.01):
+            return f"its CPU limit was changed to {limit:g}%"
+        if not all(map(process_tree.is_reaper, groups.pids(self.group))):
+            return ""
+        main = supervisord.main_process(folder, record.target)
+        if not _has_started(main) or main.pid in groups.pids(self.group):
+            return ""
         # Like an exited process, one that is still exiting has no command line.
         return "the process left its cgroup" if _has_started(main) else ""
 
@@ -89,9 +83,9 @@ class MeasureCpu(Request[CpuShare]):
         members = []
         with suppress(OSError):  # a group can be limited while supervisord is down
             members = process_tree.of(supervisord.main_process(folder, self.program)).members()
-        with _groups() as groups:
-            found = probe(groups, self.group)
-            inside = {*found.pids, *groups.pids(self.group)}
+        groups = hierarchy()
+        found = probe(groups, self.group)
+        inside = {*found.pids, *groups.pids(self.group)}
         # A process may be absent from the cgroup simply because it has exited.
         outside = [one for one in members if one.pid not in inside]
         escaped = [one for one in outside if processes.find(one.pid, one.start).is_alive]
@@ -99,11 +93,3 @@ class MeasureCpu(Request[CpuShare]):
             seconds=found.seconds, share=found.share, others=found.others, limit=found.limit,
             throttled=found.throttled, escaped=process_tree.named(escaped), idle=found.idle,
         )  # fmt: skip
-
-
-@contextmanager
-def _groups() -> Iterator[Hierarchy]:
-    try:
-        yield hierarchy()
-    except GroupError as error:
-        raise OSError(str(error)) from None

@@ -25,7 +25,6 @@ from typing import NoReturn
 
 from cgroups import processes
 from cgroups.detect import hierarchy
-from cgroups.hierarchy import GroupError
 from provision.agent import history
 from provision.agent.programs import process_tree
 from provision.agent.programs.process_tree import KILL_PROGRAM, STOP_SECONDS, ProcessTree
@@ -68,7 +67,7 @@ class Reaper:
         An emulated cgroup only tracks a process if its parent is already a member. The reaper
         adopts the program's orphans, so it must be a member for them to be tracked.
         """
-        with suppress(GroupError, OSError):  # the command also tries to join, and reports errors
+        with suppress(OSError):  # the command also tries to join, and reports errors
             groups = hierarchy()
             # A reaper removes this file when it exits cleanly.
             if self._mark.exists() and groups.pids(self._group):

@@ -14,8 +14,10 @@ from typing import Any
 import pytest
 
 from cgroups import processes
+from cgroups.hierarchy import GroupError
 from provision.agent import history
 from provision.agent.fault_records import Record, Records
+from provision.agent.faults import cpu
 from provision.agent.faults.engine import (
     CheckFaults,
     EndFaults,
@@ -306,6 +308,17 @@ def test_a_fault_is_no_longer_listed_after_a_reboot(
     host.heal()
     assert host.is_clean()
     assert host.history()[0]["vanished"]["reason"] == "the host rebooted"
+
+
+def test_a_cgroup_error_after_a_reboot_is_an_ordinary_failure(monkeypatch, tmp_path):
+    """Booting and healing only expect OSError from a fault's cleanup."""
+
+    def refuse():
+        raise GroupError("The directory belongs to another user.")
+
+    monkeypatch.setattr(cpu, "hierarchy", refuse)
+    with pytest.raises(OSError, match="another user"):
+        cpu.LimitCpu(group="c/h1/worker-0", percent=50).clean_up_after_reboot(str(tmp_path), None)
 
 
 @pytest.mark.parametrize("noticed_by", ["timer", "check", "heal", "replacement"])

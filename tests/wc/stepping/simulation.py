@@ -23,7 +23,7 @@ from wc.core.config import Config
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.status import JobStatus
 from wc.jobs.job_folder import JobFolder
-from wc.replication.read_repair import Repair
+from wc.replication.read_repair import Repairer
 
 JOB = "job"
 PROGRAMS = ("worker", "driver", "repair")
@@ -144,7 +144,7 @@ class Simulation:
         """Create a process that runs read repair once."""
 
         def repair(config: Config) -> None:
-            Repair(ReplicaSet(config, "driver"), JOB, NAMES).run()
+            Repairer(ReplicaSet(config, "driver"), JOB, NAMES).run()
 
         return self.cluster.call(host, repair)
 

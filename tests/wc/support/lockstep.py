@@ -37,7 +37,7 @@ from wc.crdt.pn_counter import Dot, PNCounter, apply, retract
 from wc.jobs.manifests.splits import FileSplit
 from wc.replication.compaction import BaseChanged, SharedCompaction, compact
 from wc.replication.delta_archive import Archive, search_deltas
-from wc.replication.read_repair import Repair, Report
+from wc.replication.read_repair import Repairer, Report
 
 #: A placeholder split for queue entries. Its file is never read.
 SPLIT = FileSplit("/x", 0, 1, 1, 0, "none")
@@ -263,7 +263,7 @@ class Lockstep:
         self, host: str, sources: Iterable[str] = NAMES, targets: Iterable[str] = NAMES
     ) -> Report:
         """Run a repair that may be interrupted, without updating the models."""
-        return Repair(
+        return Repairer(
             self.driver(host),
             self.job,
             ORIGINS,

@@ -186,13 +186,13 @@ LUA = (
 PYTHON = (
     PythonBug(
         "repair does not copy retractions",
-        "wc.replication.read_repair:Repair._repair_origin",
+        "wc.replication.read_repair:Repairer._repair_origin",
         "self._copy_marks(origin, have)",
         "pass",
     ),
     PythonBug(
         "repair only copies to one replica",
-        "wc.replication.read_repair:Repair._lacks",
+        "wc.replication.read_repair:Repairer._lacks",
         "if name in self._targets",
         "if name == min(self._targets)",
     ),
@@ -210,7 +210,7 @@ PYTHON = (
     ),
     PythonBug(
         "a base is copied without the counts of local retractions",
-        "wc.replication.read_repair:Repair._contents",
+        "wc.replication.read_repair:Repairer._contents",
         "return search_deltas(sources, self.job, origin, seqs, self.archive)",
         "return {}",
     ),

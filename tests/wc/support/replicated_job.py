@@ -14,7 +14,7 @@ from wc.jobs.spec import JobSpec
 from wc.replication.compaction import compact
 from wc.replication.delta_archive import Archive
 from wc.replication.merged_view import View, WordsView
-from wc.replication.read_repair import Repair
+from wc.replication.read_repair import Repairer
 
 HOSTS = ("h1", "h2", "h3")
 JOB, ORIGINS = "books", ("h1", "h2")
@@ -88,7 +88,7 @@ class ReplicatedJob:
 
     def repair(self, host: str = "h1") -> int:
         """Run read repair with this host's archive, and return the number of splits copied."""
-        return Repair(self.replicas, JOB, ORIGINS, archive=self.archives[host]).run().copied
+        return Repairer(self.replicas, JOB, ORIGINS, archive=self.archives[host]).run().copied
 
     def counts(self, host: str) -> dict[str, int]:
         """Return a replica's word counts, and check that looking up each word agrees with them."""

@@ -42,11 +42,11 @@ SAMPLES = 50
 
 
 @dataclass(frozen=True)
-class Reading:
+class ReplicaReading:
     """A job's state on one replica at a single moment.
 
     Workers keep committing between round trips, so the replies to separate calls describe different
-    sets of splits. Figures that are shown together must therefore come from one Reading.
+    sets of splits. Figures that are shown together must therefore come from one ReplicaReading.
 
     - ``dots``: the splits that the replica holds, by origin.
     - ``extent``: how much of the result is published (see ResultStore.extent).
@@ -276,7 +276,7 @@ class ResultStore(Publication):
 
     def read(
         self, origins: Sequence[str], words: Sequence[str] = (), *, top: int | None = None
-    ) -> Reading:
+    ) -> ReplicaReading:
         """Return the job's status, splits and published counts, all as of the same moment.
 
         Pass either the ``words`` whose published counts you need, or the number of most frequent
@@ -297,7 +297,9 @@ class ResultStore(Publication):
         extent = self._take_extent(replies)
         rows: list[Any] = next(replies, [])
         scores = zip(words, rows, strict=True) if words else ((w.decode(), n) for w, n in rows)
-        return Reading(job_status, dots, extent, {w: int(n) for w, n in scores if n is not None})
+        return ReplicaReading(
+            job_status, dots, extent, {w: int(n) for w, n in scores if n is not None}
+        )
 
     def status_call(self, origins: Sequence[str]) -> tuple[Any, ...]:
         """Build the FCALL arguments for wc_status."""

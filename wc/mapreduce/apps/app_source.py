@@ -148,7 +148,7 @@ class AppSource:
             raise ValueError("`files` does not support wildcards. List the directory instead.")
         for path in archive.members(names, app.parent, "app"):
             is_listed_module = path != app and path.name in names and path.suffix == ".py"
-            if is_listed_module and path.stem in {"wc", "cgroups", *sys.stdlib_module_names}:
+            if is_listed_module and path.stem in {"wc", *sys.stdlib_module_names}:
                 raise ValueError(
                     f"{path.name} has the same name as a module in Python or faultline. Rename it."
                 )

@@ -75,7 +75,7 @@ def _as_path(node: ast.AST) -> str:
 
 
 def _find(name: str, app: str, directories: Sequence[str]) -> Path | None:
-    if name in ("wc", "cgroups"):
+    if name == "wc":
         return None
     # Only the working directory takes precedence over the standard library, as with `python -m`.
     for directory in directories[:1] if name in sys.stdlib_module_names else directories:
