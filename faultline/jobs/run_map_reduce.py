@@ -14,8 +14,8 @@ from provision.build.cache import DATA, PACKAGES
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
+from wc.core import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
-from wc.mapreduce import job_errors
 from wc.mapreduce.apps.app_environment import missing_packages
 from wc.mapreduce.apps.app_source import AppSource
 from wc.requests.word_count_request import fits_argument, option_name
@@ -94,7 +94,7 @@ def _provide_packages(app: str, listener: Listener) -> str | None:
     """
     try:
         pip = AppSource.read(app).pip if os.path.isfile(app) else ()  # do not consume a pipe
-    except (job_errors.AppError, job_errors.CannotRunJob):
+    except (errors.AppError, errors.CannotRunJob):
         return None  # `python -m wc.mapreduce` reports the error
     if not pip or not (absent := missing_packages(pip)):
         return None

@@ -19,8 +19,7 @@ from cgroups.common import file_locks
 from cgroups.common.waiting import attempts
 from provision.agent import system_commands
 from provision.agent.durable_files import opened, sync
-from provision.agent.protocol import Request
-from provision.agent.shared_names import ON_DISK
+from provision.agent.protocol import ON_DISK, Request
 
 #: `discard` keeps the image sparse. `noinit_itable` prevents background writes by the kernel.
 OPTIONS = "loop,nosuid,nodev,discard,noinit_itable"

@@ -33,6 +33,10 @@ MESSAGES = {
 }
 
 OUTDATED = "This host runs a different version of faultline. Run `fab provision`."
+#: The supervisord group for workers that only run while a stream needs them.
+EXTRA_WORKERS = "extra-workers"
+#: The directories that are stored on a host's dedicated disk.
+ON_DISK = ("redis", "sentinel", "jobs", "programs")
 
 R = TypeVar("R")
 ErrorKind = Literal["failed", "not_provisioned", "outdated", "crashed"]

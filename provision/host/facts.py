@@ -17,7 +17,7 @@ from typing import Any
 
 from provision import old_installations, system_programs
 from provision.agent.faults.engine import ActiveFault
-from provision.agent.shared_names import ON_DISK
+from provision.agent.protocol import ON_DISK
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.placement import MARK

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from provision.agent.shared_names import ON_DISK
+from provision.agent.protocol import ON_DISK
 from provision.connect.placement import MARK
 from provision.host.redis_users import USERS
 from provision.inventory.schema import Host, Inventory

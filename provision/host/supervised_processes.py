@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from provision.agent.shared_names import EXTRA_WORKERS
+from provision.agent.protocol import EXTRA_WORKERS
 
 #: What supervisord logs when it starts, spawns a process, and stops a process on request.
 STARTED, SPAWNED, STOPPED = "supervisord started with pid", "spawned: ", "stopped: "

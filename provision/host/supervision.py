@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
 from provision.agent.programs.terminate import TerminateAll
-from provision.agent.shared_names import EXTRA_WORKERS
+from provision.agent.protocol import EXTRA_WORKERS
 from provision.connect import agent
 from provision.host.facts import Facts, redis_failure
 from provision.host.layout import SCALER

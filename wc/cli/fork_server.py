@@ -19,8 +19,7 @@ from wc import requests
 from wc.cli import fork_client, main
 from wc.core import forks, host_program
 from wc.core.config import Config
-from wc.jobs.spec import Stream
-from wc.jobs.tasks import Tasks
+from wc.jobs.spec import JobSpec
 
 #: Maximum number of pending connections.
 BACKLOG = 64
@@ -54,7 +53,7 @@ def _preload() -> None:
     "".encode("idna")  # the first connection to Redis would load this codec
     # The parser is cached, and argparse compiles its regular expressions on first use.
     main.parser().parse_args(["top", "--config", "wc.json", "--repair"])
-    for kind in (Config, Stream, Tasks):
+    for kind in (Config, JobSpec):
         msgspec.json.Decoder(kind)  # msgspec keeps its analysis of each type
 
 

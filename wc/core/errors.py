@@ -1,5 +1,13 @@
-"""The base class of the word count's own errors."""
+"""The word count's errors that are shown to the user without a traceback."""
 
 
 class WordCountError(Exception):
-    """A failure whose message explains it to the user, so it is shown without a traceback."""
+    """The base class of the failures that a request reports with just their message."""
+
+
+class AppError(WordCountError):
+    """A map-reduce app failed to load or run. The message gives the file, line and input."""
+
+
+class CannotRunJob(Exception):
+    """A map-reduce job cannot be run with the given options, or on the given cluster."""

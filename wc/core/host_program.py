@@ -4,13 +4,44 @@ from __future__ import annotations
 
 import argparse
 import logging
+import signal
+import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Protocol
+
+from wc.core import hold_points
+from wc.core.config import Config, ConfigError, load
 
 #: How long to suppress repeats of a warning or error.
 QUIET_SECONDS = 300.0
 #: Maximum number of messages that the filter remembers.
 MAX_MESSAGES = 1000
+
+
+class Daemon(Protocol):
+    def serve(self) -> None: ...
+    def end(self) -> None: ...
+
+
+def run_daemon(
+    module: str, doc: str | None, create: Callable[[Config], Daemon], argv: list[str] | None
+) -> int:
+    """Run a daemon until it receives SIGTERM or SIGINT, and return the program's exit code."""
+    options = parser(module, doc, "0 clean shutdown").parse_args(argv)
+    start_logging()
+    try:
+        daemon = create(config := load(options.config))
+    except ConfigError as error:
+        print(error, file=sys.stderr)
+        return 2
+    hold_points.enable(config.jobs)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: daemon.end())
+    logging.getLogger(module).info("%s: ready", config.host)
+    daemon.serve()
+    return 0
 
 
 def parser(

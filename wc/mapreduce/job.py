@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from cgroups.common.wording import sentence
+from wc.core.errors import AppError
 from wc.core.files import atomic_file, json_lines
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
@@ -42,7 +43,6 @@ from wc.mapreduce.apps.reduce_values import stored
 from wc.mapreduce.formats.output_directory import PART
 from wc.mapreduce.formats.readers import ReadOptions, place, records
 from wc.mapreduce.formats.rows import line, raw_line, repeats_key
-from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
 from wc.mapreduce.ordered_encoding import decode, decode_cached, require_encodable
 from wc.mapreduce.sorted_runs import DamagedRun

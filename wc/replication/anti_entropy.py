@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import json
 import logging
-import signal
 import sys
 import threading
 import time
@@ -27,8 +26,7 @@ from typing import Any
 from cgroups.common.wording import plural
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
-from wc.core import config as configuration
-from wc.core import hold_points, host_program
+from wc.core import host_program
 from wc.core.config import Config, ConfigError
 from wc.core.flow.token_bucket import TokenBucket
 from wc.jobs import repair_logs
@@ -72,7 +70,7 @@ class AntiEntropy:
         self._failing: set[str] = set()
         self._copied: dict[str, int] = {}  # dots copied so far for each job that is catching up
 
-    def stop(self) -> None:
+    def end(self) -> None:
         """Stop the repair loop once any requests in progress have finished."""
         self._stop.set()
         self.bucket.close()
@@ -271,20 +269,7 @@ class _RepairStats:
 
 
 def main(argv: list[str] | None = None) -> int:
-    parser = host_program.parser("wc.replication.anti_entropy", __doc__, "0 clean shutdown")
-    options = parser.parse_args(argv)
-    host_program.start_logging()
-    try:
-        loop = AntiEntropy(configuration.load(options.config))
-    except ConfigError as error:
-        print(error, file=sys.stderr)
-        return 2
-    hold_points.enable(loop.config.jobs)
-    signal.signal(signal.SIGTERM, lambda *_: loop.stop())
-    signal.signal(signal.SIGINT, lambda *_: loop.stop())
-    log.info("%s: ready", loop.config.host)
-    loop.serve()
-    return 0
+    return host_program.run_daemon("wc.replication.anti_entropy", __doc__, AntiEntropy, argv)
 
 
 if __name__ == "__main__":

@@ -10,10 +10,10 @@ from typing import Annotated, Any, NotRequired, TypedDict
 
 import msgspec
 
+from wc.core.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.shipment import Shipment
 from wc.jobs.tasks import VERSION, Tasks
-from wc.mapreduce.job_errors import AppError
 from wc.requests.local_host import LocalHost
 from wc.requests.word_count_request import Job, R, Stdin, WordCountRequest
 

@@ -17,10 +17,10 @@ from contextlib import suppress
 from multiprocessing import parent_process
 from multiprocessing.connection import Connection
 
+from wc.core.errors import AppError
 from wc.core.files.redaction import printable
 from wc.inputs.split_reader import BadInput, InputChanged
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.sorted_runs import DamagedRun
 
 #: Errors whose messages are self-explanatory. Any other error is logged with a traceback.

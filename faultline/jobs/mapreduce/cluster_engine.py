@@ -40,6 +40,7 @@ from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import FAILED, CommandError, Detached
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
+from wc.core.errors import AppError
 from wc.core.files.redaction import printable
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
@@ -48,7 +49,6 @@ from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import VERSION, Tasks
 from wc.mapreduce.apps.combiner_check import evenly
-from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.job_summary import maps_warning, require_usable_records
 from wc.requests.input_requests import ListFiles, Row
 from wc.requests.map_reduce_requests import (

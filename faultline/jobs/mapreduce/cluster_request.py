@@ -15,11 +15,11 @@ from faultline.jobs.option_values import parse_options
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
+from wc.core import errors
 from wc.core.files.user_paths import absolute
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.jobs.spec import NAME
 from wc.jobs.tasks import VERSION, Tasks
-from wc.mapreduce import job_errors
 from wc.mapreduce.apps.app_source import AppSource
 from wc.requests.input_requests import Row
 
@@ -73,7 +73,7 @@ def cluster_request(
         source = AppSource.read(app)
         archive = source.archive() if source.files else b""
         workspace = source.workspace(arguments)
-    except (job_errors.AppError, job_errors.CannotRunJob) as error:
+    except (errors.AppError, errors.CannotRunJob) as error:
         raise UsageError(str(error)) from None
     declared = archive or "\n".join(source.pip).encode()  # the archive includes the app's pip list
     options = MAP_REDUCE_OPTIONS.defaults | parse_options(MAP_REDUCE_OPTIONS, typed)

@@ -25,8 +25,7 @@ from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
-from provision.agent.protocol import Request
-from provision.agent.shared_names import EXTRA_WORKERS
+from provision.agent.protocol import EXTRA_WORKERS, Request
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
 #: The PIDs of the frozen programs. If the second step is late, supervisord has already killed some.

@@ -16,7 +16,7 @@ from typing import Any
 
 from provision.agent.fault_records import Records
 from provision.agent.programs import lifecycle, supervisord
-from provision.agent.shared_names import EXTRA_WORKERS
+from provision.agent.protocol import EXTRA_WORKERS
 
 log = logging.getLogger(__name__)
 

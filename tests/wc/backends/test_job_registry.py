@@ -62,6 +62,10 @@ def test_every_job_key_is_listed_for_deletion() -> None:
     keys = JobKeys("job")
     names = {key for key in vars(keys).values() if key.startswith("{job}:")}
     for name, method in vars(JobKeys).items():
-        if callable(method) and not name.startswith("_") and name not in ("results", "all"):
+        if (
+            callable(method)
+            and not name.startswith("_")
+            and name not in ("results", "commit", "all")
+        ):
             names.add(method(keys, "h1"))
     assert set(keys.all(["h1"])) == names

@@ -157,7 +157,7 @@ def test_an_unresponsive_peer_does_not_delay_shutdown(job):
     cluster.network.partition("h2")
     daemon = cluster.call("h3", serve)
     daemon.run()  # returns once the daemon is waiting for h2
-    services[0].stop()
+    services[0].end()
     cluster.run(1)
     assert daemon.returncode == 0
 

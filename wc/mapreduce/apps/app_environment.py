@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
+from wc.core.errors import AppError
 from wc.core.files.redaction import printable
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
 from wc.mapreduce.apps.app_source import AppSource
-from wc.mapreduce.job_errors import AppError
 
 STDIN, STDOUT, STDERR = 0, 1, 2
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
+from wc.core.errors import AppError
 from wc.core.files.redaction import printable
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import app_environment, neighbours
@@ -30,7 +31,6 @@ from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.apps.loaded_app import FAILURES, App, Function, Locations, describe
 from wc.mapreduce.apps.reduce_values import Loops, reads_once
 from wc.mapreduce.formats.readers import READERS
-from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.ordered_encoding import forget_classes, without_names
 
 DEFAULT_READER = "lines"

@@ -22,13 +22,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
+from wc.core.errors import AppError, CannotRunJob
 from wc.core.files import archive
 from wc.core.files.redaction import printable
 from wc.core.files.user_paths import absolute
 from wc.core.requirements import REQUIREMENT
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
-from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 
 @dataclass(frozen=True)

@@ -16,13 +16,13 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, TypeVar
 
+from wc.core.errors import AppError
 from wc.core.files.redaction import printable
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.manifests.splits import Split
 from wc.mapreduce.apps.loaded_app import FAILURES, App
 from wc.mapreduce.formats.readers import SPLITTABLE, ReadOptions, Record, records
 from wc.mapreduce.formats.rows import fields
-from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.ordered_encoding import decode, encode
 
 T = TypeVar("T")

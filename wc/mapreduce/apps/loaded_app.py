@@ -23,9 +23,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from wc.core.errors import AppError
 from wc.core.files.redaction import printable
 from wc.mapreduce.apps.reduce_values import Loops, Values
-from wc.mapreduce.job_errors import AppError
 from wc.mapreduce.ordered_encoding import NotEncodable, encode_typed
 
 Function = Callable[[Any, Any], Iterable[Any]]

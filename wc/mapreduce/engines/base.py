@@ -17,10 +17,10 @@ from dataclasses import replace
 from importlib import import_module
 from typing import Any, cast
 
+from wc.core.errors import AppError, CannotRunJob
 from wc.mapreduce.engines.pool import Pool, Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 ENGINES = ("sequential", "processes", "dask", "spark", "ray")
 TIMEOUT_VARIABLE = "FAULTLINE_WORKER_TIMEOUT"

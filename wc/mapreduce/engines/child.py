@@ -14,8 +14,8 @@ from importlib import import_module
 from multiprocessing.connection import Connection
 from typing import Any
 
+from wc.core.errors import AppError, CannotRunJob
 from wc.mapreduce.engines.pool import Outcome, Request
-from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 #: The directories in a job's archive for the app's files, and for packages that a worker may lack.
 APP, FALLBACKS = "app", "fallbacks"

@@ -14,11 +14,11 @@ from typing import Any
 
 from distributed import KilledWorker, SchedulerPlugin, WorkerPlugin
 
+from wc.core.errors import AppError, CannotRunJob
 from wc.mapreduce.engines.base import PoolEngine, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 PLUGINS = "dask_plugins.py"
 #: The body of a task. The scheduler unpickles tasks, so they cannot refer to our functions.

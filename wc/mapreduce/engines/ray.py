@@ -13,11 +13,11 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any
 
+from wc.core.errors import AppError
 from wc.mapreduce.engines.base import PoolEngine
 from wc.mapreduce.engines.pool import Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.job_errors import AppError
 
 
 class Ray(PoolEngine):

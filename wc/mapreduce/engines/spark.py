@@ -19,11 +19,11 @@ from importlib import import_module
 from threading import Thread
 from typing import Any
 
+from wc.core.errors import AppError, CannotRunJob
 from wc.mapreduce.engines.base import PoolEngine, UnusableWorker, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.job_errors import AppError, CannotRunJob
 
 #: Spark starts executors for each application, so even a healthy cluster has none at first.
 STARTUP_SECONDS = 10

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from cgroups.common.wording import plural, sentence
+from wc.core.errors import AppError, CannotRunJob
 from wc.core.files import archive
 from wc.core.files.user_paths import absolute, patterns
 from wc.inputs import storage
@@ -40,7 +41,6 @@ from wc.mapreduce.formats import chaining, contents
 from wc.mapreduce.formats.output_directory import PART, publish, require_available
 from wc.mapreduce.formats.readers import SPLITTABLE
 from wc.mapreduce.job import Counters, MapReduceJob
-from wc.mapreduce.job_errors import AppError, CannotRunJob
 from wc.mapreduce.sorted_runs import DamagedRun
 from wc.mapreduce.standalone import mit_lab_files
 from wc.mapreduce.standalone.stored_job import StoredJob
