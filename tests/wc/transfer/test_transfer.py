@@ -283,7 +283,7 @@ def test_an_import_can_be_retried_after_an_interruption_at_any_record(
     for count in range(1, len(records)):
         job.wipe()
         with monkeypatch.context() as killed:
-            killed.setattr("wc.transfer.state_merge.read", lambda _, n=count: iter(records[:n]))
+            killed.setattr("wc.transfer.state_file.read", lambda _, n=count: iter(records[:n]))
             job.merge(path, "h2")
         assert job.merge(path, "h2")["h2"]["left"] == 0
         assert job.state("h2") == before
