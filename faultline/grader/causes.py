@@ -217,9 +217,8 @@ def replica_cause(
     ``wrong`` holds the wrong counts on each host. If ``is_own`` is true, they were compared with
     the submission's own fault-free result.
     """
-    if raised := _located_exception(
-        outcome
-    ):  # a failed call's message ends with the same exception
+    # A failed call's message ends with the same exception.
+    if raised := _located_exception(outcome):
         ended = outcome.ended.replace(f": {raised.partition(': ')[2]}", "").rstrip(".")
     else:
         ended = outcome.ended

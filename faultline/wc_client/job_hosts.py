@@ -148,7 +148,7 @@ class JobHosts(Hosts):
         return results
 
     def call_first(self, hosts: Iterable[Host], request: WordCountRequest[T]) -> T:
-        """Return the first host's reply, or try the next host if it fails. See `first`."""
+        """Send a request to each host in turn, and return the first successful reply."""
         return self.first(lambda host: self.call(host, request), hosts)
 
     def origins(self, spec: JobSpec) -> list[Host]:

@@ -14,7 +14,7 @@ from typing import Any
 from wc.core.replies import blank_state
 from wc.requests.word_count_request import WordCountRequest
 
-#: The keys that a reply may lack, and the values that mean the same as their absence, by command.
+#: Defaults for the keys that old hosts leave out of their replies, by command.
 ADDED_KEYS: dict[str, dict[str, Any]] = {
     "state": dict(blank_state()),
     "top": {"digest": None},

@@ -96,8 +96,8 @@ def _request(
 ) -> WordCountRequest[Any]:
     """Build a request from the values of its options, and from standard input.
 
-    If several kinds of request share the command, choose the last one that has all it requires.
-    Raises ValueError if standard input is invalid.
+    If several kinds of request share the command, use the last one whose required fields are
+    all present. Raises ValueError if standard input is invalid.
     """
     if kinds[0].many_files:
         gc.disable()

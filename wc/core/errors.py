@@ -1,8 +1,8 @@
-"""The word count's errors that are shown to the user without a traceback."""
+"""Expected errors, which are shown to the user without a traceback."""
 
 
 class WordCountError(Exception):
-    """The base class of the failures that a request reports with just their message."""
+    """The base class for expected failures of a request."""
 
 
 class AppError(WordCountError):

@@ -35,8 +35,8 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
     """
 
     input: Annotated[str, "Newline-separated globs, or '-' to read them from stdin as JSON."]
-    tokenizer: Annotated[str, "How to split text into words."] = "whitespace"
-    errors: Annotated[str, "How to handle invalid bytes."] = "strict"
+    tokenizer: Annotated[str, "How to split text into words (default: whitespace)."] = "whitespace"
+    errors: Annotated[str, "How to handle invalid bytes (default: strict)."] = "strict"
     encoding: Annotated[str, "Encoding of files without a byte order mark (default: UTF-8)."] = ""
     column: Annotated[str | None, "CSV column to count (default: text)."] = None
     records: Annotated[int, "Number of CSV records per batch."] = 0

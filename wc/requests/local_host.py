@@ -65,13 +65,11 @@ class LocalHost:
         replica = self.ready_replica if wait else self.replica
         for _ in attempts(RESTORE_SECONDS, POLL_SECONDS):
             jobs = replica.registry.jobs()
-            if not any(
-                name in ("", spec.name) for spec in job_folder.lost_jobs(self.config.jobs, jobs)
-            ):
+            lost = job_folder.lost_jobs(self.config.jobs, jobs)
+            if not any(name in ("", spec.name) for spec in lost):
                 break
-        deleted = tombstones.read(
-            self.config.jobs
-        )  # Redis may have rolled back to before a deletion
+        # Redis may have rolled back to before a deletion.
+        deleted = tombstones.read(self.config.jobs)
         jobs = [spec for spec in jobs if spec.name not in deleted]
         for spec in reversed(jobs):
             if name in ("", spec.name):
@@ -90,5 +88,5 @@ class LocalHost:
         return sorted(self.ready_replica.registry.deleted().keys() | on_disk.keys())
 
     def report(self, done: int, of: int | None = None) -> None:
-        """Tell the caller how far a long request has got."""
+        """Report the progress of a long request to the caller."""
         print(json.dumps({"done": done} if of is None else {"done": done, "of": of}), flush=True)

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from wc.jobs.manifests.manifest import Manifest
     from wc.requests.local_host import LocalHost
 
-Limit = Annotated[int, "Number of words, or 0 for all."]
+Limit = Annotated[int, "Number of words, or 0 for all (default: 10)."]
 
 
 class _TopRequest(WordCountRequest[R]):
@@ -45,7 +45,7 @@ class WordGroup(TypedDict):
 
 
 class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
-    """Like ReadTop, but neither end has to hold the whole list in memory."""
+    """Like ReadTop, but send the words in groups so that a long list is never held in memory."""
 
     groups: Annotated[
         Literal[True], "Print a header, and then one line per group of words that share a count."
