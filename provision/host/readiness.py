@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, split_results
@@ -141,9 +142,14 @@ class Watch:
 
 
 def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
-    """Return the tail of a program's log, without the duplicate lines that restarts produce."""
-    path = f"{inventory.folder(host)}/log/{program.name}.log"
-    printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
+    """Return a program's latest output, without the duplicate lines that restarts produce."""
+    log = f"{inventory.folder(host)}/log/{program.name}.log"
+    command = (
+        f"offset=$(cat {log_offset_file(inventory.folder(host), program.name)})"
+        f' && [ "$offset" -le $(wc -c < {log}) ] || offset=0;'  # logs shrink on rotation
+        f" tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES} | tail -c 1500"
+    )
+    printed = connector.run(command, check=False).stdout
     lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
     lines += _advice(printed, program, inventory.path.parent)
     if len(lines) < 2:

@@ -13,6 +13,7 @@ import os
 import signal
 import time
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from cgroups import processes
@@ -114,7 +115,19 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
         if program["name"] in wanted - kept_down:
             if program["statename"] == "STOPPING":  # supervisord would ignore the start
                 _leave_state(folder, program["name"], "STOPPING")
+            if program["statename"] not in ("STARTING", "RUNNING"):
+                with suppress(OSError):  # the log may be missing, or the disk full
+                    size = os.path.getsize(f"{folder}/log/{program['name']}.log")
+                    Path(log_offset_file(folder, program["name"])).write_text(str(size))
             supervisord.start(folder, program)
+
+
+def log_offset_file(folder: str, name: str) -> str:
+    """Return the file that records the size of a program's log when it was last started on request.
+
+    Earlier output may come from another version of the program, so diagnoses must ignore it.
+    """
+    return f"{folder}/run/{name}.log-offset"
 
 
 def await_start(folder: str, name: str) -> None:
@@ -216,5 +229,6 @@ def _delete_data(folder: str, name: str) -> None:
 
     for log in Path(folder, "log").glob(f"{name}.log*"):
         log.unlink()
+    Path(log_offset_file(folder, name)).unlink(missing_ok=True)
     owner = os.stat(data := f"{folder}/programs/{name}")
     system_commands.empty_folder(data, owner.st_uid, owner.st_gid)

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.protocol import Request
 
 ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
@@ -87,35 +88,41 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
     except OSError as error:
         return _not_ready(str(error))
     pid, start, stop, state = (info[key] for key in ("pid", "start", "stop", "statename"))
-    if not pid:
-        has_exited = state in ("BACKOFF", "EXITED")
-        if has_exited and (line := _not_found(f"{folder}/log/{name}.log")):
-            return _not_ready(line, is_final=True)
-        return _not_ready("does not run", stop if has_exited else 0)
-    if process_tree.main_process(pid).state in "Tt":
+    if pid and process_tree.main_process(pid).state in "Tt":
         return _not_ready("is paused")  # the kernel still accepts connections for it
     begun = float(start)
     with suppress(FileNotFoundError):  # only the user's programs have it (prepare.py)
         begun = os.lstat(f"{folder}/programs/{name}.state").st_mtime
-    if begun < start:
+    if not pid:
+        reason = "does not run"
+    elif begun < start:
         reason = "is still unpacking files or running init"
     elif check:
         reason = _check(folder, name, check)
     else:
         reason = "has just started" if state != "RUNNING" or 0 <= time.time() - begun < 1 else ""
-    return _not_ready(reason, stop if time.time() - start < RECENT_SECONDS else 0)
+    # supervisord restarts a program without a delay if it lasted for a second, as even a failing
+    # start script does on a busy host. Such a program may never be seen without a process.
+    has_exited = time.time() - start < RECENT_SECONDS if pid else state in ("BACKOFF", "EXITED")
+    ended_at = stop if has_exited else 0
+    if reason and ended_at and (line := _last_line(folder, name)).endswith(NOT_FOUND):
+        return _not_ready(line, is_final=True)
+    return _not_ready(reason, ended_at)
 
 
-def _not_found(log: str) -> str:
-    """Return the last line of a log if it is a "command not found" error, or "" otherwise."""
-    with suppress(OSError), open(log, "rb") as file:
-        line = _tail(file.fileno()).rpartition("\n")[2]
-        return line if line.endswith(NOT_FOUND) else ""
+def _last_line(folder: str, name: str) -> str:
+    """Return the last line that a program has logged since it was last started on request."""
+    offset = 0
+    with suppress(OSError, ValueError), open(log_offset_file(folder, name)) as recorded:
+        offset = int(recorded.read())
+    with suppress(OSError), open(f"{folder}/log/{name}.log", "rb") as log:
+        return _tail(log.fileno(), offset).rpartition("\n")[2]
     return ""
 
 
-def _tail(file: int) -> str:
-    start = max(0, os.fstat(file).st_size - OUTPUT_BYTES)
+def _tail(file: int, offset: int = 0) -> str:
+    size = os.fstat(file).st_size
+    start = max(offset if offset <= size else 0, size - OUTPUT_BYTES)  # logs shrink on rotation
     return os.pread(file, OUTPUT_BYTES, start).decode(errors="replace").strip()
 
 

@@ -206,6 +206,10 @@ def test_the_suggested_pip_setting_installs_a_missing_package(scratch, tmp_path,
     assert "the system's packages" in output
     assert 'Set pip = ["colours"]' in output
 
+    # A different failure does not repeat the advice, although the log still has the old error.
+    run_only(scratch, NODE | {"command": "false"})
+    assert "keeps exiting: (no output)" in provision(scratch, failing=["h1"]).output
+
     run_only(scratch, program | {"pip": ["colors"]})
     assert 'node: pip = ["colors"]: ' in provision(scratch, failing=["h1"]).output
 
