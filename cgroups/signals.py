@@ -17,11 +17,11 @@ import errno
 import os
 import signal
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from cgroups import processes
+from cgroups.common import atomic_file
 from cgroups.common.file_locks import lock, try_lock
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.processes import Process
@@ -62,15 +62,13 @@ class Signals(Hierarchy):
         if percent is None:
             _end_limit(path)
             return
-        aside = path / f".{LIMIT}"
-        aside.write_text(f"{percent:g}")
-        aside.replace(path / LIMIT)
+        atomic_file.write(path / LIMIT, f"{percent:g}", durable=False)
         (path / THROTTLED).touch()
         _start_loop(path)
 
     def is_enforced(self, group: str) -> bool:
         """Return True if the throttling loop or its guard is alive."""
-        with _opened(self.path(group)) as folder:
+        with atomic_file.opened(self.path(group)) as folder:
             return not try_lock(folder, shared=True)
 
     def enter(self, group: str, pid: int) -> None:
@@ -155,20 +153,12 @@ def _throttled(group: Path) -> int:
         return 0
 
 
-@contextmanager
-def _opened(group: Path) -> Iterator[int]:
-    descriptor = os.open(group, os.O_RDONLY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
-
-
 def _start_loop(group: Path) -> None:
     """Start the throttling loop, unless it is already running or the group has no limit."""
     if _limit(group) is None:
         return
-    with _opened(group) as folder, suppress(BlockingIOError):  # the next use retries a failed fork
+    # If the fork fails, the next use of the group tries again.
+    with atomic_file.opened(group) as folder, suppress(BlockingIOError):
         if try_lock(folder):
             if (child := os.fork()) == 0:
                 _daemon(group, folder)
@@ -178,7 +168,7 @@ def _start_loop(group: Path) -> None:
 def _end_limit(group: Path) -> None:
     """Remove the limit, wait for the throttling loop to exit, and resume the processes."""
     (group / LIMIT).unlink(missing_ok=True)
-    with _opened(group) as folder:
+    with atomic_file.opened(group) as folder:
         lock(folder)
         for process in _members(group):  # the loop may have been killed
             _resume(process)

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from cgroups.common import atomic_file
 from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import UsageError
 
@@ -114,9 +115,4 @@ def write(path: Path, content: bytes | Iterable[bytes]) -> None:
     finally:
         with suppress(OSError):
             unfinished.unlink()
-    # Sync the directory too, or a power cut could undo the rename.
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)
+    atomic_file.sync(path.parent)  # or a power cut could undo the rename

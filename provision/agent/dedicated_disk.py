@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Literal
 
 from cgroups.common import file_locks
+from cgroups.common.atomic_file import opened, sync
 from cgroups.common.waiting import attempts
 from provision.agent import system_commands
-from provision.agent.durable_files import opened, sync
 from provision.agent.protocol import ON_DISK, Request
 
 #: `discard` keeps the image sparse. `noinit_itable` prevents background writes by the kernel.

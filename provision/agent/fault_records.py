@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cgroups import processes
+from cgroups.common import atomic_file
 from cgroups.common.file_locks import try_lock
 from cgroups.common.waiting import wait_until
 from cgroups.processes import Process
-from provision.agent import durable_files, history
+from provision.agent import history
 from provision.agent.legacy_records import upgrade_record
 
 # After this long, proceed without the lock. Healing is idempotent and must not be late.
@@ -72,15 +73,15 @@ class Records:
     def write(self, record: Record) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
         content = record._asdict() | {"heal": ""}  # see legacy.py for why the key is needed
-        durable_files.replace(self._file(record.id, "json"), json.dumps(content, indent=1))
+        atomic_file.write(self._file(record.id, "json"), json.dumps(content, indent=1), mode=0o600)
 
     def write_timer(self, record: Record, timer: Process) -> None:
         """Record which process is acting as a fault's timer.
 
         The file is not synced to disk, because the timer would not survive a power cut anyway.
         """
-        content = {"pid": timer.pid, "start": timer.start, "boot": record.boot}
-        durable_files.replace(self._file(record.id, "timer"), json.dumps(content), durably=False)
+        content = json.dumps({"pid": timer.pid, "start": timer.start, "boot": record.boot})
+        atomic_file.write(self._file(record.id, "timer"), content, mode=0o600, durable=False)
 
     def all(self) -> list[Record]:
         """Return all records, oldest first."""
@@ -144,7 +145,7 @@ class Records:
         If the lock is still unavailable after LOCK_SECONDS, proceed without it.
         """
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        with durable_files.opened(self.folder) as descriptor:
+        with atomic_file.opened(self.folder) as descriptor:
             wait_until(lambda: try_lock(descriptor), LOCK_SECONDS, POLL_SECONDS)
             yield
 

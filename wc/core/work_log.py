@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from cgroups.common import atomic_file
 from wc.core import worker_files
-from wc.core.files import atomic_file
 
 #: How many individual batches and per-job totals to keep.
 BATCHES, JOBS = 200, 100

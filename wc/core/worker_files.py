@@ -7,7 +7,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from wc.core.files import atomic_file
+from cgroups.common import atomic_file
 
 FOLDER = ".workers"
 #: Appears in every worker's command line.

@@ -23,10 +23,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from cgroups.common import atomic_file
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.core import hold_points
-from wc.core.files import atomic_file
 from wc.core.flow import host_speed, pacing
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
@@ -175,7 +175,7 @@ class JobRun:
             manifest = self.job.folder.manifest()
             # The command that renamed the manifest may not have synced the directory yet. A power
             # cut could then roll back split numbers that the replicas have already seen.
-            atomic_file.sync_folder(self.job.folder.path)
+            atomic_file.sync(self.job.folder.path)
             self.outbox = self._outbox(self.job.host, manifest)
             self._report.begin(self.outbox)
             self._losses = LostSplitCounter(self.job, manifest)

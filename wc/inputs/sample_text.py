@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from cgroups.common import atomic_file
 from cgroups.common.file_locks import locked
 from cgroups.common.wording import sentence
-from wc.core.files import atomic_file
 from wc.counts import kernel
 from wc.inputs.expand import InputError
 

@@ -15,7 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from wc.core.files import atomic_file, json_lines
+from cgroups.common import atomic_file
+from wc.core.files import json_lines
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from wc.core.files import atomic_file
+from cgroups.common import atomic_file
 from wc.core.files.archive import unpack
 from wc.jobs.tasks import Workspace
 
@@ -72,11 +72,7 @@ class Shipment:
         """Flush everything to disk, so that no task reads a truncated file after a power cut."""
         for path in (*self.path.rglob("*"), self.path, self.path.parent):
             if not path.is_symlink():
-                descriptor = os.open(path, os.O_RDONLY)
-                try:
-                    os.fsync(descriptor)
-                finally:
-                    os.close(descriptor)
+                atomic_file.sync(path)
 
     def copy_to(self, target: Shipment) -> None:
         """Copy the uploads that this host can install. Raises OSError on failure."""

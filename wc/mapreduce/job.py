@@ -27,9 +27,10 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from cgroups.common import atomic_file
 from cgroups.common.wording import sentence
 from wc.core.errors import AppError
-from wc.core.files import atomic_file, json_lines
+from wc.core.files import json_lines
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.tasks import VERSION, Workspace
@@ -114,7 +115,7 @@ class MapReduceJob:
         for name in ("output", "notes"):
             (self.folder / name).mkdir(parents=True)
         for folder in (self.folder, self.folder.parent):
-            atomic_file.sync_folder(folder)
+            atomic_file.sync(folder)
 
     def sees_folder(self) -> bool:
         """Return True if this machine can write to the job's working directory."""
@@ -246,7 +247,7 @@ class MapReduceJob:
             if again or not path.exists():
                 (scratch / name).rename(path)
             if is_output:
-                atomic_file.sync_folder(self.output)
+                atomic_file.sync(self.output)
             seconds = round(time.monotonic() - began, 3)
             note = {"seconds": seconds, "same": same or again, "again": again}
             json_lines.append(self.folder / "notes" / name, [note], durable=False)

@@ -21,13 +21,13 @@ from typing import Any
 
 import msgspec
 
+from cgroups.common import atomic_file
 from cgroups.common.file_locks import locked
 from wc.backends.backend_types import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
 from wc.core.config import Config
-from wc.core.files import atomic_file
 from wc.core.flow import host_speed, pacing
 
 log = logging.getLogger(__name__)

@@ -15,10 +15,10 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from cgroups.common import atomic_file
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core.files import atomic_file
 from wc.jobs import tombstones as on_disk
 from wc.jobs.spec import JobSpec
 from wc.jobs.tombstones import Tombstones
@@ -112,5 +112,5 @@ def _remove(jobs: Path, name: str) -> None:
         shutil.rmtree(gone)
     with suppress(FileNotFoundError):
         os.rename(jobs / name, gone)
-        atomic_file.sync_folder(jobs)
+        atomic_file.sync(jobs)
         shutil.rmtree(gone)

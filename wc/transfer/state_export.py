@@ -14,10 +14,10 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+from cgroups.common import atomic_file
 from cgroups.common.wording import plural
 from wc.backends.redis.replica import Replica
 from wc.core import bitmap
-from wc.core.files import atomic_file
 from wc.core.flow.delta_batches import batches
 from wc.core.replies import ExportReply
 from wc.crdt.dot_sets import DotSets

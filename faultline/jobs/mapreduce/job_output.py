@@ -16,13 +16,13 @@ from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from cgroups.common.atomic_file import sync
 from faultline.history.verdict import UNKNOWN, Verdict
 from faultline.jobs.job_lookup import JobError
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 from provision.user_files import acting_as_owner
-from wc.core.files.atomic_file import sync_folder
 from wc.jobs.spec import JobSpec
 from wc.mapreduce.formats import contents
 from wc.requests.map_reduce_requests import DigestOutput, RerunTasks
@@ -66,9 +66,9 @@ def fetch(folder: Path, output: Path, reduces: int, escapes: bool | None = None)
             if escapes is not None:
                 contents.record(unfinished, escapes=escapes)
             (unfinished / SUCCESS).touch()
-            sync_folder(unfinished)
+            sync(unfinished)
             unfinished.rename(output)
-            sync_folder(output.parent)
+            sync(output.parent)
     except BaseException:
         with acting_as_owner(output):
             shutil.rmtree(unfinished, ignore_errors=True)

@@ -7,8 +7,8 @@ import errno
 import os
 from typing import ClassVar
 
+from cgroups.common.atomic_file import sync
 from provision.agent.dedicated_disk import Disk
-from provision.agent.durable_files import sync
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults.fault import Fault
 

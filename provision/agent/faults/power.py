@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import TypedDict
 
 from cgroups import processes
+from cgroups.common.atomic_file import opened
 from cgroups.processes import Process
 from provision.agent import history
 from provision.agent.dedicated_disk import Disk, run
-from provision.agent.durable_files import opened
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, supervisord

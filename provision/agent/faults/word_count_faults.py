@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import ClassVar
 
 from cgroups import processes
-from provision.agent import accounts, durable_files, system_commands
+from cgroups.common import atomic_file
+from provision.agent import accounts, system_commands
 from provision.agent.fault_records import Record
 from provision.agent.faults import program_faults
 from provision.agent.faults.fault import Fault
@@ -33,7 +34,7 @@ class ArmCrashPoint(Fault):
         order = {"at": self.at, "probability": self.probability, "once": self.once}
         path = Path(folder, "crash", f"{self.worker}.json")
         with accounts.acting_as(*accounts.ids(self.user)):
-            durable_files.replace(path, json.dumps(order), durably=False)
+            atomic_file.write(path, json.dumps(order), mode=0o600, durable=False)
         self._notify(folder)
 
     def heal(self, folder: str, record: Record) -> None:

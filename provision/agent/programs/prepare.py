@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TypedDict
 from zlib import crc32
 
-from provision.agent import durable_files
+from cgroups.common import atomic_file
 
 #: A marker file, created if INIT leaves the directory empty so that it does not run again.
 INITIALIZED = ".initialized"
@@ -172,7 +172,7 @@ def _sync_all() -> None:
         for path in (Path(folder, name) for name in (*names, ".")):
             with suppress(PermissionError):
                 if (path.is_file() or path.is_dir()) and not path.is_symlink():
-                    durable_files.sync(path)
+                    atomic_file.sync(path)
 
 
 def _save(path: Path, record: Preparation) -> None:
@@ -183,7 +183,7 @@ def _save(path: Path, record: Preparation) -> None:
     """
     if path.exists() and path.read_text() == json.dumps(record):
         return
-    durable_files.replace(path, json.dumps(record))
+    atomic_file.write(path, json.dumps(record), mode=0o600)
     os.utime(path.parent, (0, 0))  # marks the program as not started yet
 
 

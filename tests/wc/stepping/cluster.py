@@ -22,6 +22,7 @@ from unittest import mock
 
 import pytest
 
+from cgroups.common import atomic_file
 from tests.holding import POINTS
 from tests.machine import skip
 from tests.wc.stepping import scheduler
@@ -30,7 +31,6 @@ from tests.wc.stepping.scheduler import PATIENCE, Clock, Process, Task, redirect
 from tests.wc.support.cluster import Cluster, Node
 from wc.cli.main import main
 from wc.core import config, hold_points
-from wc.core.files import atomic_file
 from wc.core.flow import host_speed
 from wc.driver import driver_daemon as driver
 from wc.jobs import wakeup_pipe

@@ -15,10 +15,10 @@ from unittest import mock
 
 import redis
 
+from cgroups.common import atomic_file
 from provision.host import config_files, redis_users
 from tests import forked
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node, Port, eventually
-from wc.core.files import atomic_file
 
 SERVICE = "test"
 #: A timeout that never expires during a test, in seconds.

@@ -26,12 +26,12 @@ from typing import Any
 
 import redis
 
+from cgroups.common import atomic_file
 from wc.backends.redis.start import repair_files
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.sentinels import Login, Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
-from wc.core.files import atomic_file
 
 #: How often to poll the other servers and to log a message while waiting, in seconds.
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0
@@ -261,10 +261,8 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
     else:
         before = path.read_text() if path.exists() else ""
         text = sentinel_text(provisioned, before, secret, setup)
-        with atomic_file.replacing(setup.work / EVENTS, mode=0o700) as file:
-            file.write(candidates.script(config).encode())
-    with atomic_file.replacing(path, mode=0o600) as file:
-        file.write(text.encode())
+        atomic_file.write(setup.work / EVENTS, candidates.script(config), mode=0o700)
+    atomic_file.write(path, text, mode=0o600)
     return path
 
 

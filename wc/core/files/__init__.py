@@ -1,1 +1,1 @@
-"""Helpers for paths, URLs and durable files, used by the controller and the hosts."""
+"""Helpers for paths, URLs, archives and logs, used by the controller and the hosts."""

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from wc.core.files.atomic_file import sync_folder
+from cgroups.common.atomic_file import sync
 
 
 def read(path: Path, *, last_bytes: int | None = None) -> Iterator[Any]:
@@ -43,7 +43,7 @@ def append(path: Path, rows: Iterable[Any], *, durable: bool = True) -> None:
             if durable:
                 os.fdatasync(file.fileno())
                 if not end:
-                    sync_folder(path.parent)
+                    sync(path.parent)
         except OSError:
             file.truncate(end)
             raise

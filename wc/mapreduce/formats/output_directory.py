@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from wc.core.files.atomic_file import replacing, sync_folder
+from cgroups.common.atomic_file import replacing, sync
 from wc.core.files.redaction import printable
 from wc.inputs import listing, s3, storage
 from wc.mapreduce.formats.contents import is_record
@@ -73,14 +73,14 @@ def publish(folder: Path, output: str) -> None:
         _upload(folder, output.rstrip("/"))
         return
     (folder / SUCCESS).touch()
-    sync_folder(folder)
+    sync(folder)
     try:
         folder.rename(output)
     except OSError as error:
         if error.errno != errno.EXDEV:  # EXDEV means the output is on another file system.
             raise
         _copy(folder, Path(output))
-    sync_folder(Path(output).absolute().parent)
+    sync(Path(output).absolute().parent)
 
 
 def _upload(folder: Path, url: str) -> None:

@@ -36,12 +36,12 @@ def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterato
         raise
 
 
-def write(path: Path, content: str | bytes, *, durable: bool = True) -> None:
+def write(path: Path, content: str | bytes, *, mode: int = 0o666, durable: bool = True) -> None:
     """Atomically write ``content`` to ``path``, encoding strings as UTF-8.
 
     Raises OSError if the file cannot be written.
     """
-    with replacing(path, durable=durable) as file:
+    with replacing(path, mode=mode, durable=durable) as file:
         file.write(content.encode() if isinstance(content, str) else content)
 
 
@@ -52,7 +52,7 @@ def rename(source: Path, target: Path, *, durable: bool = True) -> None:
     """
     source.replace(target)
     if durable:
-        sync_folder(target.parent)
+        sync(target.parent)
 
 
 def make_folder(folder: Path) -> None:
@@ -61,16 +61,20 @@ def make_folder(folder: Path) -> None:
     Raises OSError if the directory cannot be created or synced to disk.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    sync_folder(folder.parent)
+    sync(folder.parent)
 
 
-def sync_folder(folder: Path) -> None:
-    """Fsync a directory so that its entries survive a power cut.
-
-    Raises OSError if the directory cannot be opened or synced.
-    """
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+def sync(path: Path) -> None:
+    """Fsync a file or a directory, so that it survives a power cut. Raises OSError on failure."""
+    with opened(path) as descriptor:
         os.fsync(descriptor)
+
+
+@contextmanager
+def opened(path: Path) -> Iterator[int]:
+    """Yield a read-only file descriptor. Unlike `open`, this also works for directories."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        yield descriptor
     finally:
         os.close(descriptor)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from cgroups.common import atomic_file
 from tests.wc.support.disk import record_syncs
-from wc.core.files import atomic_file
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
