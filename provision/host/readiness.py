@@ -127,7 +127,8 @@ class Watch:
                 self.ends[key].add(why["ended_at"])
                 just_ended.append(key)
         starting = {name for host, name in found if len(self.ends[host, name]) < 2}
-        return {key for key, why in found.items() if why["is_final"]} | {
+        # The first exit that we see may be old, and the user may have fixed its cause since then.
+        return {key for key in just_ended if found[key]["is_final"] and len(self.ends[key]) > 1} | {
             key
             for key in just_ended
             if len(self.ends[key]) >= ENDS

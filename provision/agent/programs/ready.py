@@ -25,7 +25,7 @@ class NotReady(TypedDict):
     """The reason why a program is not ready.
 
     `ended_at` is the time at which the program exited, or 0 if it has not exited recently.
-    `is_final` is True if waiting longer will not help.
+    `is_final` is True if the last attempt failed in a way that only the user can fix.
     """
 
     reason: str
@@ -106,7 +106,7 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
     has_exited = time.time() - start < RECENT_SECONDS if pid else state in ("BACKOFF", "EXITED")
     ended_at = stop if has_exited else 0
     if reason and ended_at and (line := _last_line(folder, name)).endswith(NOT_FOUND):
-        return _not_ready(line, is_final=True)
+        return _not_ready(line, ended_at, is_final=True)
     return _not_ready(reason, ended_at)
 
 

@@ -37,3 +37,14 @@ def test_a_crashing_program_gets_more_time_while_a_peer_is_starting(
         return watch.broken(reasons | others, now) == {("h2", "node")}
 
     assert next(filter(is_broken, range(60)), None) == broken_at
+
+
+def test_a_missing_command_is_fatal_only_after_a_new_attempt_has_failed() -> None:
+    """The user may have installed the command since the attempt that was seen first."""
+    watch = Watch(["node"], 0)
+
+    def broken(ended_at: int) -> set[tuple[str, str]]:
+        missing = NotReady(reason="no such program", ended_at=ended_at, is_final=True)
+        return watch.broken({"h1": {"node": missing}}, 0)
+
+    assert [broken(1), broken(1), broken(2)] == [set(), set(), {("h1", "node")}]
