@@ -23,6 +23,7 @@ from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.output import BROKEN_PIPE
 from provision.reporting.result import Listener, Result
+from wc.core.word_groups import tsv_rows
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop
 
@@ -165,18 +166,6 @@ class Format(NamedTuple):
     rows: Callable[[int, list[str]], str]
 
 
-def _tsv(count: int, words: list[str]) -> str:
-    """Quote words as CSV does, because neither pandas nor DuckDB decodes backslash escapes."""
-    end = f"\t{count}\n"
-    cells = [
-        '"' + word.replace('"', '""') + '"'
-        if not word or '"' in word or "\t" in word or "\n" in word or "\r" in word
-        else word
-        for word in words
-    ]
-    return end.join(cells) + end
-
-
 def _csv(count: int, words: list[str]) -> str:
     """Quote every word, because some spreadsheets also split at semicolons."""
     end, is_not_text = f'",{count}\n', NOT_TEXT.match
@@ -190,7 +179,7 @@ def _json_lines(count: int, words: list[str]) -> str:
     return start + json.dumps(words, ensure_ascii=False, separators=(end + start, ""))[1:-1] + end
 
 
-TSV = Format("word\tcount\n", _tsv)
+TSV = Format("word\tcount\n", tsv_rows)
 # Spreadsheets need the byte order mark to recognize UTF-8.
 CSV = Format('\ufeff"word","count"\n', _csv)
 JSON_LINES = Format("", _json_lines)

@@ -2,10 +2,12 @@
 #ifndef FAULTLINE_FUZZ_CHECK_H
 #define FAULTLINE_FUZZ_CHECK_H
 
+#include "deltas/divide.h"
 #include "deltas/fold.h"
 #include "deltas/pack.h"
 #include "ranking.h"
 #include "scan/text.h"
+#include "tsv.h"
 #include "oracle.h"
 
 /* The unread part of a fuzzer input. Options are taken from the front, and the rest is the text. */
@@ -59,6 +61,25 @@ check_found(const Table *table, const Answer *answer)
     }
 }
 
+/* Check an entry's row of TSV, in a buffer of exactly the promised size. */
+static inline void
+check_row(const Table *table, const Entry *entry, const Counted *word)
+{
+    uint8_t *row = exactly(ROW_BYTES(word->length)), *end = write_row(row, table, entry), *at = row;
+    bool quoted = word->length == 0;
+    for (size_t i = 0; i < word->length; i++)
+        quoted |= word->bytes[i] && strchr("\"\t\n\r", word->bytes[i]);
+    EXPECT(!quoted || *at++ == '"');
+    for (size_t i = 0; i < word->length; i++) {
+        EXPECT(*at++ == word->bytes[i]);
+        EXPECT(word->bytes[i] != '"' || *at++ == '"');
+    }
+    char rest[32];
+    int size = snprintf(rest, sizeof rest, "%s\t%llu\n", quoted ? "\"" : "", (unsigned long long)word->count);
+    EXPECT(end - at == size && memcmp(at, rest, (size_t)size) == 0);
+    free(row);
+}
+
 /* Check the `most` most frequent words, or all of them if `most` is 0. */
 static inline void
 check_top(const Table *table, const Answer *answer, size_t most)
@@ -75,6 +96,7 @@ check_top(const Table *table, const Answer *answer, size_t most)
         const Entry *entry = &table->entries[ranking[i].slot];
         Counted found = {word_of(table, entry), length_of(entry), entry->count};
         EXPECT(by_count(&found, &words[i]) == 0);
+        check_row(table, entry, &words[i]);
     }
     free(ranking);
     free(words);

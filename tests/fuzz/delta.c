@@ -57,6 +57,35 @@ check_subtract(Table *table, const Answer *answer, const Delta *delta, const Ans
     return may;
 }
 
+/* Check that each part is a valid delta of the next words, and that they lie in its hash range. Then add
+ * it to a table for one part, which must stay correct even though it receives all of them. */
+static void
+check_divided(Delta rest, const Answer *listed, const Answer *answer, uint32_t parts)
+{
+    Table table = new_table(parts);
+    table.parts = parts;
+    size_t next = 0;
+    for (uint32_t number = 0; number < parts; number++) {
+        Part part = take_part(&rest, number, parts);
+        uint8_t *bytes = exactly(part.size);
+        memset(bytes, 0, BODY);
+        write_part(bytes, &part);
+        Answer read = {0};
+        Delta delta;
+        EXPECT(is_delta(bytes, part.size, &read) && next + read.used <= listed->used);
+        for (size_t i = 0; i < read.used; i++) {
+            const Counted *word = &read.words[i];
+            EXPECT(by_count(word, &listed->words[next++]) == 0);
+            EXPECT((uint64_t)hash_of(CANONICAL, word->bytes, word->length, false) * parts >> 32 == number);
+        }
+        EXPECT(!read_delta(bytes, part.size, &delta) && add_deltas(&table, &delta, 1) == OK);
+        free(read.words);
+        free(bytes);
+    }
+    check_table(&table, answer, 0);
+    free_table(&table);
+}
+
 /* Check adding and subtracting a valid delta. `listed` has its words in their stored order. */
 static void
 check_accepted(const uint8_t *bytes, size_t size, Delta *delta, const Answer *listed,
@@ -100,6 +129,7 @@ check_bytes(const uint8_t *bytes, size_t size)
         for (size_t i = 0; i < listed.used; i++)
             append(&answer, listed.words[i].bytes, listed.words[i].length, listed.words[i].count);
         settle(&answer);
+        check_divided(delta, &listed, &answer, (uint32_t)(size % 9 + 1));
         check_accepted(bytes, size, &delta, &listed, &answer);
     }
     free(answer.words);

@@ -19,3 +19,18 @@ def grouped(pairs: Iterable[tuple[str, int]]) -> Iterator[Group]:
         remaining = map(itemgetter(0), tied)
         while words := list(islice(remaining, GROUP_WORDS)):
             yield count, words
+
+
+def tsv_rows(count: int, words: list[str]) -> str:
+    """Format a group as rows of TSV.
+
+    Words are quoted as in CSV, because neither pandas nor DuckDB decodes backslash escapes.
+    """
+    end = f"\t{count}\n"
+    cells = [
+        '"' + word.replace('"', '""') + '"'
+        if not word or '"' in word or "\t" in word or "\n" in word or "\r" in word
+        else word
+        for word in words
+    ]
+    return end.join(cells) + end

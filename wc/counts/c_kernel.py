@@ -41,9 +41,9 @@ ROWS = 4096
 WIDE_BYTES = LONGEST_WORD
 
 
-def _table() -> _kernel.Table:
+def _table(parts: int = 1) -> _kernel.Table:
     # Seed the fallback hash randomly so that an attacker cannot craft colliding words.
-    return _kernel.Table(int.from_bytes(os.urandom(8), "little"))
+    return _kernel.Table(int.from_bytes(os.urandom(8), "little"), parts)
 
 
 def count(
@@ -157,11 +157,19 @@ def _bad_encoding(offset: int, ill_formed: bytes) -> BadEncoding:
     raise AssertionError(f"The C kernel rejected valid UTF-8: {ill_formed!r}")
 
 
+def divide(packed: bytes, parts: int) -> list[bytes]:
+    """See wc.counts.kernel.Kernel."""
+    try:
+        return _kernel.divide(packed, parts)
+    except _kernel.BadDelta as error:
+        raise DeltaError(str(error)) from None
+
+
 class Tally:
     """See wc.counts.kernel.Tally."""
 
-    def __init__(self) -> None:
-        self._table = _table()
+    def __init__(self, parts: int = 1) -> None:
+        self._table = _table(parts)
 
     def __len__(self) -> int:
         return len(self._table)
@@ -186,14 +194,24 @@ class Tally:
         return [(word, times) for times, words in self.groups(k) for word in words]
 
     def groups(self, k: int) -> Iterator[Group]:
-        if k < 0:
-            raise ValueError(f"The number of top words cannot be negative, got {k}.")
-        start, end = 0, min(k or len(self), len(self))
-        ranking = self._table.rank(end)
+        start, (ranking, end) = 0, self._ranking(k)
         while start < end:
             times, words = self._table.group(ranking, start, end)
             start += len(words)
             yield times, words
+
+    def tsv(self, k: int) -> Iterator[bytes]:
+        start, (ranking, end) = 0, self._ranking(k)
+        while start < end:
+            start, rows = self._table.tsv(ranking, start, end)
+            yield rows
+
+    def _ranking(self, k: int) -> tuple[bytes, int]:
+        """Return a ranking of the top k words, and the number of words in it."""
+        if k < 0:
+            raise ValueError(f"The number of top words cannot be negative, got {k}.")
+        size = min(k or len(self), len(self))
+        return self._table.rank(size), size
 
     def first(self, k: int) -> "Tally":
         tally = Tally()

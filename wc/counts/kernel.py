@@ -1,14 +1,14 @@
 """Define the counting kernel interface and select an implementation.
 
-A kernel provides `count`, which turns a byte stream into encoded word counts (a delta), and
-`Tally`, which adds up deltas. The encoding is canonical, so all kernels produce identical output
-and hosts with different kernels can share a job. Always import from this module rather than from a
-specific kernel.
+A kernel provides `count`, which turns a byte stream into encoded word counts (a delta), `divide`,
+which cuts a delta into hash ranges, and `Tally`, which adds up deltas. The encoding is canonical,
+so all kernels produce identical output and hosts with different kernels can share a job. Always
+import from this module rather than from a specific kernel.
 """
 
 import importlib
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Protocol
 
 from wc.core.word_groups import Group
@@ -27,6 +27,7 @@ __all__ = [
     "Tally",
     "WordTooLong",
     "count",
+    "divide",
     "new_tally",
 ]
 
@@ -60,6 +61,12 @@ class Tally(Protocol):
         Use this for long lists. Do not modify or pack the tally while iterating.
         """
 
+    def tsv(self, k: int, /) -> Iterable[bytes]:
+        """Yield the same words as `top`, as chunks of whole TSV rows without a header.
+
+        Kernels may end their chunks at different rows. Do not modify the tally while iterating.
+        """
+
     def first(self, k: int, /) -> "Tally":
         """Return a new tally with the k most frequent words, or all words if k is 0."""
 
@@ -89,9 +96,19 @@ class Kernel(Protocol):
     KERNEL: str
     """The kernel's display name."""
 
-    @property
-    def Tally(self) -> Callable[[], Tally]:  # noqa: N802  # a class
-        """The kernel's tally class. Call it to create an empty tally."""
+    def Tally(self, parts: int = 1, /) -> Tally:  # noqa: N802  # a class
+        """Create an empty tally.
+
+        If all of its deltas will be the same part from `divide`, pass the number of parts. This
+        makes adding them faster, and never changes the result.
+        """
+
+    def divide(self, packed: bytes, parts: int, /) -> list[bytes]:
+        """Divide a delta into one or more deltas, some of which may be empty.
+
+        A word belongs to part `word_hash(word) * parts >> 32`. Raises DeltaError if the delta is
+        invalid.
+        """
 
     def count(
         self,
@@ -128,4 +145,4 @@ def _load() -> Kernel:
 
 
 _kernel = _load()
-KERNEL, count, new_tally = _kernel.KERNEL, _kernel.count, _kernel.Tally
+KERNEL, count, divide, new_tally = _kernel.KERNEL, _kernel.count, _kernel.divide, _kernel.Tally

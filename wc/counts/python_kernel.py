@@ -5,12 +5,13 @@ For speed, it keeps words as bytes and relies on methods that loop in C, such as
 """
 
 import heapq
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import chain, repeat
+from itertools import chain, pairwise, repeat
 from operator import add
 
-from wc.core.word_groups import Group, grouped
+from wc.core.word_groups import Group, grouped, tsv_rows
 from wc.counts import delta
 from wc.counts.composed import changed_words
 from wc.text import tokenizers
@@ -71,10 +72,18 @@ def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
     return counts
 
 
+def divide(packed: bytes, parts: int) -> list[bytes]:
+    """See wc.counts.kernel.Kernel."""
+    words, counts = delta.unpack_encoded(packed)
+    numbers = [hashed * parts >> 32 for hashed in delta.word_hashes(words)]
+    edges = [bisect_left(numbers, number) for number in range(parts + 1)]
+    return [delta.pack_encoded(words[a:b], counts[a:b]) for a, b in pairwise(edges)]
+
+
 class Tally:
     """See wc.counts.kernel.Tally."""
 
-    def __init__(self) -> None:
+    def __init__(self, _parts: int = 1, /) -> None:
         self._counts: dict[bytes, int] = {}
         self.total = 0
 
@@ -109,6 +118,9 @@ class Tally:
 
     def groups(self, k: int) -> Iterator[Group]:
         return grouped((word.decode(), number) for number, word in self._ranking(k))
+
+    def tsv(self, k: int) -> Iterator[bytes]:
+        return (tsv_rows(*group).encode() for group in self.groups(k))
 
     def _ranking(self, k: int) -> list[tuple[int, bytes]]:
         if k < 0:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.machine import skip
 from tests.wc.support import strategies
+from wc.core.word_groups import tsv_rows
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting
 from wc.text import split_boundaries
@@ -27,6 +28,7 @@ def kernel(request):
         module = python_kernel
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(counting, "count", module.count)
+        patch.setattr(counting, "divide", module.divide)
         patch.setattr(counting, "new_tally", module.Tally)
         yield
 
@@ -196,3 +198,39 @@ def test_a_large_tally_is_sorted_correctly_if_its_counts_vary_widely():
     ordered = sorted(counts.items(), key=lambda pair: (pair[1], pair[0]), reverse=True)
     for k in (1, 8000, 12_000, 0):
         assert tally.top(k) == (ordered[:k] if k else ordered)
+
+
+@given(strategies.counts, st.sampled_from([1, 2, 3, 7, 300]))
+def test_a_delta_is_divided_by_hash_range_into_canonical_deltas(counts, parts):
+    counts |= {"x" * 300: 1}  # only one part needs two bytes for its lengths
+    expected = [{} for _ in range(parts)]
+    for word, number in counts.items():
+        expected[delta.word_hash(word.encode()) * parts >> 32][word] = number
+    assert counting.divide(delta.pack(counts), parts) == list(map(delta.pack, expected))
+
+
+def test_a_corrupt_delta_cannot_be_divided():
+    with pytest.raises(counting.DeltaError, match="checksum"):
+        counting.divide(delta.pack({"a": 1})[:-1] + b"b", 2)
+
+
+@pytest.mark.parametrize("taken", [[5], range(16)], ids=["one part", "all parts"])
+def test_a_tally_for_one_part_adds_up_any_deltas_correctly(taken):
+    parts = counting.divide(delta.pack({str(n): n for n in range(1, 30_000)}), 16)
+    tally, expected = counting.new_tally(16), Counter()
+    for packed in (parts[number] for number in taken):
+        tally.add(packed, packed)
+        expected.update({word: 2 * n for word, n in delta.unpack(packed).items()})
+    assert tally.pack() == delta.pack(expected)
+
+
+@pytest.mark.parametrize("k", [0, 3])
+def test_a_tally_formats_its_top_words_as_tsv(k):
+    special = ["", *(f"{'é' * n}{c}{'x' * n}" for c in '"\t\n\r\0,\\' for n in (0, 3, 8, 30))]
+    counts = {word: 7**n % 10**18 for n, word in enumerate([*special, '"' * 600_000])}
+    counts |= {f"word{n}": n % 11 + 1 for n in range(30_000)}
+    tally = counting.new_tally()
+    assert not list(tally.tsv(k))
+    tally.add(delta.pack(counts))
+    expected = "".join(tsv_rows(number, [word]) for word, number in tally.top(k))
+    assert b"".join(tally.tsv(k)) == expected.encode()

@@ -260,6 +260,15 @@ def test_numbered_words_are_not_mistaken_for_a_collision_attack(compiled: Module
     assert disorder(tally) < 0.3
 
 
+def test_the_words_of_one_part_are_not_mistaken_for_a_collision_attack(
+    compiled: ModuleType,
+) -> None:
+    packed = compiled.count([" ".join(map(str, range(200_000))).encode()], "whitespace")
+    tally = compiled.Tally(24)
+    tally.add(compiled.divide(packed, 24)[7])
+    assert disorder(tally) < 0.3
+
+
 def test_a_tally_raises_an_error_only_if_its_total_exceeds_64_bits(compiled: ModuleType) -> None:
     tally = compiled.Tally()
     tally.add(delta.pack({"many": 2**40, "few": 1}))

@@ -13,6 +13,7 @@
  * The 3.12 macros omit a reference that 3.11 needs, and 3.13 ignores PY_SSIZE_T_CLEAN. */
 #include <Python.h>
 
+#include "deltas/divide.h"
 #include "deltas/fold.h"
 #include "deltas/pack.h"
 #include "deltas/unusual.h"
@@ -49,6 +50,8 @@ failed_with(int failure)
         PyErr_NoMemory();
     else if (failure == LONG_WORD)
         PyErr_SetNone(LongWord);
+    else if (failure == CHANGED)
+        PyErr_SetString(PyExc_RuntimeError, "The tally changed after it was ranked.");
     else if (failure == TOO_LARGE)
         PyErr_SetString(PyExc_OverflowError, "The tally is too large. It is limited to 2^32 distinct words, "
                                              "2^32 bytes per word and a total count that fits in 64 bits.");
@@ -59,12 +62,15 @@ static PyObject *
 Table_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(kwargs))
 {
     unsigned long long random;
-    if (!PyArg_ParseTuple(args, "K", &random))
+    int parts = 1;
+    if (!PyArg_ParseTuple(args, "K|i", &random, &parts))
         return NULL;
     allocfunc allocate = (allocfunc)PyType_GetSlot(type, Py_tp_alloc);
     TableObject *self = (TableObject *)allocate(type, 0); /* zeroed */
     if (self && failed_with(begin_table(&self->table, random)))
         Py_CLEAR(self);
+    if (self && parts > 1)
+        self->table.parts = (uint32_t)parts;
     return (PyObject *)self;
 }
 
@@ -270,9 +276,11 @@ static PyMethodDef Table_methods[] = {
      "Return the result of pack() and the words that may need NFC normalization or contain a byte order "
      "mark, each followed by a space."},
     {"clear", (PyCFunction)Table_clear, METH_NOARGS, "Remove all words."},
-    {"rank", (PyCFunction)Table_rank, METH_O, "Sort the k most frequent words, and return a ranking for group()."},
+    {"rank", (PyCFunction)Table_rank, METH_O, "Sort the k most frequent words, and return an opaque ranking."},
     {"group", (PyCFunction)Table_group, METH_VARARGS,
      "group(ranking, start, end): Return the count at position `start`, and the next words with that count."},
+    {"tsv", (PyCFunction)Table_tsv, METH_VARARGS,
+     "tsv(ranking, start, end): Format some rows from position `start`. Returns the next position and the rows."},
     {"rows", (PyCFunction)Table_rows, METH_VARARGS,
      "rows(first, most): Return the next cursor (0 when done) and up to `most` (word, count) pairs."},
     {"get", (PyCFunction)Table_get, METH_O, "Return the count of a word."},
@@ -286,7 +294,7 @@ static PyGetSetDef Table_properties[] = {
 };
 
 static PyType_Slot Table_slots[] = {
-    {Py_tp_doc, "Table(random): A hash table that maps words to counts."},
+    {Py_tp_doc, "Table(random, parts=1): A hash table that maps words to counts."},
     {Py_tp_new, Table_new},
     {Py_tp_dealloc, Table_dealloc},
     {Py_sq_length, Table_length},
@@ -303,6 +311,7 @@ static PyType_Spec Table_spec = {
 };
 
 static PyMethodDef kernel_functions[] = {
+    {"divide", divide, METH_VARARGS, "divide(delta, parts): Return one delta per hash range. Raises BadDelta."},
     {"valid_length", valid_length, METH_O, "Return the length of the longest prefix that is valid UTF-8."},
     {NULL, NULL, 0, NULL},
 };

@@ -1,4 +1,4 @@
-/* The Table methods that work with deltas: add, subtract and pack. Included by _kernel.c.
+/* The functions that work with deltas: add, subtract, pack and divide. Included by _kernel.c.
  *
  * Each call validates all of its deltas before applying any. Checksums come from the xxhash package.
  */
@@ -102,6 +102,21 @@ Table_subtract(TableObject *self, PyObject *packed)
     return NULL;
 }
 
+/* Fill in the checksum of a new delta, which is safe because the bytes object has not been shared yet.
+ * Returns the delta, or releases it and returns NULL with an exception set. */
+static PyObject *
+with_checksum(PyObject *packed)
+{
+    uint8_t *at = (uint8_t *)PyBytes_AsString(packed);
+    PyObject *digest = digest_of(at + BODY, (size_t)PyBytes_Size(packed) - BODY);
+    if (digest)
+        memcpy(at + 4, PyBytes_AsString(digest), 16);
+    else
+        Py_CLEAR(packed);
+    Py_XDECREF(digest);
+    return packed;
+}
+
 static PyObject *
 Table_pack(TableObject *self, PyObject *Py_UNUSED(ignored))
 {
@@ -112,7 +127,6 @@ Table_pack(TableObject *self, PyObject *Py_UNUSED(ignored))
     Py_BEGIN_ALLOW_THREADS
     failure = order_words(&self->table, &packing);
     Py_END_ALLOW_THREADS
-    PyObject *digest = NULL;
     PyObject *packed =
         failed_with(failure) ? NULL : PyBytes_FromStringAndSize(NULL, (Py_ssize_t)packing.size);
     if (packed) {
@@ -120,13 +134,8 @@ Table_pack(TableObject *self, PyObject *Py_UNUSED(ignored))
         Py_BEGIN_ALLOW_THREADS
         pack_into(at, &self->table, &packing);
         Py_END_ALLOW_THREADS
-        digest = digest_of(at + BODY, packing.size - BODY);
-        if (digest) /* it is safe to modify a bytes object that has not been shared yet */
-            memcpy(at + 4, PyBytes_AsString(digest), 16);
-        else
-            Py_CLEAR(packed);
+        packed = with_checksum(packed);
     }
-    Py_XDECREF(digest);
     free(packing.rows);
     self->busy = false;
     return packed;
@@ -149,6 +158,29 @@ Table_pack_with_unusual(TableObject *self, PyObject *Py_UNUSED(ignored))
     Py_DECREF(packed);
     Py_XDECREF(words);
     return both;
+}
+
+static PyObject *
+divide(PyObject *Py_UNUSED(module), PyObject *args)
+{
+    PyObject *packed;
+    int parts;
+    Delta rest;
+    if (!PyArg_ParseTuple(args, "Si", &packed, &parts) || is_refused(packed, &rest))
+        return NULL;
+    PyObject *all = PyList_New(0);
+    for (int number = 0; all && number < parts; number++) {
+        Part part = take_part(&rest, (uint32_t)number, (uint32_t)parts);
+        PyObject *one = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)part.size);
+        if (one) {
+            write_part((uint8_t *)PyBytes_AsString(one), &part);
+            one = with_checksum(one);
+        }
+        if (!one || PyList_Append(all, one))
+            Py_CLEAR(all);
+        Py_XDECREF(one);
+    }
+    return all;
 }
 
 #endif

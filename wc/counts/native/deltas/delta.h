@@ -121,6 +121,18 @@ check_words(const Delta *delta)
     return NULL;
 }
 
+/* Write a delta's header, except for the checksum. */
+static inline void
+write_header(uint8_t *at, uint64_t words, uint64_t total, unsigned count_width, unsigned length_width)
+{
+    memcpy(at, FORMAT, sizeof FORMAT);
+    store(at + 20, words, 8);
+    store(at + 28, total, 8);
+    at[36] = (uint8_t)count_width;
+    at[37] = (uint8_t)length_width;
+    at[38] = at[39] = 0;
+}
+
 /* Read a delta's header, and find its columns. Returns an error message, or NULL. */
 static inline const char *
 read_header(const uint8_t *at, size_t size, Delta *delta)

@@ -1,7 +1,8 @@
 /* Serialize a table as a delta (docs/formats.md). The caller adds the checksum.
  *
  * The table is already in delta order except within each cluster of occupied slots, so sorting its words
- * takes linear time. Only a mixed table (slots.h) needs a full sort.
+ * takes linear time. A mixed table (slots.h) needs a full sort, and so does a table for one part, because
+ * nothing prevents it from holding the words of several.
  */
 #ifndef FAULTLINE_PACK_H
 #define FAULTLINE_PACK_H
@@ -92,7 +93,7 @@ order_words(const Table *table, Packing *packing)
     packing->count_width = width_of(count_bits);
     packing->length_width = width_of(length_bits);
     packing->size = HEADER + many * (packing->count_width + packing->length_width) + bytes;
-    if (is_mixed(table))
+    if (is_mixed(table) || table->parts > 1)
         return sort_mixed(table, rows, many);
     sort_clusters(table, rows, many);
     return OK;
@@ -104,12 +105,7 @@ pack_into(uint8_t *at, const Table *table, const Packing *packing)
 {
     size_t words = table->live;
     unsigned count_width = packing->count_width, length_width = packing->length_width;
-    memcpy(at, FORMAT, sizeof FORMAT);
-    store(at + 20, words, 8);
-    store(at + 28, table->total, 8);
-    at[36] = (uint8_t)count_width;
-    at[37] = (uint8_t)length_width;
-    at[38] = at[39] = 0;
+    write_header(at, words, table->total, count_width, length_width);
     uint8_t *counts = at + HEADER, *lengths = counts + words * count_width;
     uint8_t *bytes = lengths + words * length_width, *end = at + packing->size;
     for (size_t i = 0; i < words; i++) {

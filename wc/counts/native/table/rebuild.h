@@ -111,6 +111,7 @@ move_table(Table *table, size_t slots)
         if (!slots)
             return TOO_LARGE;
         if (crowded) {
+            fresh.parts = 1;
             fresh.random = mix(fresh.random ^ K0, K1);
             fresh.seed[0] = fresh.random & ~(uint64_t)1; /* even, so it cannot equal the canonical seed */
             fresh.seed[1] = mix(fresh.random ^ K1, K0);

@@ -35,6 +35,7 @@ typedef struct {
 typedef struct {
     uint64_t seed[2];  /* the hash seed: CANONICAL, or random in a mixed table */
     uint64_t random;   /* source of the next seed */
+    uint32_t parts;    /* the slots cover one of this many equal hash ranges */
     Entry *entries;
     size_t slots, room; /* current and peak number of home slots, not counting SPARE */
     Block block;        /* backing memory for the slots */
@@ -106,10 +107,11 @@ entry_hash(const Table *table, const Entry *entry)
     return choose(is_far(entry), entry->key.far.hash, short_hash(table->seed, &entry->key));
 }
 
+/* Multiplying by `parts`, modulo 2^32, stretches any one part (deltas/divide.h) over all of the slots. */
 static inline size_t
 home_of(const Table *table, uint32_t hash)
 {
-    return (size_t)((uint64_t)hash * table->slots >> 32);
+    return (size_t)((uint64_t)(hash * table->parts) * table->slots >> 32);
 }
 
 /* Return the number of slots, including spares. */

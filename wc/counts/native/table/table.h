@@ -12,6 +12,7 @@ begin_table(Table *table, uint64_t random)
 {
     memcpy(table->seed, CANONICAL, sizeof CANONICAL);
     table->random = random;
+    table->parts = 1;
     return move_table(table, FEW_SLOTS);
 }
 
