@@ -2,15 +2,33 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from collections.abc import Iterable, Mapping
+from typing import Any, TypedDict
+
+import msgspec
 
 from cgroups.common.wording import plural
 from provision.reporting.result import Listener
 from wc.core.files.redaction import printable, without_secret
-from wc.jobs.findings import Findings, SkippedRows
+from wc.jobs.findings import Findings, RecordNotes, SkippedRows
+from wc.jobs.job_options import Reading
 
 #: How many files to list by name.
 MAX_LISTED = 5
+#: The warning about an odd quote, by the --quoting that would probably suit the file.
+ODD_QUOTES = {
+    "none": "seems to have a stray quote, which can merge rows or drop quotes. If the file's "
+    "fields are not quoted, count it with --quoting none.",
+    "backslash": "seems to escape a quote with a backslash, which can garble words or merge rows. "
+    "If so, count the file with --quoting backslash.",
+}
+
+
+class OddQuote(TypedDict):
+    """The line of a file's first stray or escaped quote, and the --quoting that may suit it."""
+
+    line: int
+    quoting: str
 
 
 class InputNotes(TypedDict, total=False):
@@ -19,13 +37,19 @@ class InputNotes(TypedDict, total=False):
     - ``skipped_rows``: the numbers of title rows and empty rows that were ignored, by file.
     - ``unchecked_ends``: compressed files whose empty rows, if any, are not in ``skipped_rows``.
     - ``unclear_headers``: the line that was used as the header and another that could be, by file.
-    - ``hint``: a suggestion to use a different tokenizer.
+    - ``hint``: a suggestion to use --column, or to check its value.
+    - ``records``, ``missing_values``: the number of records, and how many of them have no value in
+      the chosen field. Present for jobs with --column, except with tweets-csv. None means unknown.
+    - ``odd_quotes``: the first stray or backslash-escaped quote, by file.
     """
 
     skipped_rows: dict[str, SkippedRows]
     unchecked_ends: list[str]
     unclear_headers: dict[str, tuple[int, int]]
     hint: str
+    records: int | None
+    missing_values: int | None
+    odd_quotes: dict[str, OddQuote]
 
 
 def report(findings: Findings, listener: Listener) -> InputNotes:
@@ -53,13 +77,63 @@ def report(findings: Findings, listener: Listener) -> InputNotes:
         )
     if more := len(unclear[MAX_LISTED:]):
         listener.warn(f"warning: The header is also unclear in {plural(more, 'other file')}.")
-    if findings.table:
-        notes["hint"] = (
-            f"{printable(findings.table)} looks like a CSV file, but is counted as plain text. "
-            "To count only its 'text' column, use --tokenizer tweets-csv."
-        )
-        listener.say(notes["hint"])
+    if hint := _hint(findings):
+        notes["hint"] = hint
+        listener.say(hint)
     return notes
+
+
+def report_records(reading: Reading, found: RecordNotes | None, listener: Listener) -> InputNotes:
+    """Show what was noticed while counting, and return it for the command's result.
+
+    ``found`` is None if the notes were lost.
+    """
+    notes = InputNotes()
+    if reading.by_field and found:
+        notes |= {"records": found.records, "missing_values": found.missing}
+        if found.missing:
+            records, has = plural(found.records, "record"), "has" if found.missing == 1 else "have"
+            listener.say(f"{found.missing:,} of {records} {has} no value for {reading.column!r}.")
+    elif reading.by_field:
+        notes |= {"records": None, "missing_values": None}
+        listener.say(
+            f"The number of records with no value for {reading.column!r} is unknown, because the "
+            "replicas that recorded it were lost or unreachable. The word counts are not affected."
+        )
+    if quotes := sorted(found.quotes.items() if found else ()):
+        notes["odd_quotes"] = {path: OddQuote(line=n, quoting=style) for path, (n, style) in quotes}
+    for path, (line, quoting) in quotes[:MAX_LISTED]:
+        listener.warn(f"warning: {path}: Line {line} {ODD_QUOTES[quoting]}")
+    if more := len(quotes[MAX_LISTED:]):
+        listener.warn(f"warning: There are also such quotes in {plural(more, 'other file')}.")
+    return notes
+
+
+def record_notes(outcomes: Iterable[Mapping[str, Any]]) -> RecordNotes | None:
+    """Return a finished job's notes from the host that finished last, or None if none has them."""
+    known = [outcome for outcome in outcomes if "notes" in outcome]
+    latest = max(known, key=lambda outcome: (outcome["revision"], outcome["ended"]), default=None)
+    return msgspec.convert(latest["notes"], RecordNotes) if latest else None
+
+
+def _hint(findings: Findings) -> str:
+    if findings.table:
+        return (
+            f"{printable(findings.table)} looks like a CSV file, but is counted as plain text. "
+            "To count only its 'text' column, use --column text or --tokenizer tweets-csv."
+        )
+    if findings.json:
+        return (
+            f"{printable(findings.json)} looks like JSON, but is counted as plain text, including "
+            "its keys and escapes. To count only one field of JSON Lines, use --column NAME."
+        )
+    if findings.keys and not findings.has_field:
+        path, keys = min(findings.keys.items())
+        return (
+            f"The first records of {printable(path)} have no value for the chosen field. Check "
+            f"--column. The keys of the first record are {keys!r:.200}."
+        )
+    return ""
 
 
 def _describe(rows: SkippedRows) -> str:

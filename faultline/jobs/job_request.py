@@ -35,7 +35,7 @@ WORD_RULES, CSV_RULES = 3, 4
 #: The options whose defaults come from [job] in the inventory.
 INVENTORY_OPTIONS = ("tokenizer", "encoding_errors", "split_size")
 #: The options that decide which words a file contains.
-READING_OPTIONS = ("tokenizer", "encoding_errors", "encoding", "column")
+READING_OPTIONS = ("tokenizer", "encoding_errors", "encoding", "column", "quoting")
 
 #: A stream's inputs per second.
 RATE = number(0.001, 1_000_000)
@@ -102,7 +102,32 @@ class JobRequest:
     @property
     def reading(self) -> Reading:
         rule = f"{self['tokenizer']}-{self.rules}"
-        return Reading(rule, self["encoding_errors"], self["encoding"], self["column"])
+        by_field = "column" in self.given and self["tokenizer"] != "tweets-csv"
+        errors, codec = self["encoding_errors"], self["encoding"]
+        return Reading(rule, errors, codec, self["column"], by_field, self["quoting"])
+
+
+def reading_of(options: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Reading:
+    """Return how to read files, given the options as they were typed. This needs no inventory.
+
+    Only the READING_OPTIONS are used. ``defaults`` has values for those that were not given. Raises
+    UsageError if an option is invalid or conflicts with another.
+    """
+    typed = {name: options.get(name) for name in READING_OPTIONS}
+    for name in ("tokenizer", "encoding_errors"):  # an empty value selects the default
+        typed[name] = typed[name] or (defaults or {}).get(name)
+    reading = JobRequest("", "", parse_options(JOB_OPTIONS, typed)).reading
+    _require_valid(reading, is_new=True)
+    return reading
+
+
+def _require_valid(reading: Reading, *, is_new: bool) -> None:
+    if not reading.column.strip():
+        raise UsageError(f"--column must be the name of a column, got {reading.column!r}.")
+    if is_new and reading.quoting != "standard" and not reading.has_records:
+        raise UsageError(
+            "--quoting only applies to CSV and TSV files. Choose the column to count with --column."
+        )
 
 
 def job_request(
@@ -155,10 +180,7 @@ def job_request(
         usual_quorum=inventory.workers.write_quorum,
         all_workers=all_workers,
     )
-    if not request["column"].strip():
-        raise UsageError(f"--column must be the name of a column, got {request['column']!r}.")
-    if "column" in given and inputs and not update and not request.reading.is_csv:
-        raise UsageError("--column only applies to CSV files. Add --tokenizer tweets-csv.")
+    _require_valid(request.reading, is_new=bool(inputs) and not update)
     if request["commit"] != "delta":
         _require_sorted_set_commits(inventory, request["commit"], options.get("publish"))
     return request
@@ -211,8 +233,12 @@ def require_valid_name(name: str) -> None:
 
 
 def reading_options(spec: JobSpec) -> dict[str, Any]:
-    """Return the values that an existing job has for the READING_OPTIONS."""
-    return {name: getattr(spec, JOB_OPTIONS[name].field) for name in READING_OPTIONS}
+    """Return the values that an existing job has for the READING_OPTIONS.
+
+    The column is None if the job counts plain text.
+    """
+    values = {name: getattr(spec, JOB_OPTIONS[name].field) for name in READING_OPTIONS}
+    return values if spec.reading.has_records else values | {"column": None}
 
 
 def _conflicts(request: JobRequest, spec: JobSpec) -> list[str]:
@@ -231,7 +257,9 @@ def _conflicts(request: JobRequest, spec: JobSpec) -> list[str]:
         ("publish", DEFAULT_PUBLISHED_WORDS): "auto",
     }
     conflicts = [
-        f"--{name.replace('_', '-')} {shlex.quote(words.get((name, value), str(value)))}"
+        f"no --{name}"
+        if value is None
+        else f"--{name.replace('_', '-')} {shlex.quote(words.get((name, value), str(value)))}"
         for name, value in stored.items()
         if request.given.get(name, value) != value
     ]
@@ -246,10 +274,7 @@ def _has_other_workers(request: JobRequest, spec: JobSpec) -> bool:
 
 def require_same_options(request: JobRequest, spec: JobSpec) -> None:
     """Raise JobError if the request tries to change how an existing job counts or stores words."""
-    conflicts = _conflicts(request, spec)
-    if not conflicts and "column" in request.given and not spec.reading.is_csv:
-        conflicts = [f"--tokenizer {spec.tokenizer} and no --column"]
-    if conflicts:
+    if conflicts := _conflicts(request, spec):
         raise JobError(
             f"Job {spec.name!r} uses {' and '.join(conflicts)}, which cannot be changed. To "
             "recount from scratch with other options, use --replace with --name and --input."
@@ -281,6 +306,8 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
         differences.append(f"input {input_patterns.format_globs(spec.input)!r}")
     # With --input, the request describes a whole job, so the defaults for reading apply too.
     reading = {name: request[name] for name in READING_OPTIONS}
+    if not request.reading.has_records:
+        reading["column"] = None
     differences += _conflicts(replace(request, given=request.given | reading), spec)
     if _has_other_workers(request, spec):
         differences.append(f"--workers {len(spec.workers) or 'all'}")

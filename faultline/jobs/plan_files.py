@@ -131,6 +131,8 @@ def plan(
         errors=reading.errors,
         encoding=reading.encoding,
         column=reading.column,
+        field=reading.column if reading.by_field else "",
+        quoting=reading.quoting,
         records=records,
         none_ok=none_ok or not shared,
     )

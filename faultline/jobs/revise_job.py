@@ -349,6 +349,6 @@ def _recount_command(spec: JobSpec) -> str:
     inputs = format_inputs(without_secrets(spec.input))
     command = f"fab start-job --replace --name {spec.name} {inputs}"
     for name, value in reading_options(spec).items():
-        if value != JOB_OPTIONS[name].default:
+        if value not in (None, JOB_OPTIONS[name].default) or (name == "column" and spec.by_field):
             command += f" --{name.replace('_', '-')} {shlex.quote(value)}"
     return command

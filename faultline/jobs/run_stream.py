@@ -94,6 +94,8 @@ def stream(
         progress, found = final_words(cluster, spec.name, to_end, top, listener)
         if spec.stream and spec.stream.watch:
             notes = input_notes.report(_watched_findings(cluster, spec), listener)
+        noticed = input_notes.record_notes(progress.outcomes.values())
+        notes |= input_notes.report_records(spec.reading, noticed, listener)
         data = recorded.ask(cluster, spec.name, spec.created)
         figures = stream_results.figures(spec, progress, data)
         workers = worker_figures.of_run(cluster, spec.name, data)

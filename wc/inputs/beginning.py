@@ -10,7 +10,8 @@ import re
 import tarfile
 from contextlib import suppress
 
-from wc.inputs import csv_check, encodings, storage
+from wc.inputs import csv_check, encodings, json_check, storage
+from wc.inputs.csv_reader import holds_json
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
 from wc.jobs.findings import Findings
@@ -115,12 +116,14 @@ def examine(
             )
             if findings and codec in WIDE:
                 findings.utf16 = True
-        if tokenizer.splittable:
-            can_split = not codec or codec in WIDE or extends_ascii(codec)
+        can_split = not codec or codec in WIDE or extends_ascii(codec)
+        if tokenizer.splittable and not reading.by_field:
             if findings:
                 csv_check.look_for_table(path, content, codec, findings)
+        elif holds_json(content.decode(codec or "utf-8", "replace"), reading):
+            reason = reason or json_check.refusal(path, kind, content, reading, findings)
         else:
-            can_split = tokenizer.rules >= 4 and (not codec or extends_ascii(codec))
+            can_split = can_split and reading.csv_rules >= 4 and codec not in WIDE
             reason = reason or csv_check.refusal(path, kind, content, reading, findings)
     except Damaged as error:
         return kind, True, f"cannot be decompressed. {error}"

@@ -1,4 +1,4 @@
-"""Examine both ends of a CSV file during planning, and spot CSV files among plain text."""
+"""Examine both ends of a CSV file during planning, and spot CSV and JSON among plain text."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of
 from wc.jobs.findings import Findings, SkippedRows
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
-from wc.text import csv_titles, tokenizers
+from wc.text import csv_quoting, csv_titles
 from wc.text.csv_empty_rows import count_empty_rows
 from wc.text.csv_header import COLUMN, SEPARATORS, BadRecord, Header, names_in
+from wc.text.json_field import is_json_lines
 from wc.text.tweets_csv import ColumnReader
 
 #: Enough to find a header below title rows, in any encoding.
@@ -36,14 +37,14 @@ def refusal(
     is needed and cannot be read.
     """
     codec, _ = codec_of(content, reading.encoding)
-    skips_rows = tokenizers.tokenizer(reading.tokenizer).rules >= 4
-    text, is_whole = _text(content, codec), len(content) < HEAD_BYTES
+    skips_rows = reading.csv_rules >= 4
+    text, is_whole = _text(content, codec, reading.quoting), len(content) < HEAD_BYTES
     header = _header(text, reading.column, is_whole)
     if skips_rows and not is_whole and (header is None or kind in DECOMPRESSORS):
         with storage.open_file(path) as file:
             source = decompressed(file, kind) if kind in DECOMPRESSORS else file
             content = source.read(HEADER_BYTES)
-        text, is_whole = _text(content, codec), len(content) < HEADER_BYTES
+        text, is_whole = _text(content, codec, reading.quoting), len(content) < HEADER_BYTES
         header = _header(text, reading.column, is_whole)
     end = begin = text.encode()
     if not is_whole:
@@ -66,7 +67,7 @@ def refusal(
 
 
 def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
-    """Explain why a file cannot be counted as tweets, or return "" if it looks valid.
+    """Explain why a file cannot be counted as CSV, or return "" if it looks valid.
 
     This catches problems that would fail the job or skew its counts, such as a missing column or
     records with too many fields.
@@ -75,7 +76,7 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
     ``begin`` is the whole file.
     """
     text = begin.decode(errors="ignore").removeprefix("\ufeff")
-    rules = max(2, tokenizers.tokenizer(reading.tokenizer).rules)
+    rules = max(2, reading.csv_rules)
     reader = ColumnReader(rules, reading.column)
     try:
         reader.feed(text.encode())
@@ -83,7 +84,7 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
             reader.finish()
             text, end = text + "\n", begin
     except BadRecord as error:
-        return f"cannot be read as tweets. {error}"
+        return f"cannot be read as {'tweets' if reading.is_csv else 'CSV or JSON Lines'}. {error}"
     if not (header := reader.header):
         return ""
     rest = text[header.size :]
@@ -117,12 +118,16 @@ def _extra_rows(header: Header, column: str, rest: str, end: bytes) -> str:
 
 
 def look_for_table(path: str, content: bytes, codec: str, findings: Findings) -> None:
-    """Record the file in ``findings`` if it is the first CSV file with a `text` column."""
+    """Record the file in ``findings`` if it is the first with JSON, or CSV with a `text` column."""
     is_named = ".csv" in path or ".tsv" in path
-    if findings.table or findings.searched >= SEARCHED_FILES * (1 + is_named):
+    limit = SEARCHED_FILES * (2 if is_named or "json" in path else 1)
+    if findings.table or findings.json or findings.searched >= limit:
         return
     findings.searched += 1
     text = _text(content, codec)
+    if is_json_lines(text.lstrip().removeprefix("[")):
+        findings.json = path
+        return
     lines = text.lower().splitlines()[: csv_titles.MOST_TITLES + 1 if is_named else 1]
     if not any(COLUMN in names_in(line) for line in lines):
         return
@@ -134,8 +139,12 @@ def look_for_table(path: str, content: bytes, codec: str, findings: Findings) ->
             findings.table = path
 
 
-def _text(content: bytes, codec: str) -> str:
-    return content.decode(codec or "utf-8", "replace").removeprefix("\ufeff")
+def _text(content: bytes, codec: str, quoting: str = "standard") -> str:
+    """Decode part of a file. Quotes that are text become apostrophes, to make it standard CSV."""
+    text = content.decode(codec or "utf-8", "replace").removeprefix("\ufeff")
+    if quoting == "standard":
+        return text
+    return csv_quoting.unmask(csv_quoting.mask(text.encode(), quoting), b"'").decode()
 
 
 def _header(text: str, column: str, is_whole: bool) -> Header | None:

@@ -1,9 +1,9 @@
-"""Divide a CSV file into a job's splits or a stream's batches, and read their records.
+"""Divide CSV or JSON Lines into a job's splits or a stream's batches, and read their records.
 
 For a split, we must find where a record starts without parsing the file from the beginning.
 
-A line starts a record unless it is inside a quoted field. Under pandas' quoting rules, that depends
-only on the runs of consecutive quotes before the line:
+In JSON Lines, every line starts a record. In CSV, a line does so unless it is inside a quoted
+field. Under pandas' quoting rules, that depends only on the runs of consecutive quotes before it:
 
 - A run of even length changes nothing. It is an empty field, escaped quotes or ordinary text.
 - A run of odd length after a separator or a newline flips the state. It opens a quoted field, or
@@ -37,9 +37,10 @@ from wc.inputs import encodings
 from wc.inputs.split_reader import SplitReader, inode_changed_ns, reading_at
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
-from wc.text import tokenizers
+from wc.text import csv_quoting
 from wc.text.csv_header import BadRecord, Header, Layout
 from wc.text.csv_records import LONGEST_RECORD
+from wc.text.json_field import is_json_lines
 from wc.text.split_boundaries import ReadAt
 from wc.text.tweets_csv import Part, read_header
 from wc.text.utf8_stream import decode_stream
@@ -55,12 +56,14 @@ FIRST_READ, LARGEST_READ = 4096, 1 << 20
 class _Findings:
     """What earlier splits found out about a file, so that later ones need not search it again."""
 
-    header: Header | None = None
+    is_examined: bool = False
+    header: Header | None = None  # JSON Lines has none
     codec: str = ""
     first: int = 0  # the offset of the first record
     end: int = 0  # only empty rows follow this offset
     quotes: Known = field(default_factory=lambda: deque(maxlen=32))
     newlines: tuple[int, int] = (0, 0)  # an offset, and the number of newlines before it
+    odd_quote: tuple[int, tuple[int, str]] | None = None  # a split's start, and its first odd quote
 
 
 @lru_cache(64)
@@ -68,25 +71,35 @@ def _findings(*_key: object) -> _Findings:
     return _Findings()
 
 
+def holds_json(begin: str, reading: Reading) -> bool:
+    """Return True if a file that starts with this text is read as JSON Lines rather than CSV.
+
+    That includes an empty file, except for tweets-csv, which requires a header.
+    """
+    return is_json_lines(begin) or (reading.by_field and not begin.strip("\ufeff \t\r\n"))
+
+
 class RecordReader(SplitReader):
     """Reads whole records without the header. Call ``part`` before iterating."""
 
-    def part(self) -> Part:
+    def part(self) -> Part | None:
         """Locate the records, and return what the tokenizer must know about the rest of the file.
 
-        Raises the same errors as iteration, or BadRecord or BadEncoding for an invalid header.
+        Returns None for JSON Lines. Raises the same errors as iteration, or BadRecord or
+        BadEncoding for an invalid header.
         """
         split = self._split
         file = InputFile(split.path, split.size, split.mtime_ns, split.compression, whole=False)
         self._found = _findings(file, inode_changed_ns(file), self._reading)
         try:
             with reading_at(split, read_ahead=False) as read_at:
-                self._header = self._found.header or self._examine(read_at)
+                if not self._found.is_examined:
+                    self._examine(read_at)
                 self.start, self._stop, last = self._locate(read_at)
         except OSError:
             _findings.cache_clear()  # they may describe a different version of the file
             raise
-        return Part(self._header, last)
+        return self._found.header and Part(self._found.header, last)
 
     def explain(self, error: BadRecord) -> str:
         """Describe an error by its position in the file, rather than in these records."""
@@ -97,12 +110,24 @@ class RecordReader(SplitReader):
         except OSError:
             return f"A record after byte {self.start} {error.problem}"
 
+    def locate_quote(self, line: int, quoting: str) -> tuple[int, str]:
+        """Convert the line of an odd quote in these records to a line in the file.
+
+        That means reading the file up to here. Only a file's first odd quote is reported, so one
+        that is known from an earlier split is returned instead.
+        """
+        known = self._found.odd_quote
+        if not known or known[0] >= self.start:
+            known = self._found.odd_quote = self.start, (self._lines_before() + line, quoting)
+        return known[1]
+
     def _lines_before(self) -> int:
+        newline = self._found.header.layout.newline if self._found.header else "\n"
         offset, lines = self._found.newlines if self._found.newlines[0] <= self.start else (0, 0)
         with reading_at(self._split) as read_at:
             codec = self._found.codec or "latin-1"
             texts = codecs.iterdecode(_blocks(read_at, offset, self.start), codec, "replace")
-            lines += sum(text.count(self._header.layout.newline) for text in texts)
+            lines += sum(text.count(newline) for text in texts)
         self._found.newlines = self.start, lines
         return lines
 
@@ -110,15 +135,19 @@ class RecordReader(SplitReader):
         with reading_at(self._split) as read_at:
             yield from self._as_utf8(self._until(read_at, [self._stop]), self._found.codec)
 
-    def _examine(self, read_at: ReadAt) -> Header:
-        """Read the header, and note where the file's records start and end."""
+    def _examine(self, read_at: ReadAt) -> None:
+        """Note the file's format and header, and where its records start and end."""
         found, reading, size = self._found, self._reading, self._split.size
         codec, mark = self._codec(read_at)
+        head = read_at(0, encodings.HEAD_BYTES).decode(codec or "utf-8", "replace")
+        if holds_json(head, reading):
+            found.codec, found.is_examined = codec, True
+            return
         pieces = _blocks(read_at, mark, size)
         if codec:
             pieces = map(str.encode, codecs.iterdecode(pieces, codec, "replace"))
-        rules = tokenizers.tokenizer(reading.tokenizer).rules
-        header, length = read_header(pieces, rules, reading.column)
+        pieces = csv_quoting.masked(pieces, reading.quoting)
+        header, length = read_header(pieces, reading.csv_rules, reading.column)
         if self._split.compression != "records":
             # Only files in UTF-8 or a single-byte encoding are divided into splits.
             found.first = min(size, header.size if codec else mark + length)
@@ -126,8 +155,7 @@ class RecordReader(SplitReader):
             # The tokenizer never sees the header, so check its encoding here.
             begin = encodings.to_utf8(self.path, [read_at(0, found.first)], codec, reading.errors)
             list(decode_stream(begin, reading.errors))
-        found.header, found.codec = header, codec
-        return header
+        found.header, found.codec, found.is_examined = header, codec, True
 
     def _locate(self, read_at: ReadAt) -> tuple[int, int, bool]:
         """Return where the records start and end, and whether only empty rows follow them."""
@@ -135,7 +163,15 @@ class RecordReader(SplitReader):
         end = split.offset + split.length
         if split.compression == "records":
             return split.offset, end, False
-        boundaries = Boundaries(read_at, found.first, self._header.layout, found.quotes)
+        if not found.header:
+            codec = found.codec or "utf-8"
+            return *encodings.line_range(read_at, split.size, split.offset, end, codec), False
+
+        def masked_at(offset: int, length: int) -> bytes:
+            # The search only examines quotes on lines that it reads from their start.
+            return csv_quoting.mask(read_at(offset, length), self._reading.quoting)
+
+        boundaries = Boundaries(masked_at, found.first, found.header.layout, found.quotes)
         start = boundaries.find(split.offset, end)
         if start < end:
             # If the last record is cut off at this limit, the tokenizer rejects it as too long.
@@ -270,10 +306,15 @@ def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> Iterator[i
     def read_at(offset: int, length: int) -> bytes:
         return data[offset : offset + length]
 
-    size, rules = len(data), tokenizers.tokenizer(reading.tokenizer).rules
-    header, position = read_header(_blocks(read_at, 0, size), rules, reading.column)
-    end = _end_of_content(read_at, size, header.layout) if rules >= 4 else size
-    next_record = re.compile(header.layout.record.pattern.encode())
+    size, rules = len(data), reading.csv_rules
+    if holds_json(data[: encodings.HEAD_BYTES].decode(errors="replace"), reading):
+        position, end, next_record = 0, size, re.compile(rb"\s*+[^\n]*+\n")
+    else:
+        if reading.quoting != "standard":
+            data = csv_quoting.mask(data[:], reading.quoting)
+        header, position = read_header(_blocks(read_at, 0, size), rules, reading.column)
+        end = _end_of_content(read_at, size, header.layout) if rules >= 4 else size
+        next_record = re.compile(header.layout.record.pattern.encode())
     yield position
     while position < end:
         for _ in range(records):

@@ -2,7 +2,7 @@
 
 A split must always produce the same counts, so each file's size and mtime are compared with the
 manifest before and after reading. A file forms a single split if it is compressed or if the
-tokenizer has to read it from the beginning. For parts of CSV files, see csv_reader.py.
+tokenizer has to read it from the beginning. For CSV and JSON Lines, see field_reader.py.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class SplitReader(Iterator[bytes]):
 
     def _read(self) -> Generator[bytes, None, None]:
         split, packed = self._split, self._split.compression in DECOMPRESSORS
-        if (packed or self._reading.is_csv) and split.length != split.size:
+        if (packed or self._reading.has_records) and split.length != split.size:
             raise ValueError(
                 f"{printable(split.path)} must be read whole (bytes 0 to {split.size}), but the "
                 f"split covers bytes {split.offset} to {split.offset + split.length}."

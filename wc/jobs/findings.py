@@ -1,4 +1,4 @@
-"""What planning notices about files that can be counted."""
+"""What planning and counting notice about files that can be counted."""
 
 from __future__ import annotations
 
@@ -24,6 +24,9 @@ class Findings(msgspec.Struct):
     - ``unclear``: for each CSV file in which two rows could be the header, their line numbers.
     - ``unchecked``: compressed CSV files that were too large to search for empty rows at the end.
     - ``unpacked``: how many bytes have been decompressed in search of such rows.
+    - ``json``: a JSON file that is being counted as plain text, or "".
+    - ``has_field``: whether any record at the start of a JSON Lines file has the chosen field.
+    - ``keys``: until such a record is found, the keys of the first record in each of those files.
     """
 
     skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
@@ -33,13 +36,19 @@ class Findings(msgspec.Struct):
     unclear: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
     unchecked: set[str] = msgspec.field(default_factory=set)
     unpacked: int = 0
+    json: str = ""
+    has_field: bool = False
+    keys: dict[str, list[str]] = msgspec.field(default_factory=dict)
 
     def about(self, paths: set[str]) -> Findings:
         """Return the findings that concern the given files."""
         skipped = {path: rows for path, rows in self.skipped.items() if path in paths}
         unclear = {path: lines for path, lines in self.unclear.items() if path in paths}
         table = self.table if self.table in paths else ""
-        return Findings(skipped, table, unclear=unclear, unchecked=self.unchecked & paths)
+        json = self.json if self.json in paths else ""
+        return Findings(
+            skipped, table, unclear=unclear, unchecked=self.unchecked & paths, json=json
+        )
 
     def merge(self, sent: object) -> None:
         """Add a host's findings, which are given as JSON data."""
@@ -49,3 +58,26 @@ class Findings(msgspec.Struct):
         self.utf16 |= other.utf16
         self.unclear |= other.unclear
         self.unchecked |= other.unchecked
+        self.json = self.json or other.json
+        self.has_field |= other.has_field
+        self.keys |= other.keys
+
+
+class RecordNotes(msgspec.Struct, omit_defaults=True):
+    """What was noticed while counting the records of one or more splits.
+
+    - ``records``, ``missing``: the number of records, and how many of them have no value. Both are
+      0 for tweets-csv, which counts a missing value as a word.
+    - ``quotes``: for each CSV file with a stray or backslash-escaped quote, the line of the first
+      one and the --quoting that would probably suit the file.
+    """
+
+    records: int = 0
+    missing: int = 0
+    quotes: dict[str, tuple[int, str]] = msgspec.field(default_factory=dict)
+
+    def add(self, other: RecordNotes) -> None:
+        self.records += other.records
+        self.missing += other.missing
+        for path, quote in other.quotes.items():
+            self.quotes[path] = min(quote, self.quotes.get(path, quote))

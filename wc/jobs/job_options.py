@@ -77,7 +77,14 @@ class CountingOptions(DecodingOptions, total=False):
     column: Annotated[
         Text,
         Option("text", placeholder="NAME", field="column"),
-        "Column to count with --tokenizer tweets-csv (default: text).",
+        "Count only this column of CSV or TSV files, or this field of JSON Lines, such as text or"
+        " meta.title. With --tokenizer tweets-csv, the default is text.",
+    ]
+    quoting: Annotated[
+        Text,
+        Option("standard", ("standard", "none", "backslash"), placeholder="STYLE", field="quoting"),
+        "How CSV and TSV files use quotes: 'standard' (default), 'none' if quotes are ordinary"
+        " text, or 'backslash' if they are escaped with a backslash.",
     ]
     repair: Annotated[
         Text,
@@ -217,14 +224,28 @@ class Reading(NamedTuple):
     - ``tokenizer``: a name from wc/text/tokenizers.py, such as "letters-3".
     - ``errors``: "strict" to reject invalid bytes, or "replace" to read them as U+FFFD.
     - ``encoding``: the codec for files without a byte order mark, or "" for UTF-8.
-    - ``column``: the CSV column to count.
+    - ``column``: the column or field to count, if the files are read as records.
+    - ``by_field``: True to count only that field with a tokenizer other than tweets-csv.
+    - ``quoting``: how CSV files use quotes (wc/text/csv_quoting.py).
     """
 
     tokenizer: str = "whitespace"
     errors: str = "strict"
     encoding: str = ""
     column: str = "text"
+    by_field: bool = False
+    quoting: str = "standard"
 
     @property
     def is_csv(self) -> bool:
         return self.tokenizer.startswith("tweets-csv")
+
+    @property
+    def has_records(self) -> bool:
+        """True if the files are read as CSV or JSON Lines, rather than as plain text."""
+        return self.by_field or self.is_csv
+
+    @property
+    def csv_rules(self) -> int:
+        """The version of the rules for finding a CSV file's header and records."""
+        return 4 if self.by_field else int(self.tokenizer.removeprefix("tweets-csv")[1:] or 1)

@@ -74,7 +74,7 @@ class JobSpec:
     - ``rules``: the version of the tokenizer rules (wc/text/tokenizers.py).
     - ``manual_repair``: whether splits are copied or adopted only at the user's request.
     - ``compressed``: whether workers compress their deltas.
-    - ``encoding``, ``column``: see `Reading`.
+    - ``encoding``, ``column``, ``by_field``, ``quoting``: see `Reading`.
     - ``utf16``: whether the job started with UTF-16 or UTF-32 files (wc/jobs/old_formats.py).
     - ``extra_options``: the other options that the user changed. Read them with `options`.
     """
@@ -103,6 +103,8 @@ class JobSpec:
     column: str = "text"
     utf16: bool = False
     extra_options: dict[str, Any] = field(default_factory=dict, hash=False)
+    by_field: bool = False
+    quoting: str = "standard"
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):
@@ -133,7 +135,9 @@ class JobSpec:
 
     @property
     def reading(self) -> Reading:
-        return Reading(self.rule, self.errors, self.encoding, self.column)
+        return Reading(
+            self.rule, self.errors, self.encoding, self.column, self.by_field, self.quoting
+        )
 
     @property
     def options(self) -> dict[str, Any]:

@@ -39,6 +39,8 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
     errors: Annotated[str, "How to handle invalid bytes (default: strict)."] = "strict"
     encoding: Annotated[str, "Encoding of files without a byte order mark (default: UTF-8)."] = ""
     column: Annotated[str | None, "CSV column to count (default: text)."] = None
+    field: Annotated[str, "Column or field to count with whitespace or letters."] = ""
+    quoting: Annotated[str, "How CSV files use quotes (default: standard)."] = "standard"
     records: Annotated[int, "Number of CSV records per batch."] = 0
     none_ok: Annotated[bool, "Allow globs that match no files."] = False
 
@@ -61,8 +63,11 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
         from wc.text.charset import codec_name
 
         globs = (json.load(sys.stdin) if self.input == "-" else self.input).split("\n")
-        column = "text" if self.column is None else self.column
-        reading = Reading(self.tokenizer, self.errors, codec_name(self.encoding or "utf-8"), column)
+        column = self.field or ("text" if self.column is None else self.column)
+        codec = codec_name(self.encoding or "utf-8")
+        reading = Reading(
+            self.tokenizer, self.errors, codec, column, bool(self.field), self.quoting
+        )
         findings = Findings()
         with plan_progress.writing(host.config.jobs) as progress:
             files = expand.expand_all(
@@ -118,7 +123,7 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
         folder, findings = host.folder(self.job), Findings()
         if spec := folder.spec():
             files = ended.revisable(folder).live
-            for file in files if spec.reading.is_csv else files[:SEARCHED_FILES]:
+            for file in files if spec.reading.has_records else files[:SEARCHED_FILES]:
                 with suppress(OSError, expand.InputError):  # it may have been removed or replaced
                     expand.inspect(file.path, spec.reading, findings=findings)
         return {"findings": msgspec.to_builtins(findings)}

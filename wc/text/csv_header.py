@@ -30,7 +30,7 @@ _LINE_ENDS = {
 
 
 class BadRecord(ValueError):
-    """The file cannot be parsed as a CSV of tweets. The message gives the line and the problem.
+    """The file cannot be parsed as CSV or JSON Lines. The message gives the line and the problem.
 
     If one record is at fault, ``line`` is the line on which it starts, and ``problem`` is the part
     of the message that follows its position. Otherwise, ``line`` is 0.
@@ -196,11 +196,10 @@ def no_column(text: str, start: int, column: str, note: str = "") -> str:
     blank = " " if separator_hint(text)[1] == "\t" else " \t"
     lines = enumerate(_lines(text), 1)
     number, line = next((n, line) for n, line in lines if n > (start > 0) and line.strip(blank))
-    if (first := line.lstrip()[:1]) in ("{", "["):
-        values = f"{'.[] | ' if first == '[' else ''}[.{column}]"
+    if line.lstrip().startswith(("{", "[")):
         return (
-            f"Line {number} looks like JSON rather than a CSV header. Convert the file to CSV, for "
-            f"example with `(echo {column}; jq -r '{values} | @csv' FILE) > FILE.csv`."
+            f"Line {number} looks like JSON, but is not a valid JSON object. If the file is an "
+            "array of objects, convert it to JSON Lines with `jq -c '.[]' FILE > FILE.jsonl`."
         )
     return (
         f"Line {number} ({line!r:.200}) has no column named {column!r}. Choose the column to "

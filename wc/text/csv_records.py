@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 
 from wc.text.csv_header import BadRecord, Header
+from wc.text.csv_quoting import find_odd_quote, has_escaped_quote
 from wc.text.word_limit import LONGEST_WORD
 
 #: The values that pandas reads as missing by default. This must match the C kernel.
@@ -17,6 +18,8 @@ MISSING = frozenset(
 FastPath = Callable[[bytes, Header], tuple[int, int, int]]
 #: The maximum length of a record or header in bytes, including its line ending.
 LONGEST_RECORD = 4 * LONGEST_WORD
+#: The remedy for errors that quotes can cause.
+OTHER_QUOTING = "If the file has stray or backslash-escaped quotes, choose another --quoting."
 
 
 def bad_record(number: int, line: int, problem: str) -> BadRecord:
@@ -25,10 +28,20 @@ def bad_record(number: int, line: int, problem: str) -> BadRecord:
 
 
 class Records:
-    """A parser that keeps track of its position for error messages."""
+    """A parser that keeps track of its position for error messages.
 
-    def __init__(self, header: Header, line: int, fast: FastPath | None) -> None:
-        self.header, self._fast = header, fast
+    See `Part` for ``quotes``, and `ColumnReader` for ``verbatim`` (wc/text/tweets_csv.py).
+    """
+
+    def __init__(
+        self,
+        header: Header,
+        line: int,
+        fast: FastPath | None,
+        quotes: list[tuple[int, str]] | None = None,
+        verbatim: bool = False,
+    ) -> None:
+        self.header, self._fast, self._quotes, self._verbatim = header, fast, quotes, verbatim
         self._line, self._number = line, 2  # of the next record; the header is record 1
         layout = header.layout
         self._newline = layout.newline.encode()
@@ -43,23 +56,36 @@ class Records:
         """
         if self._fast:
             size, records, lines = self._fast(data, self.header)
+            # The fast path stops at text after a closing quote, but not at the other odd quotes.
+            may_be_merged = lines > records and self.header.layout.separator == "\t"
+            if self._quotes == [] and (may_be_merged or has_escaped_quote(data)):
+                self._check_quotes(data[:size])
             self._number += records
             self._line += lines
             data = data[size:]
         found = self._values.findall(data)
         end = len(data) - len(found.pop()[2] if found and found[-1][2] else b"")
         values = [within.replace(b'""', b'"') + behind for within, behind, _ in found]
-        if end > LONGEST_WORD:
+        if end > LONGEST_WORD and not self._verbatim:
             self._check_words(data, values)
+        self._check_quotes(data[:end])
         rest = self._advance(data, end, len(values))
         if record := self._record.match(rest):
-            fields = len(self.header.layout.fields(record[1].decode()))
-            raise self.error(f"has {fields} fields, but the header has {len(self.header.names)}.")
+            fields = len(self.header.layout.fields(record[1].decode(errors="replace")))
+            problem = f"has {fields} fields, but the header has {len(self.header.names)}."
+            raise self.error(f"{problem} {OTHER_QUOTING}" if b'"' in record[1] else problem)
+        if self._verbatim:
+            return values, rest
         return [b"nan" if value in MISSING else value for value in values], rest
 
     def error(self, problem: str) -> BadRecord:
         """Build the error for a problem with the next record."""
         return bad_record(self._number, self._line, problem)
+
+    def _check_quotes(self, records: bytes) -> None:
+        if self._quotes == [] and (odd := find_odd_quote(records, self.header.layout)):
+            offset, quoting = odd
+            self._quotes.append((self._line + records.count(self._newline, 0, offset), quoting))
 
     def _check_words(self, data: bytes, values: list[bytes]) -> None:
         pairs = zip(values, self._values.finditer(data), strict=False)
@@ -88,7 +114,8 @@ class Buffer:
         # Before version 4, the limit was in characters, which take up to four bytes.
         self._limit = LONGEST_RECORD if rules >= 4 else 4 * LONGEST_RECORD
         self.too_long = (
-            f"is longer than {self._limit >> 20} MiB. Check for a missing closing quote."
+            f"is longer than {self._limit >> 20} MiB. Check for a missing closing quote. "
+            + OTHER_QUOTING
         )
         self.keep(b"")
 

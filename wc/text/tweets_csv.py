@@ -28,20 +28,24 @@ from typing import NamedTuple
 from wc.text import csv_header, csv_titles
 from wc.text.csv_empty_rows import EmptyRows
 from wc.text.csv_header import COLUMN, BadRecord, Header
-from wc.text.csv_records import Buffer, FastPath, Records, bad_record
+from wc.text.csv_records import OTHER_QUOTING, Buffer, FastPath, Records, bad_record
 from wc.text.utf8_stream import BadEncoding
 
-_UNCLOSED = "is missing a closing quote."
+_UNCLOSED = f"is missing a closing quote. {OTHER_QUOTING}"
 
 
 class Part(NamedTuple):
     """Describes input that consists of some of a file's records, without the header.
 
-    ``last`` is True if nothing but empty rows follows these records in the file.
+    - ``header``: the file's header, or None if the input is a whole file after all.
+    - ``last``: True if nothing but empty rows follows these records in the file.
+    - ``quotes``: an empty list that receives the line of the first odd quote and the --quoting to
+      suggest (wc/text/csv_quoting.py), or None to skip that check.
     """
 
-    header: Header
+    header: Header | None
     last: bool
+    quotes: list[tuple[int, str]] | None = None
 
 
 class ColumnReader:
@@ -49,18 +53,28 @@ class ColumnReader:
 
     The methods return the values of any newly completed records, and raise BadRecord for the first
     problem in the stream. Neither depends on how the stream is divided into chunks.
+
+    If ``verbatim`` is True, the values are meant for another tokenizer. Missing values are then
+    empty instead of "nan", and the length of words is not checked.
     """
 
     def __init__(
-        self, rules: int, column: str, part: Part | None = None, fast: FastPath | None = None
+        self,
+        rules: int,
+        column: str,
+        part: Part | None = None,
+        fast: FastPath | None = None,
+        *,
+        verbatim: bool = False,
     ) -> None:
         self._rules, self._column, self._fast = rules, column, fast
+        self._quotes, self._verbatim = part.quotes if part else None, verbatim
         self._buffer = Buffer(rules)
         self._records: Records | None = None
         self._empty_rows: EmptyRows | None = None
         self.header: Header | None = None
-        if part:
-            self._begin(part, line=1)
+        if part and part.header:
+            self._begin(part.header, 1, last=part.last)
 
     def read(self, pieces: Iterable[bytes]) -> Iterator[list[bytes]]:
         """Consume a whole stream, and yield the values after each chunk."""
@@ -95,7 +109,7 @@ class ColumnReader:
         if not found:
             return []
         header, size = found
-        self._begin(Part(header, True), data.count(header.layout.newline.encode(), 0, size) + 1)
+        self._begin(header, data.count(header.layout.newline.encode(), 0, size) + 1, last=True)
         return self.feed(data[size:])
 
     def finish(self) -> list[bytes]:
@@ -108,10 +122,11 @@ class ColumnReader:
             raise self._error(_UNCLOSED)
         return values
 
-    def _begin(self, part: Part, line: int) -> None:
-        self.header, self._records = part.header, Records(part.header, line, self._fast)
-        if self._rules >= 4 and part.last:
-            self._empty_rows = EmptyRows(part.header.layout)
+    def _begin(self, header: Header, line: int, *, last: bool) -> None:
+        self.header = header
+        self._records = Records(header, line, self._fast, self._quotes, self._verbatim)
+        if self._rules >= 4 and last:
+            self._empty_rows = EmptyRows(header.layout)
 
     def _add(self, piece: bytes) -> bytes:
         if self._buffer.is_full():

@@ -1,8 +1,9 @@
 """Verify a job on its hosts by recounting the input and comparing every word.
 
 The recount has its own code for splitting files, handling compressed streams, choosing encodings,
-parsing CSV, tokenizing and counting. Apart from Python's libraries (including the decompressors)
-and helpers for error messages, it shares the following with the code that it checks:
+parsing CSV and JSON, tokenizing and counting. Apart from Python's libraries (including the
+decompressors) and helpers for error messages, it shares the following with the code that it
+checks:
 
 - The job specification and manifests (wc/jobs/), which determine the files to count, which of them
   have a byte order mark, and how often a stream sent each input. The list of inputs that a stream

@@ -29,6 +29,7 @@ from typing import IO
 from cgroups.common.wording import sentence
 from wc.core.files.redaction import without_secret
 from wc.inputs import storage
+from wc.jobs.job_options import Reading
 from wc.verify import count_table, serial_count
 from wc.verify.file_text import Part
 from wc.verify.serial_count import Progress
@@ -65,6 +66,12 @@ def count(
             table.seek(0)
             count_table.add(counts, table)
     return counts
+
+
+def whole_file(path: str, compression: str, reading: Reading) -> Part:
+    """Describe an input file for `count`. ``compression`` is the value in its manifest entry."""
+    options = reading.encoding, reading.column, reading.by_field, reading.quoting
+    return Part(path, compression == "mark", 0, None, *options)
 
 
 def reason(error: Exception) -> str:

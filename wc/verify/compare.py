@@ -87,8 +87,7 @@ def _recount(
         if file.compression == "records":
             records.setdefault(file.path, {})[file.offset, file.length] = times
         else:
-            marked = file.compression == "mark"
-            whole = Part(file.path, marked, encoding=spec.encoding, column=spec.column)
+            whole = all_cores.whole_file(file.path, file.compression, spec.reading)
             groups.setdefault(times, []).append((whole, file.size))
     counts: Counter[str] = Counter()
     try:
@@ -110,7 +109,9 @@ def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec
     data = Path(path).read_bytes()
     decoder = codecs.getincrementaldecoder(codec_of(data, spec.encoding))(spec.errors)
     try:
-        words = serial_csv.count_records(data, batches, decoder, spec.rules, spec.column)
+        words = serial_csv.count_records(
+            data, batches, decoder, spec.rules, spec.column, spec.quoting
+        )
     except ValueError as error:
         error.add_note(f"The error occurred while counting {path!r}.")
         raise

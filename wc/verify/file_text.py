@@ -34,7 +34,7 @@ class Part(NamedTuple):
     """All or part of a file, and how to read it.
 
     `marked` is True if there is a byte order mark to skip. Files without one are in `encoding`,
-    which defaults to UTF-8. `column` applies only to CSV files.
+    which defaults to UTF-8. See `Reading` in wc/jobs/job_options.py for the last three fields.
     """
 
     path: str
@@ -43,6 +43,8 @@ class Part(NamedTuple):
     end: int | None = None
     encoding: str = ""
     column: str = "text"
+    by_field: bool = False
+    quoting: str = "standard"
 
 
 def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:

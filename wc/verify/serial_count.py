@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
 from io import BufferedReader
-from itertools import filterfalse, groupby
+from itertools import chain, filterfalse, groupby
 from unicodedata import category, is_normalized, normalize
 
 from wc.text.unicode_14 import later_character
@@ -58,7 +58,7 @@ def count_parts(
         with open_file(part.path) if open_file else open(part.path, "rb") as disk:
             try:
                 text = text_of(disk, part, errors)
-                add(counts, read, part)
+                (_add_field if part.by_field else add)(counts, read, part)
             except ValueError as error:
                 error.add_note(f"The error occurred while counting {part.path!r}.")
                 raise
@@ -72,11 +72,11 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
     """Divide a file into parts of roughly `size` bytes.
 
     Each part is extended to the next ASCII whitespace, so words and characters are never split.
-    Compressed files, CSV files and files that are not in UTF-8 stay whole.
+    Compressed files, files of records and files that are not in UTF-8 stay whole.
     """
     with open(whole.path, "rb") as disk:
         is_utf8 = codec_of(disk.peek(), whole.encoding) == "utf-8"
-        if compression(disk) or not is_utf8 or tokenizer.startswith("tweets"):
+        if compression(disk) or not is_utf8 or whole.by_field or tokenizer.startswith("tweets"):
             yield whole
             return
         part = whole
@@ -101,11 +101,16 @@ def _add_spaced(counts: Counter[str], read: Callable[[int], str], _: Part) -> No
     counts.update(rest.split())
 
 
+def _add_field(counts: Counter[str], read: Callable[[int], str], part: Part) -> None:
+    values = serial_csv.values(iter(partial(read, CHUNK), ""), 4, part.column, part.quoting)
+    counts.update(chain.from_iterable(map(str.split, values)))
+
+
 def _add_tweets(
     counts: Counter[str], read: Callable[[int], str], part: Part, rules: int = 2
 ) -> None:
     blocks = iter(partial(read, CHUNK), "")
-    counts.update(serial_csv.count(blocks, rules, part.column))
+    counts.update(serial_csv.count(blocks, rules, part.column, part.quoting))
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:

@@ -1,4 +1,4 @@
-"""Recount one column of a CSV file, for `verify`.
+"""Recount one column of a CSV file or one field of JSON Lines, for `verify`.
 
 This shares no code with the workers' parser or their searches for the header and for record
 boundaries. It reads every file from beginning to end with Python's csv module, however the job
@@ -14,6 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, chain, pairwise
 from typing import NamedTuple
 
+from wc.verify import serial_json
+
 _MISSING = """|#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA|NULL|NaN|None
 |n/a|nan|null"""
 _NA = set(_MISSING.replace("\n", "").split("|"))
@@ -22,6 +24,9 @@ HEADER_CHARACTERS = 1_000_000
 # Unlike pandas, the csv module ends a record at both \r and \n, and can skip spaces at the start of
 # a line. Where these are ordinary text, they are replaced by surrogates, which no input contains.
 _CR, _LF, _SPACE = "\ud800", "\ud801", "\ud802"
+# The same goes for the quotes and backslashes that --quoting makes ordinary text.
+_QUOTE, _ESCAPE = "\ud803", "\ud804"
+_MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"', _ESCAPE: ""}
 SEPARATORS = ",;\t|"
 #: The maximum number of title rows above the header, from version 4 of the tokenizer.
 TITLES = 20
@@ -43,13 +48,15 @@ class _Dialect(NamedTuple):
     column: int = 0
 
 
-def count(chunks: Iterable[str], rules: int = 2, column: str = "text") -> Counter[str]:
-    """Count the words in a CSV file. Raises ValueError if it is malformed.
+def count(
+    chunks: Iterable[str], rules: int = 2, column: str = "text", quoting: str = "standard"
+) -> Counter[str]:
+    """Count the words in a file as tweets-csv does. Raises ValueError if it is malformed.
 
     ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
     detecting the dialect. Version 4 skips title rows, and empty rows at the end.
     """
-    return Counter(chain.from_iterable(_words(chunks, rules, column)))
+    return Counter(chain.from_iterable(map(_words, values(chunks, rules, column, quoting))))
 
 
 def count_records(
@@ -58,8 +65,9 @@ def count_records(
     decoder: codecs.IncrementalDecoder,
     rules: int = 2,
     column: str = "text",
+    quoting: str = "standard",
 ) -> Counter[str]:
-    """Count the words in selected byte ranges of a CSV file.
+    """Count the words in selected byte ranges of a file, as tweets-csv does.
 
     `parts` maps each (offset, length) to the number of times it should be counted. Raises
     ValueError if a range contains a partial record.
@@ -68,28 +76,40 @@ def count_records(
     chunks = [decoder.decode(data[start:end], end == len(data)) for start, end in pairwise(cuts)]
     characters = dict(zip(cuts, accumulate(map(len, chunks), initial=0), strict=True))
     text = "".join(chunks)
-    dialect = _dialect(text[:HEADER_CHARACTERS], rules, column)
-    rows = _rows([text[dialect.start :]], dialect)
-    width, boundaries = 0, {len(text)}
-    for end, fields, _ in rows:
-        width = width or len(fields)
-        boundaries.add(end)
+    if is_json := serial_json.is_json(text):
+        boundaries = {0, len(text), *(newline.end() for newline in re.finditer("\n", text))}
+    else:
+        text = "".join(_masked([text], quoting))
+        dialect = _dialect(text[:HEADER_CHARACTERS], rules, column)
+        width, boundaries = 0, {len(text)}
+        for end, fields, _ in _rows([text[dialect.start :]], dialect):
+            width = width or len(fields)
+            boundaries.add(end)
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
         start, end = characters[offset], characters[offset + length]
         if not {start, end} <= boundaries:
             raise ValueError(f"Bytes {offset} to {offset + length} contain a partial record.")
-        for _, fields, _ in _rows([text[start:end]], dialect):
-            for word in _split(fields, dialect.column, width):
-                counts[word] += times
+        if is_json:
+            found = serial_json.values(text[start:end].split("\n"), column)
+        else:
+            rows = _rows([text[start:end]], dialect)
+            found = (_value(fields, dialect.column, width) for _, fields, _ in rows)
+        for word in chain.from_iterable(map(_words, found)):
+            counts[word] += times
     return counts
 
 
-def _words(chunks: Iterable[str], rules: int, column: str) -> Iterator[list[str]]:
-    """Yield the words of each record."""
+def values(chunks: Iterable[str], rules: int, column: str, quoting: str) -> Iterator[str]:
+    """Yield the value in each record, or "" if it has none. Raises ValueError like `count`."""
     begin, chunks = "", iter(chunks)
     while len(begin) < HEADER_CHARACTERS and (chunk := next(chunks, None)) is not None:
         begin += chunk
+    if serial_json.is_json(begin) or not begin.strip("\ufeff \t\r\n"):
+        yield from serial_json.values(_lines(chain([begin], chunks), "\n"), column)
+        return
+    chunks = _masked(chain([begin], chunks), quoting)
+    begin = next(chunks)
     dialect = _dialect(begin, rules, column)
     rows = _rows(chain([begin[dialect.start :]], chunks), dialect)
     width = len(next(rows)[1])
@@ -101,18 +121,37 @@ def _words(chunks: Iterable[str], rules: int, column: str) -> Iterator[list[str]
             continue
         while empty:
             earlier, times = empty.popitem()
-            yield _split([*earlier], dialect.column, width) * times
-        yield _split(fields, dialect.column, width)
+            yield from [_value([*earlier], dialect.column, width)] * times
+        yield _value(fields, dialect.column, width)
 
 
-def _split(fields: list[str], column: int, width: int) -> list[str]:
+def _masked(chunks: Iterable[str], quoting: str) -> Iterator[str]:
+    """Hide the quotes that are ordinary text, without changing any offsets."""
+    rest = ""
+    for chunk in chunks:
+        if quoting != "backslash":
+            yield chunk.replace('"', _QUOTE) if quoting == "none" else chunk
+            continue
+        escapes = re.split(r'\\(["\\]|\Z)', rest + chunk)
+        rest = "\\" if escapes[-2:] == ["", ""] else ""
+        escapes[1::2] = [one and _ESCAPE + one.replace('"', _QUOTE) for one in escapes[1::2]]
+        yield "".join(escapes)
+    yield rest
+
+
+def _words(value: str) -> list[str]:
+    return ["nan"] if value in _NA else value.split(" ")
+
+
+def _value(fields: list[str], column: int, width: int) -> str:
     if len(fields) > width:
         raise ValueError(
             f"The record {fields!r:.200} has {len(fields)} fields, but the header has only {width}."
         )
     text = fields[column] if column < len(fields) else ""
-    text = text.replace(_CR, "\r").replace(_LF, "\n").replace(_SPACE, " ")
-    return ["nan"] if text in _NA else text.split(" ")
+    for mask, original in _MASKS.items():
+        text = text.replace(mask, original)
+    return text
 
 
 def _dialect(begin: str, rules: int, column: str) -> _Dialect:

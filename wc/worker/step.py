@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -26,8 +26,9 @@ from importlib import import_module
 from operator import methodcaller
 from typing import NamedTuple
 
-from wc.backends.backend_types import Claim, Rejected, Unavailable
+from wc.backends.backend_types import Claim, Commit, Rejected, Unavailable
 from wc.backends.redis.replica import Replica
+from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.core import hold_points
@@ -36,9 +37,12 @@ from wc.core.flow import host_speed
 from wc.core.flow.background_call import BackgroundCall
 from wc.core.work_log import Work, WorkLog
 from wc.counts.compressed import compress
+from wc.inputs.split_counts import notes_of
 from wc.jobs import repair_logs
+from wc.jobs.findings import RecordNotes
 from wc.jobs.spec import JobSpec
-from wc.worker.commit_variants import variants
+from wc.replication import record_notes
+from wc.worker.commit_variants import Deltas, variants
 from wc.worker.committer import Committer, ShutdownRequested, WaitNote
 from wc.worker.count_split import Failure, SplitAbandoned, count_split, csv_part, reader
 from wc.worker.crash_points import CrashPoints
@@ -60,12 +64,27 @@ class Counted(NamedTuple):
     """A counted split that is waiting to be committed.
 
     ``seconds`` is the CPU time used, and ``copied`` is True if the counts came from a replica.
+    ``notes`` is None unless there is something to store about the split's records.
     """
 
     claim: Claim
     delta: bytes
     seconds: float
     copied: bool
+    notes: RecordNotes | None = None
+
+
+class _WithNotes(Deltas):
+    """Stores the splits' notes on each replica, and then commits there as ``variant`` does."""
+
+    def __init__(self, variant: Deltas, notes: dict[int, RecordNotes]) -> None:
+        self._variant, self._notes = variant, notes
+
+    def commit(
+        self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
+    ) -> list[bool]:
+        record_notes.keep(store, origin, self._notes)
+        return self._variant.commit(store, origin, commits, settle=settle)
 
 
 @dataclass
@@ -236,9 +255,9 @@ class Stepper:
             if claim.deliveries != 1:
                 reason = "taken over" if claim.deliveries else "counting a speculative copy"
                 log.info("%s: %s: %s", spec.name, claim.split.describe(), reason)
-            started = time.thread_time()
+            started, notes, copied = time.thread_time(), RecordNotes(), claim.seq in copies
             try:
-                delta = copies.get(claim.seq) or self._count_one(spec, claim)
+                delta = copies.get(claim.seq) or self._count_one(spec, claim, notes)
             except SplitAbandoned as error:
                 log.info("%s: %s: abandoned: %s", spec.name, claim.split.describe(), error)
                 self._note_waste(spec, claim, time.thread_time() - started)
@@ -246,7 +265,8 @@ class Stepper:
             if isinstance(delta, Failure):
                 self._fail(spec, claim, delta)
                 continue
-            batch.append(Counted(claim, delta, time.thread_time() - started, claim.seq in copies))
+            kept = notes if notes.quotes or (spec.by_field and not copied) else None
+            batch.append(Counted(claim, delta, time.thread_time() - started, copied, kept))
         if sizes := [counted.claim.split.length for counted in batch if not counted.copied]:
             seconds = time.monotonic() - begun
             # A task runs in another process.
@@ -254,7 +274,8 @@ class Stepper:
             self._work.add(Work(spec.name, time.time(), seconds, cpu, len(sizes), sum(sizes)))
         return batch
 
-    def _count_one(self, spec: JobSpec, claim: Claim) -> bytes | Failure:
+    def _count_one(self, spec: JobSpec, claim: Claim, notes: RecordNotes) -> bytes | Failure:
+        """Count a split, and add what was noticed about its records to ``notes``."""
         if spec.tasks:
             tasks = import_module("wc.worker.map_reduce_task")  # only map and reduce tasks need it
             task = tasks.Task(spec, claim, self.replicas, self.config)
@@ -263,8 +284,13 @@ class Stepper:
         pieces = reader(spec, claim.split)
         leased = self._under_lease(spec.name, claim, pieces)
         store = self.replicas.by_name[claim.home].job(spec.name)
-        count = partial(self._variants[spec.commit].count, store, spec, leased)
-        return count_split(spec, claim, self.name, pieces, lambda: count(csv_part(pieces)))
+
+        def count() -> bytes:
+            delta = self._variants[spec.commit].count(store, spec, leased, csv_part(pieces))
+            notes.add(notes_of(pieces))
+            return delta
+
+        return count_split(spec, claim, self.name, pieces, count)
 
     def _under_lease(self, job: str, claim: Claim, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Yield a split's chunks, raising SplitAbandoned if the lease is lost."""
@@ -302,6 +328,8 @@ class Stepper:
                 self.crash.at("before-commit")
                 quorum = spec.write_quorum or self.config.write_quorum
                 variant = self._variants[spec.commit]
+                if notes := {c.claim.seq: c.notes for c in batch if c.notes}:
+                    variant = _WithNotes(variant, notes)
                 claims = [counted.claim for counted in batch]
                 deltas = [compress(c.delta) if spec.compressed else c.delta for c in batch]
                 new = self._committer.commit(spec.name, claims, deltas, quorum, variant)

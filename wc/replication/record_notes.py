@@ -1,0 +1,48 @@
+"""Keep what workers notice about records, such as how many have no value, and add it up.
+
+A worker stores each split's notes under its dot, on every replica, just before it commits there.
+Notes depend only on the split, so storing them twice changes nothing. Only the notes of the splits
+in the result are added up, which makes the totals exact after retries and retractions.
+
+Repair does not copy notes. If no replica has a split's notes, the totals are unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from wc.backends.redis.result_store import ResultStore
+from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap
+from wc.jobs.findings import RecordNotes
+from wc.jobs.spec import JobSpec
+
+_DECODER = msgspec.json.Decoder(RecordNotes)
+
+
+def keep(store: ResultStore, origin: str, notes: Mapping[int, RecordNotes]) -> None:
+    """Store the notes of some of a host's splits, which are given by sequence number."""
+    store.keep_notes({f"{origin}/{seq}": msgspec.json.encode(one) for seq, one in notes.items()})
+
+
+def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> dict[str, Any]:
+    """Return the combined notes of the splits that ``store`` counts, for a job's outcome.
+
+    The result has the key "notes", unless the job reads plain text or the totals are unknown.
+    """
+    if not spec.reading.has_records:
+        return {}
+    stored: dict[str, bytes] = {}
+    for notes in replicas.ask_all(lambda replica: replica.job(spec.name).notes()).values():
+        stored |= notes
+    combined = RecordNotes()
+    for origin in spec.origins:
+        for seq in bitmap.members(store.dot_sets(origin).live):
+            if found := stored.get(f"{origin}/{seq}"):
+                combined.add(_DECODER.decode(found))
+            elif spec.by_field:  # other jobs only store warnings
+                return {}
+    return {"notes": msgspec.to_builtins(combined)}

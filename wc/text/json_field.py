@@ -1,0 +1,136 @@
+"""Read one field from JSON Lines, in which each line is an object or is blank.
+
+- A name such as `meta.title` selects the key with that exact name. If there is no such key, or it
+  is null, the name selects `title` inside `meta`.
+- Numbers and booleans are read as they are written. A list is read as its items, separated by
+  spaces. An object is an error, because the user has to choose one of its keys.
+- NaN, which Python writes for pandas' missing values, is the same as null.
+- An escaped surrogate without its partner, such as half of a truncated emoji, becomes U+FFFD.
+
+msgspec reads the lines in which the field is a string or is missing, and skips the other fields
+without building them. If it rejects a line, the json module reads that chunk and has the final say.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from functools import cache
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+
+from wc.text.csv_header import BadRecord
+
+#: The maximum length of a line in bytes.
+LONGEST_LINE = 64 << 20
+
+_START = re.compile(r'\ufeff?\s*+\{\s*+["}]', re.ASCII)
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
+_BLANK = "\ufeff \t\r"
+_NOT_A_LINE = "If the file is one JSON document, convert it with `jq -c . FILE`."
+_decode = json.JSONDecoder(
+    parse_int=str, parse_float=str, parse_constant=lambda name: None if name == "NaN" else name
+).decode
+
+
+def is_json_lines(begin: str) -> bool:
+    """Return True if the beginning of a file looks like a JSON object."""
+    return bool(_START.match(begin))
+
+
+def read_field(pieces: Iterable[bytes], name: str) -> Iterator[list[str | None]]:
+    """Yield the field's values after each chunk of valid UTF-8. A missing value is None.
+
+    Raises BadRecord for the first malformed line.
+    """
+    value = _nested_value if "." in name else attrgetter("value")
+    for first, lines in _lines(pieces):
+        try:
+            # `decode_lines` would accept several objects on a line, and objects that span lines.
+            values = list(map(value, map(_decoder(name).decode, filter(None, lines))))
+        except (ValueError, RecursionError):
+            values = list(_read_each(lines, name, first))
+        yield values
+
+
+def keys_of(line: str) -> list[str]:
+    """Return the keys of the object on a valid line."""
+    return list(_decode(line.strip(_BLANK)))
+
+
+def _lines(pieces: Iterable[bytes]) -> Iterator[tuple[int, list[bytes]]]:
+    """Yield the lines that end in each chunk, with the number of the first one."""
+    begun: list[bytes] = []
+    size, number = 0, 1
+    for piece in pieces:
+        first, *others = piece.split(b"\n")
+        begun.append(first)
+        if (size := size + len(first)) > LONGEST_LINE:
+            raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
+        if others:
+            yield number, [b"".join(begun), *others[:-1]]
+            begun, size, number = others[-1:], len(others[-1]), number + len(others)
+    yield number, [b"".join(begun)]
+
+
+@cache
+def _decoder(name: str) -> msgspec.json.Decoder[Any]:
+    """Return a decoder for the field. Raises ValueError if its name has a quote or backslash."""
+    return msgspec.json.Decoder(_record_type(name))
+
+
+def _record_type(name: str) -> Any:
+    outer, dot, inner = name.partition(".")
+    nested = [("nested", _record_type(inner) | None, None)] if dot else []
+    fields = [("value", str | None, None), *nested]
+    return msgspec.defstruct("Record", fields, rename={"value": name, "nested": outer}, gc=False)
+
+
+def _nested_value(record: Any) -> Any:
+    while record.value is None and (nested := getattr(record, "nested", None)):
+        record = nested
+    return record.value
+
+
+def _read_each(lines: list[bytes], name: str, first: int) -> Iterator[str | None]:
+    for number, line in enumerate(lines, first):
+        if not (text := line.decode().lstrip(_BLANK)):
+            continue
+        try:
+            if not isinstance(record := _decode(text), dict):
+                raise _bad_line(number, "is not a JSON object. Fix or delete the line.")
+            value = _find(record, name)
+            yield None if value is None else _SURROGATE.sub("\ufffd", _text(value, name, number))
+        except json.JSONDecodeError as error:
+            column = len(line.decode()) - len(text) + error.colno
+            reason = f"{error.msg.removesuffix(' at')} at column {column}"
+            remedy = _NOT_A_LINE if text.rstrip() == "{" else "Fix or delete the line."
+            raise _bad_line(number, f"is not valid JSON ({reason}). {remedy}") from None
+        except RecursionError:
+            raise _bad_line(number, "is nested too deeply. Fix or delete the line.") from None
+
+
+def _find(record: object, name: str) -> object:
+    if not isinstance(record, dict):
+        return None
+    outer, dot, inner = name.partition(".")
+    return _find(record.get(outer), inner) if dot and record.get(name) is None else record.get(name)
+
+
+def _text(value: object, name: str, number: int) -> str:
+    if isinstance(value, list):
+        return " ".join(_text(item, name, number) for item in value if item is not None)
+    if isinstance(value, dict):
+        raise _bad_line(
+            number,
+            f"has an object in {name!r}, with the keys {[*value]!r:.200}. Choose a field that "
+            "holds text with --column. Use dots for nested fields, as in meta.title.",
+        )
+    return value if isinstance(value, str) else json.dumps(value)
+
+
+def _bad_line(number: int, problem: str) -> BadRecord:
+    return BadRecord(f"The record on line {number} {problem}", number, problem)
