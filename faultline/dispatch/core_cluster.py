@@ -68,7 +68,8 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         path = os.path.expanduser(options.pop("inventory", None) or "") or self._path
         try:
             options = command.checked(options)
-            own_process = command.own_process or self._always_forks
+            # An engine's client must not interfere with the caller's own Dask or Spark session.
+            own_process = command.own_process or self._always_forks or "engine" in options
             if own_process or timeout is not None or _changes_user(path):
                 reply = command_process.reply(command.name, path, options, timeout)
             elif (reply := command.reply(path, options)).code == INTERRUPTED:

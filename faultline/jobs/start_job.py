@@ -41,6 +41,13 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
       unreachable.
     - ``warning``: why the counts may be wrong.
     - ``run``: the directory in which the run was recorded.
+
+    With `engine`, the result has ``complete``, ``words``, ``bytes``, ``seconds`` and the following:
+
+    - ``output``: the directory or URL with all of the counts.
+    - ``distinct`` and ``tokens``: the number of distinct words, and the sum of their counts.
+    - ``maps`` and ``reduces``: the numbers of tasks. ``shuffled`` bytes passed between them.
+    - ``warnings``: a message for each machine whose workers had to count in Python.
     """
 
     job: str
@@ -57,6 +64,14 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     repairs: list[dict[str, Any]]
     commit: str
     run: str | None
+    engine: str
+    output: str
+    distinct: int
+    tokens: int
+    maps: int
+    reduces: int
+    shuffled: int
+    warnings: list[str]
 
 
 def start_job(

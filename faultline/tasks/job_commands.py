@@ -19,7 +19,7 @@ from faultline.tasks.option_types import (
     Value,
 )
 from provision.inventory.schema import Inventory
-from provision.inventory.units import listed
+from provision.inventory.units import listed, one_of
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, CountingOptions, JobOptions, MapReduceOptions
@@ -30,6 +30,10 @@ if TYPE_CHECKING:
     from faultline.jobs.run_map_reduce import Output
     from faultline.jobs.run_stream import EndedStream, StreamResult
     from faultline.jobs.start_job import JobResult
+
+ENGINE = one_of("cluster", "processes", "dask", "spark")
+#: The sample job is not started if any of these options are given.
+NOT_FOR_SAMPLE = {"split_size", "local", "commit", "encoding", "column", "quoting"}
 
 Top = Annotated[
     Number, "Number of words to show at the end, or 'all'. Use 0 to show none (default: 10)."
@@ -109,6 +113,26 @@ class JobCommands(Commands):
             bool, "Delete the finished job given by --name and count from scratch."
         ] = False,
         no_wait: Annotated[bool, "Return as soon as the job has started."] = False,
+        engine: Annotated[
+            Text,
+            "Where to count: cluster (default), processes, dask or spark. All but cluster write"
+            " the counts to --output, and do not need `fab provision`.",
+        ] = None,
+        output: Annotated[
+            File,
+            "With --engine, a new directory for the counts, or a URL such as s3://bucket/counts.",
+        ] = None,
+        address: Annotated[
+            Text, "Address of the Dask scheduler or Spark master (default: start one locally)."
+        ] = None,
+        reduces: Annotated[
+            Number,
+            "With --engine, the number of reduce tasks. Each adds up its share of the words, and"
+            " writes one file (default: based on the input size).",
+        ] = None,
+        folder: Annotated[
+            File, "With --engine, the directory for intermediate files (default: next to --output)."
+        ] = None,
         **options: Unpack[JobOptions],
     ) -> "Result[JobResult]":
         """Count the words in files and show the most frequent ones.
@@ -117,11 +141,29 @@ class JobCommands(Commands):
         that is not set either, the command starts a 150-second sample job, or attaches to the one
         already running.
 
-        Press Ctrl-C to detach and leave the job running. Exits with code 1 if any splits failed, or
-        if you attach to an existing job whose files have changed.
+        Press Ctrl-C to detach and leave the job running, or to stop it if you used --engine. Exits
+        with code 1 if any splits failed, or if you attach to an existing job whose files have
+        changed.
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
+        on_engine = {"output": output, "address": address, "reduces": reduces, "folder": folder}
+        if ENGINE.optional("--engine", engine, "cluster") != "cluster":
+            from faultline.jobs.count_on_engine import count_on_engine
+
+            inventory = self._open(reaches_hosts=False)
+            words = allowed.WORDS.optional("--top", top, inventory.job.top)
+            on_cluster = {"name": name, "update": update, "replace": replace, "no_wait": no_wait}
+            given = {"engine": engine, **on_engine, **on_cluster, **options}
+            return count_on_engine(inventory, listed(input, None), given, words, self._listener)
+        if output is not None:
+            raise UsageError(
+                "--output requires --engine processes, dask or spark. To export the counts of a "
+                "job on the cluster, use `fab top --output`."
+            )
+        for option, value in on_engine.items():
+            if value is not None:
+                raise UsageError(f"--{option} requires --engine processes, dask or spark.")
         from faultline.jobs import input_patterns, revise_job, start_job
         from faultline.jobs.job_request import job_request
 
@@ -137,7 +179,7 @@ class JobCommands(Commands):
                 named = input_patterns.format_globs("\n".join(inputs))
                 listener.say(f"Counting {named} (from [job] input in {inventory.path}).")
                 listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
-            elif not options.keys() & {"split_size", "local", "commit", "encoding", "column"}:
+            elif not options.keys() & NOT_FOR_SAMPLE:
                 request = job_request(inventory, [], name="sample", **options)
                 result = start_job.start_sample(inventory, request, listener, top=words, wait=wait)
                 if wait and words and result.answer.get("sample"):

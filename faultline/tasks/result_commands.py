@@ -156,6 +156,9 @@ class ResultCommands(Commands):
             "Hosts to skip because they are permanently lost. Their files are recounted by the"
             " remaining hosts.",
         ] = None,
+        output: Annotated[
+            File, "Check the output directory or URL of `fab start-job --engine` instead of a job."
+        ] = None,
     ) -> "Result[Verdict]":
         """Recount the input and compare the result with every replica.
 
@@ -163,13 +166,19 @@ class ResultCommands(Commands):
 
         Example: fab verify --job books
         """
+        shown = allowed.ROWS.optional("--limit", limit, 10)
+        if output is not None:
+            if job or without:
+                raise UsageError("--output cannot be used with --job or --without.")
+            from faultline.counts.verify_output import verify_output
+
+            return verify_output(str(output), shown, self._listener)
         from faultline.counts.verify import verify
 
         inventory = self._open_counting()
         lost = _replicas(inventory, "--without", without or None)
         if len(lost) == len(inventory.replicas):
             raise UsageError("--without must leave at least one replica to compare.")
-        shown = allowed.ROWS.optional("--limit", limit, 10)
         return verify(inventory, job or "", shown, lost, self._listener)
 
     @command

@@ -8,6 +8,7 @@ in place for tests and benchmarks.
 
 from __future__ import annotations
 
+import filecmp
 import hashlib
 import os
 import platform
@@ -97,10 +98,17 @@ def _compile(target: Path) -> None:
         libraries[0].replace(target)  # Safe even if a concurrent build finished first.
 
 
+def install() -> None:
+    """Put the extension where this machine's Python imports it. Raises CannotBuild or OSError."""
+    built, target = build(), PACKAGES / PLACE / NAME
+    if not (target.exists() and filecmp.cmp(built, target)):
+        # Do not overwrite it in place, because processes may have the old one mapped.
+        Path(shutil.copy(built, f"{target}.{os.getpid()}")).replace(target)
+
+
 def main() -> int:
     try:
-        staged = Path(shutil.copy(build(), PACKAGES / PLACE / f"{NAME}.new"))
-        staged.replace(PACKAGES / PLACE / NAME)  # processes may have the old one mapped
+        install()
     except CannotBuild as error:
         sys.stderr.write(f"Cannot build the C extension. {error}\n{fix()}\n")
         return 1

@@ -9,7 +9,8 @@ from typing import Any
 from cgroups.common.wording import plural
 from wc.core.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
-from wc.mapreduce.job import SKIPPED_PREFIX, WARNING_PREFIX, Counters
+from wc.mapreduce.base_job import WARNING_PREFIX, Counters
+from wc.mapreduce.job import SKIPPED_PREFIX
 
 #: Warn if a reduce task takes longer than both SLOW times the median and SLOW_SECONDS.
 SLOW, SLOW_SECONDS = 2.0, 1.0

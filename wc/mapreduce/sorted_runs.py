@@ -11,7 +11,7 @@ import struct
 import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice, pairwise
+from itertools import accumulate, chain, islice, pairwise
 from pathlib import Path
 from typing import BinaryIO
 
@@ -69,6 +69,12 @@ def write(file: BinaryIO, parts: Iterable[Iterable[Pair]]) -> list[int]:
     return [end - begin for begin, end in pairwise(offsets)]
 
 
+def write_parts(file: BinaryIO, parts: Sequence[bytes]) -> None:
+    """Write parts that have their own format and checksums. Raises OSError if the write fails."""
+    file.writelines(parts)
+    _write_offsets(file, list(accumulate(map(len, parts), initial=0)))
+
+
 def _write_offsets(file: BinaryIO, offsets: list[int]) -> None:
     file.write(TAIL.pack(_write(file, msgspec.msgpack.encode(offsets))))
 
@@ -91,6 +97,13 @@ def read(path: Path, part: int) -> Blocks:
                 yield _pairs.decode(_read(file))
     except READ_ERRORS as error:
         raise DamagedRun(path) from error
+
+
+def read_part(path: Path, part: int) -> bytes:
+    """Return one of the parts from `write_parts`. May raise any of READ_ERRORS."""
+    with path.open("rb") as file:
+        end = _seek(file, part)
+        return file.read(end - file.tell())
 
 
 def copy_part(source: BinaryIO, target: BinaryIO, part: int) -> None:

@@ -7,7 +7,9 @@ import re
 import subprocess
 import tempfile
 import threading
+from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count
 from pathlib import Path
@@ -19,8 +21,10 @@ from moto.s3.models import s3_backends
 from werkzeug.serving import make_server
 
 from tests.netns import poll
-from tests.wc.mapreduce import project, workers
+from tests.wc.mapreduce import project, word_counts, workers
+from tests.wc.mapreduce.word_counts import write_books
 from tests.wc.mapreduce.workers import BackgroundJob, has_exited, run_app
+from wc.mapreduce.word_count_job import EXTENSION, WordCountJob
 
 pytestmark = pytest.mark.cluster
 
@@ -203,6 +207,53 @@ def reduce(word, counts):
     # A second job can read the first job's output from S3.
     second = f"reader = 'fields'\ndef map(place, fields): yield fields[1], 1\n{project.REDUCE}"
     assert project.run(tmp_path, second, input="s3://shuffle/words") == "1\t3\n3\t1\n"
+
+
+def test_a_word_count_is_exact_even_if_its_worker_is_killed(
+    cluster: DaskCluster, tmp_path: Path
+) -> None:
+    expected = write_books(tmp_path / "in") + Counter(["kill"] * 10_000)
+    (tmp_path / "in/kill.txt").write_text("kill " * 10_000)
+    options = {"engine": "dask", "address": cluster.address, "split_size": 20_000, "reduces": 2}
+    with workers.killer(cluster.venv, tmp_path, generation=1), ThreadPoolExecutor(1) as thread:
+        job = thread.submit(word_counts.count, tmp_path / "in/*", tmp_path / "out", **options)
+        poll(lambda: (tmp_path / "task-pid").is_symlink() or job.done())
+        poll(lambda: has_exited(workers.first_task(tmp_path)))
+        cluster.kill("worker")
+        cluster.start_worker()
+        assert job.result()["warnings"] == [], "the worker did not get the C extension"
+    assert word_counts.counts_in(tmp_path / "out") == expected
+
+
+def test_a_worker_that_cannot_load_the_extension_counts_from_and_to_s3_in_python(
+    cluster: DaskCluster,
+    s3_variables: dict[str, str],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for name, value in s3_variables.items():
+        monkeypatch.setenv(name, value)
+    (tmp_path / "other.so").write_bytes(b"for another machine" * 10)
+    monkeypatch.setattr(WordCountJob, "shipped_files", lambda _: {EXTENSION: tmp_path / "other.so"})
+    bucket = S3.create_bucket("crawl", "us-east-1")
+    S3.put_object("crawl", "in/1", b"a b a")
+    S3.put_object("crawl", "in/2", b"c a")
+    options = {"engine": "dask", "address": cluster.address, "reduces": 2}
+    answer = word_counts.count("s3://crawl/in/*", "s3://crawl/out", **options)
+
+    assert answer["words"] == [["a", 3], ["c", 1], ["b", 1]]
+    (warning,) = answer["warnings"]
+    assert "Python counter" in warning
+    assert "cannot load the C extension" in warning
+    names = (
+        ".input.json",
+        "_CONTENTS-2-parts-12-bytes-unescaped",
+        "_SUCCESS",
+        "part-00000",
+        "part-00001",
+    )
+    assert set(bucket.keys) == {"in/1", "in/2", *(f"out/{name}" for name in names)}
+    assert word_counts.verify("s3://crawl/out")["verdict"] == "valid"
 
 
 def test_the_worker_cleans_up_if_the_mapreduce_command_is_killed(

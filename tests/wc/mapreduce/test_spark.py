@@ -10,6 +10,7 @@ import importlib.util
 import os
 import socket
 import threading
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,7 +20,7 @@ from typing import Any
 import pytest
 
 from tests.netns import poll
-from tests.wc.mapreduce import shipped_app, workers
+from tests.wc.mapreduce import shipped_app, word_counts, workers
 from tests.wc.mapreduce.workers import run_app
 from tests.wc.support.cluster import Port
 from wc.mapreduce.engines import spark
@@ -123,17 +124,35 @@ def test_a_missing_python_interpreter_is_reported(
     assert "\n" not in message
 
 
-def test_a_job_on_a_spark_cluster_finishes_even_if_a_python_worker_is_killed(
-    java: Java, tmp_path: Path
-) -> None:
-    port = Port()
+@pytest.fixture(scope="module")
+def address(shared_java: Java) -> str:
+    """Start a master with one worker, and return its address."""
+    java, port = shared_java, Port()
     address = f"spark://127.0.0.1:{port.number}"
     java.start_daemon("master.Master", "--port", str(port.number))
     poll(lambda: is_listening(port.number))
     port.release()
     resources = ("--cores", "1", "--memory", "1g", "--work-dir", str(java.home / "work"))
     java.start_daemon("worker.Worker", "--port", "0", *resources, address)
+    return address
 
+
+def test_a_word_count_is_exact_even_if_an_executor_is_killed(
+    java: Java, address: str, tmp_path: Path
+) -> None:
+    expected = word_counts.write_books(tmp_path / "in") + Counter(["kill"] * 10_000)
+    (tmp_path / "in/kill.txt").write_text("kill " * 10_000)
+    options = {"engine": "spark", "address": address, "split_size": 40_000}
+    with workers.killer(java.venv, tmp_path, generation=3):
+        answer = word_counts.count(tmp_path / "in/*", tmp_path / "out", **options)
+    assert answer["warnings"] == [], "the executor did not get the C extension"
+    assert word_counts.counts_in(tmp_path / "out") == expected
+    poll(lambda: workers.has_exited(workers.first_task(tmp_path)))
+
+
+def test_a_job_on_a_spark_cluster_finishes_even_if_a_python_worker_is_killed(
+    java: Java, address: str, tmp_path: Path
+) -> None:
     convert = "kill_worker_once() or word.upper()"
     output = run_app(tmp_path, convert, "a\nb\na\n", "--engine=spark", f"--address={address}")
     assert output == workers.expected_output({"A": 2, "B": 1}, java.venv)

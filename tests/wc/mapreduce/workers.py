@@ -8,6 +8,8 @@ import subprocess
 import sys
 import sysconfig
 import venv
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import psutil
@@ -50,6 +52,35 @@ def kill_worker_once():
 def convert(word):
     return {convert}
 """
+#: A module that kills the worker the first time that a task opens `kill.txt`. The worker is the
+#: task's ancestor of the given generation: 1 on Dask, or 3 for a Spark executor.
+KILLER = """\
+import os, sys, time
+
+def on_event(event, arguments):
+    if event == "open" and str(arguments[0]).endswith("/kill.txt"):
+        try:
+            os.symlink(str(os.getpid()), "{directory}/task-pid")
+        except FileExistsError:
+            return
+        import psutil
+        psutil.Process().parents()[{generation} - 1].kill()
+        time.sleep(3600)
+
+sys.addaudithook(on_event)
+"""
+
+
+@contextmanager
+def killer(worker_venv: Path, directory: Path, generation: int) -> Iterator[None]:
+    """Install KILLER in the processes that start during the block."""
+    (packages,) = worker_venv.glob("lib/*/site-packages")
+    (packages / "killer.py").write_text(KILLER.format(directory=directory, generation=generation))
+    (packages / "killer.pth").write_text("import killer")
+    try:
+        yield
+    finally:
+        (packages / "killer.pth").unlink()
 
 
 def create_venv(path: Path) -> Path:

@@ -13,14 +13,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
-from dataclasses import replace
 from importlib import import_module
 from typing import Any, cast
 
 from wc.core.errors import AppError, CannotRunJob
+from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.pool import Pool, Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT
-from wc.mapreduce.job import MapReduceJob
 
 ENGINES = ("sequential", "processes", "dask", "spark", "ray")
 TIMEOUT_VARIABLE = "FAULTLINE_WORKER_TIMEOUT"
@@ -33,7 +32,7 @@ class UnusableWorker(CannotRunJob):
     """A worker lacks something that it needs to run any task."""
 
 
-def start_engine(name: str, address: str, job: MapReduceJob) -> AbstractContextManager[Engine]:
+def start_engine(name: str, address: str, job: Job) -> AbstractContextManager[Engine]:
     """Start an engine. Raises ModuleNotFoundError if it needs a package that is not installed."""
     if name == "sequential":
         return nullcontext(Engine())
@@ -46,11 +45,11 @@ def start_engine(name: str, address: str, job: MapReduceJob) -> AbstractContextM
 class Engine:
     """The sequential engine, which has no workers. The other engines override both methods."""
 
-    def run(self, job: MapReduceJob, method: str, names: Sequence[Any]) -> Iterator[Any]:
+    def run(self, job: Job, method: str, names: Sequence[Any]) -> Iterator[Any]:
         """Call a method of the job once for each task name, and yield the results in any order."""
         return map(getattr(job, method), names)
 
-    def ask_workers(self, job: MapReduceJob, method: str) -> dict[str, Any]:  # noqa: ARG002
+    def ask_workers(self, job: Job, method: str) -> dict[str, Any]:  # noqa: ARG002
         """Call a method of the job on every worker, and return the results by worker name."""
         return {}
 
@@ -69,11 +68,11 @@ class PoolEngine(Engine, ABC):
     def broadcast(self, request: Request) -> Iterable[Reply]:
         """Send a request to every worker, and return their replies."""
 
-    def run(self, job: MapReduceJob, method: str, names: Sequence[Any]) -> Iterator[Any]:
+    def run(self, job: Job, method: str, names: Sequence[Any]) -> Iterator[Any]:
         if not names:
             return
         if method == "map":
-            jobs = [pickle.dumps(replace(job, splits={name: job.splits[name]})) for name in names]
+            jobs = [pickle.dumps(job.replace(splits={name: job.splits[name]})) for name in names]
         else:  # A reduce task needs all the splits, in case it has to rerun a map task.
             jobs = [pickle.dumps(job)] * len(names)
         requests = [(pickled, method, (name,)) for pickled, name in zip(jobs, names, strict=True)]
@@ -83,14 +82,14 @@ class PoolEngine(Engine, ABC):
                 task = "trying the app on a sample of the input"
             if method == "map":
                 task += f" ({job.splits[names[index]].describe()})"
-            yield _result(reply, task)
+            yield _result(job, reply, task)
 
-    def ask_workers(self, job: MapReduceJob, method: str) -> dict[str, Any]:
+    def ask_workers(self, job: Job, method: str) -> dict[str, Any]:
         replies = self.broadcast((pickle.dumps(job), method, ()))
-        return {reply[0]: _result(reply, "loading the app") for reply in replies}
+        return {reply[0]: _result(job, reply, "loading the job") for reply in replies}
 
 
-def _result(reply: Reply, activity: str) -> Any:
+def _result(job: Job, reply: Reply, activity: str) -> Any:
     """Return the result in a reply, or raise the error that it describes."""
     worker, outcome, value = reply
     where = f" on worker {worker}" if worker else ""
@@ -105,7 +104,7 @@ def _result(reply: Reply, activity: str) -> Any:
     cause = f"exit code {value}" if value >= 0 else f"signal {-value} ({signal.strsignal(-value)})"
     raise AppError(
         f"A task process{where} exited unexpectedly with {cause} while {activity}. "
-        "Check whether the app exits, crashes or runs out of memory."
+        f"{job.crash_advice}"
     )
 
 

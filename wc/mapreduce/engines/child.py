@@ -9,7 +9,6 @@ import os
 import pickle
 import sys
 from contextlib import suppress
-from dataclasses import replace
 from importlib import import_module
 from multiprocessing.connection import Connection
 from typing import Any
@@ -59,14 +58,15 @@ class Tasks:
     def _call(self, pickled: bytes, method: str, arguments: tuple[Any, ...]) -> object:
         job = pickle.loads(pickled)  # noqa: S301 - from the process that started this one
         if self._unpacked:
-            changes = {"packages": ""}  # They were installed for the controller's Python.
-            if job.workspace.is_copy:
-                changes["directory"] = os.path.join(self._unpacked, APP)
-            workspace = import_module("msgspec.structs").replace(job.workspace, **changes)
-            job = replace(job, workspace=workspace)
+            job = job.unpacked_in(self._unpacked)
         if self._app:  # Fill in the cached property, so that each process loads the app only once.
             vars(job)["app"] = self._app
-        result = getattr(job, method)(*arguments)
+        runner = job
+        if job.url:
+            from wc.mapreduce.stored_job import StoredJob  # noqa: PLC0415
+
+            runner = StoredJob(job)
+        result = getattr(runner, method)(*arguments)
         self._app = vars(job).get("app")
         return result
 

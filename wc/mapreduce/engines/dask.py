@@ -15,10 +15,10 @@ from typing import Any
 from distributed import KilledWorker, SchedulerPlugin, WorkerPlugin
 
 from wc.core.errors import AppError, CannotRunJob
+from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import PoolEngine, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
-from wc.mapreduce.job import MapReduceJob
 
 PLUGINS = "dask_plugins.py"
 #: The body of a task. The scheduler unpickles tasks, so they cannot refer to our functions.
@@ -120,7 +120,7 @@ class Dask(PoolEngine):
         except KilledWorker as error:
             raise AppError(
                 "Several Dask workers died while running the same task, most recently "
-                f"{error.last_worker.address}. Check whether the app runs out of memory."
+                f"{error.last_worker.address}. Check whether they ran out of memory."
             ) from None
         except Exception as error:
             if isinstance(error, OSError | CancelledError) or self._client.status != "running":
@@ -135,7 +135,7 @@ class Dask(PoolEngine):
 
 
 @contextmanager
-def start(address: str, job: MapReduceJob) -> Iterator[Dask]:
+def start(address: str, job: Job) -> Iterator[Dask]:
     """Connect to the Dask scheduler at ``address``, or start a local one if it is empty."""
     with quiet(), ExitStack() as stack:
         scratch = stack.enter_context(TemporaryDirectory())  # Dask leaves a directory behind.

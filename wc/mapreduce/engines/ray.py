@@ -14,10 +14,10 @@ from types import ModuleType
 from typing import Any
 
 from wc.core.errors import AppError
+from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import PoolEngine
 from wc.mapreduce.engines.pool import Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
-from wc.mapreduce.job import MapReduceJob
 
 
 class Ray(PoolEngine):
@@ -52,7 +52,7 @@ class Ray(PoolEngine):
 
 
 @contextmanager
-def start(address: str, job: MapReduceJob) -> Iterator[Ray]:
+def start(address: str, job: Job) -> Iterator[Ray]:
     """Connect to the Ray cluster at ``address``, or start a local one if it is empty."""
     ray = import_module("ray")
     # Without an address, Ray would join any cluster that it finds.

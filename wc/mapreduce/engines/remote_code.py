@@ -9,17 +9,16 @@ from pathlib import Path
 from typing import Any
 
 from wc.inputs.storage import is_url
-from wc.jobs.manifests.splits import SharedSplit
-from wc.mapreduce.engines.child import APP, FALLBACKS, REQUIREMENTS
-from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.base_job import Job
+from wc.mapreduce.engines.child import FALLBACKS, REQUIREMENTS
 
 HERE = Path(__file__).absolute().parent
 #: The directory that contains `wc`. Task processes on this machine import it from there.
 ROOT = str(HERE.parents[2])
 
 
-def archive(job: MapReduceJob) -> bytes:
-    """Return a tar archive with this package, its requirements and the app's declared files."""
+def archive(job: Job) -> bytes:
+    """Return a tar archive with this package, its requirements and the job's own files."""
     packages = {name: Path(ROOT, name) for name in ("wc", "cgroups/common")}
     if (packaging := find_spec("packaging")) and packaging.origin:  # checks the app's `pip` list
         packages[f"{FALLBACKS}/packaging"] = Path(packaging.origin).parent
@@ -29,8 +28,8 @@ def archive(job: MapReduceJob) -> bytes:
             for path in directory.rglob("*.py"):
                 tar.add(path, f"{name}/{path.relative_to(directory)}")
         tar.add(Path(ROOT, "cgroups/__init__.py"), "cgroups/__init__.py")
-        if job.workspace.is_copy:
-            tar.add(job.workspace.directory, APP)
+        for name, path in job.shipped_files().items():
+            tar.add(path, name)
         requirements = "\n".join(_requirements(job)).encode()
         member = tarfile.TarInfo(REQUIREMENTS)
         member.size = len(requirements)
@@ -38,13 +37,9 @@ def archive(job: MapReduceJob) -> bytes:
     return content.getvalue()
 
 
-def _requirements(job: MapReduceJob) -> list[str]:
-    packages = ["msgspec", "backports.zstd"]
-    for split in job.splits.values():
-        files = split.files if isinstance(split, SharedSplit) else [split]
-        if any(is_url(file.path) for file in files):
-            return [*packages, "fsspec", "obstore"]
-    return packages
+def _requirements(job: Job) -> list[str]:
+    packages = ["msgspec", "backports.zstd", *job.packages]
+    return [*packages, "fsspec", "obstore"] if any(map(is_url, job.paths())) else packages
 
 
 class Remote:

@@ -20,10 +20,10 @@ from threading import Thread
 from typing import Any
 
 from wc.core.errors import AppError, CannotRunJob
+from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import PoolEngine, UnusableWorker, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
-from wc.mapreduce.job import MapReduceJob
 
 #: Spark starts executors for each application, so even a healthy cluster has none at first.
 STARTUP_SECONDS = 10
@@ -46,7 +46,7 @@ class UnusablePython(CannotRunJob):
 
 
 class Spark(PoolEngine):
-    def __init__(self, context: Any, job: MapReduceJob) -> None:
+    def __init__(self, context: Any, job: Job) -> None:
         self._context, self._is_local = context, _is_local(context.master)
         code = ROOT if self._is_local else archive(job)
         # Unlike files from addFile(), a broadcast is deleted from the workers after the job.
@@ -54,7 +54,7 @@ class Spark(PoolEngine):
         problem = f"The Spark master at {context.master} has provided no workers"
         self._watch = WorkerWatch(problem, STARTUP_SECONDS)
 
-    def choose_python(self, job: MapReduceJob) -> None:
+    def choose_python(self, job: Job) -> None:
         """Use the Python that the user configured, or else find one that can run the job."""
         context = self._context
         chosen = context.getConf().get("spark.pyspark.python") or os.environ.get("PYSPARK_PYTHON")
@@ -148,7 +148,7 @@ def _task(shared: Any, arrived: Any) -> Callable[[tuple[int, Request]], tuple[in
 
 
 @contextmanager
-def start(address: str, job: MapReduceJob) -> Iterator[Spark]:
+def start(address: str, job: Job) -> Iterator[Spark]:
     """Connect to the Spark master at ``address``, or use all local cores if it is empty."""
     with quiet(), connect(address or "local[*]") as context:
         engine = Spark(context, job)

@@ -1,7 +1,8 @@
 """Publish a job's output.
 
 The output is a directory with one part file per reduce task and a _SUCCESS file that marks it as
-complete, as well as a record of its contents (contents.py).
+complete, as well as a record of its contents (contents.py) and, for a word count, of its input
+(counted_input.py).
 
 If the destination is a URL, the parts are uploaded first and _SUCCESS last. An
 interrupted upload can be repeated: parts that are already there are kept if they match ours, and
@@ -24,6 +25,7 @@ from cgroups.common.atomic_file import replacing, sync
 from wc.core.files.redaction import printable
 from wc.inputs import listing, s3, storage
 from wc.mapreduce.formats.contents import is_record
+from wc.mapreduce.formats.counted_input import INPUT_RECORD
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"
 PART_NAME = re.compile(r"part-\d{5,}")
@@ -55,12 +57,16 @@ def require_available(output: str) -> None:
 def _is_taken(url: str) -> bool:
     """Return True if the URL holds anything other than the parts of an interrupted upload."""
     if names := _remote_names(url):
-        return not all(PART_NAME.fullmatch(name) or is_record(name) for name in names)
+        return not all(PART_NAME.fullmatch(name) or _is_about_parts(name) for name in names)
     system, path = storage.filesystem(url)
     # Reading may be forbidden. That is safe, because we never write to this exact path.
     with suppress(storage.StorageError), storage.translate_errors(url):
         return "/" in path and bool(system.info(path)["type"] == "file")
     return False
+
+
+def _is_about_parts(name: str) -> bool:
+    return is_record(name) or name == INPUT_RECORD
 
 
 def _remote_names(url: str) -> set[str]:
@@ -91,8 +97,8 @@ def _upload(folder: Path, url: str) -> None:
             raise _conflict(url, name)
         if storage.status(f"{url}/{name}").size == parts[name].stat().st_size:
             del parts[name]
-    records = {path.name for path in folder.iterdir() if is_record(path.name)}
-    for name in sorted(set(filter(is_record, existing)) - records):
+    records = {path.name for path in folder.iterdir() if _is_about_parts(path.name)}
+    for name in sorted(set(filter(_is_about_parts, existing)) - records):
         raise _conflict(url, name)
     if parts and SUCCESS in existing:
         raise _conflict(url, SUCCESS)
@@ -102,8 +108,9 @@ def _upload(folder: Path, url: str) -> None:
         finally:  # Even if this attempt succeeds, an earlier one may have been killed.
             if part.stat().st_size > s3.CHUNK_BYTES:
                 s3.abort_uploads(f"{url}/{name}")
-    for name in (*records, SUCCESS):
-        storage.upload(b"", f"{url}/{name}")
+    for name in records:
+        storage.upload((folder / name).read_bytes(), f"{url}/{name}")
+    storage.upload(b"", f"{url}/{SUCCESS}")
 
 
 def _starts_with(part: Path, url: str) -> bool:

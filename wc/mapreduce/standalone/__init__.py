@@ -1,1 +1,1 @@
-"""`python -m wc.mapreduce`, which runs a job on any engine other than a faultline cluster."""
+"""Run a job on any engine other than a faultline cluster, as `python -m wc.mapreduce` does."""

@@ -8,8 +8,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import secrets
-import shutil
 import sys
 import time
 from collections import Counter
@@ -17,16 +15,14 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory, gettempdir
+from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import msgspec
 
-from cgroups.common.wording import plural, sentence
 from wc.core.errors import AppError, CannotRunJob
 from wc.core.files import archive
 from wc.core.files.user_paths import absolute, patterns
-from wc.inputs import storage
 from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Option, Reading
@@ -36,14 +32,15 @@ from wc.mapreduce import job_summary
 from wc.mapreduce.apps import app_environment, combiner_check
 from wc.mapreduce.apps.app_environment import STDERR, STDOUT, redirected
 from wc.mapreduce.apps.app_source import AppSource
-from wc.mapreduce.engines.base import ENGINES, Engine, start_engine
+from wc.mapreduce.base_job import Counters
+from wc.mapreduce.engines.base import ENGINES
 from wc.mapreduce.formats import chaining, contents
-from wc.mapreduce.formats.output_directory import PART, publish, require_available
 from wc.mapreduce.formats.readers import SPLITTABLE
-from wc.mapreduce.job import Counters, MapReduceJob
+from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.sorted_runs import DamagedRun
 from wc.mapreduce.standalone import mit_lab_files
-from wc.mapreduce.standalone.stored_job import StoredJob
+from wc.mapreduce.standalone.engine_run import Target, publish, running
+from wc.mapreduce.stored_job import StoredJob
 from wc.text.charset import codec_name
 
 EXAMPLE = (
@@ -127,12 +124,6 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
     try:
         with redirected(STDERR, *descriptors):
             figures = _run(options)
-    except ModuleNotFoundError as error:
-        reason = (
-            f"--engine {options.engine} requires {error.name}, which is not installed. "
-            "Run `pip install '/path/to/faultline[engines]'` to install it."
-        )
-        code = 2
     except (CannotRunJob, InputError, OSError) as error:
         reason, code = str(error), 2
     except (AppError, BadInput, DamagedRun) as error:
@@ -164,34 +155,31 @@ def _run(options: argparse.Namespace) -> dict[str, Any]:
 
     May raise AppError, InputError, BadInput, DamagedRun, CannotRunJob or OSError.
     """
-    require_available(options.output)
+    target = Target(options.engine, options.address, options.output, options.folder)
+    target.check()
     if options.keep:
         Path(options.keep).mkdir(parents=True, exist_ok=True)
     began, output = time.monotonic(), absolute(options.output)
-    with ExitStack() as cleanup, ExitStack() as stored_files:
-        job, sample, escapes, warnings = _plan(options, cleanup)
-        cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
-        job.make_folder()
-        with start_engine(options.engine, options.address, job) as engine:
-            job = _check_workers(engine, job, options, stored_files)
+    with ExitStack() as cleanup:
+        planned, sample, escapes, warnings = _plan(options, target.new_folder(), cleanup)
+        with running(planned, target, cleanup) as (engine, job):
             if sample:
                 with app_environment.restored():  # The sequential engine loads the app here.
-                    warnings += next(engine.run(replace(job, splits=sample), "check_combiner", [0]))
+                    trial = replace(planned, splits=sample)
+                    warnings += next(engine.run(trial, "check_combiner", [0]))
             counted = _progress("map", engine.run(job, "map", list(job.splits)), len(job.splits))
             job_summary.require_usable_records(counted)
             if options.keep:
-                if isinstance(job, StoredJob):
-                    job.fetch(job.splits)
+                if job.url:
+                    StoredJob(job).fetch(job.splits)
                 mit_lab_files.write_intermediate(job, Path(options.keep))
             reduced = engine.run(job, "reduce", range(job.reduces))
             counted += _progress("reduce", reduced, job.reduces)
-        if isinstance(job, StoredJob):
-            _fetch_output(job, stored_files)
         if options.keep:
             mit_lab_files.write_results(job, Path(options.keep))
         notes = job.notes()
         contents.record(job.output, escapes=escapes)
-        _publish(job, output)
+        publish(job, output)
     figures = job_summary.figures(counted, notes)
     return {
         "output": options.output,
@@ -203,13 +191,8 @@ def _run(options: argparse.Namespace) -> dict[str, Any]:
     }
 
 
-def _plan(options: argparse.Namespace, cleanup: ExitStack) -> _Plan:
+def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Plan:
     """Check the app and divide the input into map tasks. ``cleanup`` removes the app's copy."""
-    if options.address and options.engine in ("sequential", "processes"):
-        raise CannotRunJob(
-            f"--address cannot be used with --engine {options.engine}. Add --engine dask, spark "
-            "or ray to run the job on that cluster."
-        )
     if options.packages and not os.path.isdir(options.packages):
         raise CannotRunJob(f"--packages must be a directory, got {options.packages}.")
     arguments = dict(argument.partition("=")[::2] for argument in options.arg)
@@ -222,10 +205,6 @@ def _plan(options: argparse.Namespace, cleanup: ExitStack) -> _Plan:
         encoding = codec_name(options.encoding)
     except ValueError as error:
         raise CannotRunJob(str(error)) from None
-    output = Path(options.output).absolute()
-    parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
-    # The job deletes this folder, so it must be unique. Containers can share a process ID.
-    folder = Path(parent).resolve() / f".{output.name}.{secrets.token_hex(4)}"
     workspace = source.workspace(arguments)
     if workspace.is_copy:
         copy = cleanup.enter_context(TemporaryDirectory(prefix="faultline-app-"))
@@ -264,54 +243,6 @@ def _splits(files: list[InputFile], maps: int, files_per_task: int) -> dict[str,
     return {str(seq - 1): split for seq, split in manifest.splits(1, manifest.total)}
 
 
-def _check_workers(
-    engine: Engine, job: MapReduceJob, options: argparse.Namespace, cleanup: ExitStack
-) -> MapReduceJob:
-    """Return a version of the job that every worker can run, or raise CannotRunJob."""
-    seen = engine.ask_workers(job, "sees_folder")
-    without = sorted(worker for worker, sees in seen.items() if not sees)
-    if seen and options.address and storage.is_url(options.output) and not options.folder:
-        # Prefer the store even if these workers see our directory, because others may join later.
-        stored = StoredJob.of(job, options.output)
-        cleanup.callback(stored.remove_stored_files)
-        if not (problem := _problem(engine, stored)):
-            return stored
-        if without:
-            raise CannotRunJob(problem)
-    if without:
-        raise CannotRunJob(
-            f"{_workers(without)} cannot write to {job.folder}. Set --folder to a directory that "
-            "is shared with all workers, or use an object store for --output."
-        )
-    if problem := _problem(engine, job):
-        raise CannotRunJob(problem)
-    return job
-
-
-def _problem(engine: Engine, job: MapReduceJob) -> str:
-    problems = engine.ask_workers(job, "problem")
-    failed = sorted(worker for worker, problem in problems.items() if problem)
-    return f"{_workers(failed)} cannot run the job. {problems[failed[0]]}" if failed else ""
-
-
-def _workers(names: list[str]) -> str:
-    others = f" and {plural(len(names) - 1, 'other')}" if len(names) > 1 else ""
-    return f"Worker {names[0]}{others}"
-
-
-def _fetch_output(job: StoredJob, stored_files: ExitStack) -> None:
-    parts = [PART.format(number) for number in range(job.reduces)]
-    try:
-        job.fetch(f"{directory}/{part}" for directory in ("output", "notes") for part in parts)
-    except OSError as error:
-        stored_files.pop_all()
-        raise CannotRunJob(
-            f"Cannot collect the output. {sentence(error)} "
-            f"The complete output was saved in {job.url}/output."
-        ) from error
-    stored_files.close()
-
-
 def _progress(phase: str, answers: Iterator[Counters], total: int) -> Counters:
     """Add up the task counters as they arrive, showing progress if stderr is a terminal."""
     counted: Counters = Counter()
@@ -321,14 +252,3 @@ def _progress(phase: str, answers: Iterator[Counters], total: int) -> Counters:
             end = "\n" if number == total else ""
             print(f"\r{phase} {number}/{total}", end=end, file=sys.stderr, flush=True)
     return counted
-
-
-def _publish(job: MapReduceJob, output: str) -> None:
-    try:
-        publish(job.output, output)
-    except OSError as error:
-        rescued = job.output.rename(f"{job.folder}-output")
-        raise CannotRunJob(
-            f"Cannot write to --output {output}: {sentence(error)} "
-            f"The complete output was saved in {rescued}."
-        ) from error

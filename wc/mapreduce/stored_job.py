@@ -7,37 +7,30 @@ first, and uploads its result afterwards.
 from __future__ import annotations
 
 import io
-import secrets
 import shutil
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, cast
+from typing import cast
 
 from cgroups.common.wording import sentence
 from wc.inputs import s3, storage
 from wc.mapreduce import sorted_runs
+from wc.mapreduce.base_job import Counters, Job
 from wc.mapreduce.formats.output_directory import PART
-from wc.mapreduce.job import Counters, MapReduceJob
 
 #: How many files to download at once.
 CONNECTIONS = 8
 
 
-@dataclass(frozen=True)
-class StoredJob(MapReduceJob):
-    """A job whose files are kept under ``url``. Only the controller uses ``folder``."""
+class StoredJob:
+    """Runs the tasks of a job that has a `url`. Only the controller uses the job's `folder`."""
 
-    url: str = ""
-
-    @classmethod
-    def of(cls, job: MapReduceJob, output: str) -> StoredJob:
-        # Stay under the output's prefix, because the credentials may not allow anything else.
-        return cls(**_settings(job), url=f"{output.rstrip('/')}/_temporary-{secrets.token_hex(4)}")
+    def __init__(self, job: Job) -> None:
+        self.job, self.url = job, job.url
 
     def problem(self) -> str:
         try:
@@ -48,20 +41,18 @@ class StoredJob(MapReduceJob):
                 f"Cannot keep intermediate files in the object store. {sentence(error)} Give the "
                 "workers access to the store, or set --folder to a directory that they all share."
             )
-        return super().problem()
+        return self.job.problem()
 
-    def map(
-        self, name: str, *, again: bool = False, on_file: Callable[[str], object] = lambda _: None
-    ) -> Counters:
+    def map(self, name: str) -> Counters:
         with self._on_worker() as job:
-            counted = job.map(name, again=again, on_file=on_file)
+            counted = job.map(name)
             storage.upload(job.folder / name, f"{self.url}/{name}")
         return counted
 
     def reduce(self, number: int) -> Counters:
         with self._on_worker() as job:
             with ThreadPoolExecutor(CONNECTIONS) as pool:
-                list(pool.map(lambda task: self._fetch_run(task, number, job.folder), self.splits))
+                list(pool.map(lambda task: self._fetch_run(task, number, job.folder), job.splits))
             counted = job.reduce(number)
             for directory in ("output", "notes"):
                 name = f"{directory}/{PART.format(number)}"
@@ -71,7 +62,7 @@ class StoredJob(MapReduceJob):
     def fetch(self, names: Iterable[str]) -> None:
         """Download files to the job's directory on the controller. Raises OSError on failure."""
         for name in names:
-            path = self.folder / name
+            path = self.job.folder / name
             with storage.open_file(f"{self.url}/{name}") as source, path.open("wb") as target:
                 shutil.copyfileobj(source, target)
 
@@ -87,10 +78,9 @@ class StoredJob(MapReduceJob):
             print(f"Could not remove the intermediate files. {sentence(error)}", file=sys.stderr)
 
     @contextmanager
-    def _on_worker(self) -> Iterator[MapReduceJob]:
+    def _on_worker(self) -> Iterator[Job]:
         with TemporaryDirectory(prefix="faultline-task-") as directory:
-            job = replace(MapReduceJob(**_settings(self)), folder=Path(directory))
-            vars(job)["app"] = self.app  # Do not load the app again.
+            job = self.job.moved_to(Path(directory))
             job.make_folder()
             yield job
 
@@ -104,7 +94,3 @@ class StoredJob(MapReduceJob):
             # Use a small buffer, to avoid downloading the shares of other reduce tasks.
             with io.BufferedReader(remote.detach()) as source:
                 sorted_runs.copy_part(source, target, number)
-
-
-def _settings(job: MapReduceJob) -> dict[str, Any]:
-    return {field.name: getattr(job, field.name) for field in fields(MapReduceJob)}

@@ -1,0 +1,54 @@
+"""The word count's tasks, run one at a time. The command is in tests/jobs/."""
+
+import pytest
+
+from tests.wc.mapreduce.word_counts import counts_in, write_books
+from wc.inputs.expand import expand
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import InputFile
+from wc.mapreduce import word_count_job
+from wc.mapreduce.word_count_job import WordCountJob, map_tasks, reduce_tasks
+
+READING = Reading("whitespace-3")
+
+
+def flip_a_bit(path):
+    content = bytearray(path.read_bytes())
+    content[100] ^= 1
+    path.write_bytes(content)
+
+
+@pytest.mark.parametrize(
+    "damage", [flip_a_bit, lambda path: path.unlink(), lambda path: path.write_bytes(b"")]
+)
+def test_a_reduce_task_reruns_only_the_map_task_whose_output_is_damaged(
+    tmp_path, monkeypatch, damage
+):
+    monkeypatch.setattr(word_count_job, "BATCH_BYTES", 2000)
+    expected = write_books(tmp_path / "in")
+    splits = map_tasks(expand(f"{tmp_path}/in/*", READING), READING, 20_000)
+    job = WordCountJob(splits, 2, tmp_path / "job", READING)
+    job.make_folder()
+    for name in (*splits, "0"):  # An engine may run a task twice.
+        job.map(name)
+    damage(job.folder / "1")
+    job.reduce(0)
+    job.reduce(1)
+
+    assert counts_in(job.output) == expected
+    assert [name for name, runs in job.notes().items() if runs[-1]["again"]] == ["1"]
+
+
+@pytest.mark.parametrize(
+    ("files", "size", "compression", "maps", "reduces"),
+    [
+        (1, 100, "none", 1, 1),
+        (100, 10**7, "none", 16, 8),
+        (1, 10**9, "none", 16, 8),
+        (100, 10**7, "gzip", 30, 16),
+        (1000, 10**9, "none", 7451, 253),
+    ],
+)
+def test_the_numbers_of_tasks_follow_the_amount_of_text(files, size, compression, maps, reduces):
+    inputs = [InputFile(f"/{n}", size, 0, compression, compression == "gzip") for n in range(files)]
+    assert (len(map_tasks(inputs, READING)), reduce_tasks(inputs)) == (maps, reduces)

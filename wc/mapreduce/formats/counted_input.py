@@ -1,0 +1,47 @@
+"""Record which files a word count's output was made from, so that `verify` can recount them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from cgroups.common import atomic_file
+from wc.core.files.redaction import without_secret
+from wc.inputs import storage
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import InputFile
+
+#: The record's file name. The leading dot hides it from `cat output/*`, Spark and Hadoop.
+INPUT_RECORD = ".input.json"
+VERSION = 1
+
+
+class CountedInput(NamedTuple):
+    """The files that were counted, as they were at the time, and how they were read."""
+
+    files: Sequence[InputFile]
+    reading: Reading
+
+    def save(self, folder: Path) -> None:
+        """Add the record to a directory of finished parts. Raises OSError on failure."""
+        files = [file._replace(path=without_secret(file.path)) for file in self.files]
+        record = {"version": VERSION, "reading": self.reading._asdict(), "files": files}
+        atomic_file.write(folder / INPUT_RECORD, json.dumps(record).encode())
+
+    @classmethod
+    def load(cls, output: str) -> CountedInput:
+        """Read an output's record. Raises OSError, or ValueError if it cannot be understood."""
+        with storage.open_file(f"{output}/{INPUT_RECORD}") as file:
+            content = file.read()
+        try:
+            record = json.loads(content)
+            if record["version"] == VERSION:
+                files = [InputFile(*row) for row in record["files"]]
+                return cls(files, Reading(**record["reading"]))
+        except (ValueError, LookupError, TypeError):
+            pass
+        raise ValueError(
+            f"{output}/{INPUT_RECORD} is corrupt, or was written by a newer version of faultline."
+        )

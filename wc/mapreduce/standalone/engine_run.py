@@ -1,0 +1,128 @@
+"""The steps around a job's tasks: starting an engine, checking its workers, and the commit."""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import gettempdir
+from typing import NamedTuple, TypeVar
+
+from cgroups.common.wording import plural, sentence
+from wc.core.errors import CannotRunJob
+from wc.inputs import storage
+from wc.mapreduce.base_job import Job
+from wc.mapreduce.engines.base import Engine, start_engine
+from wc.mapreduce.formats import output_directory
+from wc.mapreduce.formats.output_directory import PART
+from wc.mapreduce.stored_job import StoredJob
+
+J = TypeVar("J", bound=Job)
+
+
+class Target(NamedTuple):
+    """Where a job runs and writes: the values of --engine, --address, --output and --folder."""
+
+    engine: str
+    address: str
+    output: str
+    folder: str | None
+
+    def check(self) -> None:
+        """Raise CannotRunJob if the options conflict, or OSError if the output cannot be used."""
+        output_directory.require_available(self.output)
+        if self.address and self.engine in ("sequential", "processes"):
+            raise CannotRunJob(
+                f"--address cannot be used with --engine {self.engine}. Choose the engine that "
+                "runs at that address, such as --engine dask."
+            )
+
+    def new_folder(self) -> Path:
+        """Choose a path for a job's working directory."""
+        output = Path(self.output).absolute()
+        parent = self.folder or (gettempdir() if storage.is_url(self.output) else output.parent)
+        # The job deletes this folder, so it must be unique. Containers can share a process ID.
+        return Path(parent).resolve() / f".{output.name}.{secrets.token_hex(4)}"
+
+
+@contextmanager
+def running(job: J, target: Target, cleanup: ExitStack) -> Iterator[tuple[Engine, J]]:
+    """Start an engine, and yield it with a version of the job that all of its workers can run.
+
+    The block must run the map and reduce tasks. Afterwards, the parts are in `job.output` until
+    ``cleanup`` removes the working directory. Raises CannotRunJob or OSError.
+    """
+    cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
+    job.make_folder()
+    with ExitStack() as stored_files:
+        try:
+            with start_engine(target.engine, target.address, job) as engine:
+                job = _check_workers(engine, job, target, stored_files)
+                yield engine, job
+        except ModuleNotFoundError as error:
+            raise CannotRunJob(
+                f"--engine {target.engine} requires {error.name}, which is not installed. "
+                "Run `pip install '/path/to/faultline[engines]'` to install it."
+            ) from None
+        if job.url:
+            _fetch_output(job, stored_files)
+
+
+def _check_workers(engine: Engine, job: J, target: Target, cleanup: ExitStack) -> J:
+    """Return a version of the job that every worker can run, or raise CannotRunJob."""
+    seen = engine.ask_workers(job, "sees_folder")
+    without = sorted(worker for worker, sees in seen.items() if not sees)
+    if seen and target.address and storage.is_url(target.output) and not target.folder:
+        # Prefer the store even if these workers see our directory, because others may join later.
+        # Stay under the output's prefix, because the credentials may not allow anything else.
+        stored = job.replace(url=f"{target.output.rstrip('/')}/_temporary-{secrets.token_hex(4)}")
+        cleanup.callback(StoredJob(stored).remove_stored_files)
+        if not (problem := _problem(engine, stored)):
+            return stored
+        if without:
+            raise CannotRunJob(problem)
+    if without:
+        raise CannotRunJob(
+            f"{_workers(without)} cannot write to {job.folder}. Set --folder to a directory that "
+            "is shared with all workers, or use an object store for --output."
+        )
+    if problem := _problem(engine, job):
+        raise CannotRunJob(problem)
+    return job
+
+
+def _problem(engine: Engine, job: Job) -> str:
+    problems = engine.ask_workers(job, "problem")
+    failed = sorted(worker for worker, problem in problems.items() if problem)
+    return f"{_workers(failed)} cannot run the job. {problems[failed[0]]}" if failed else ""
+
+
+def _workers(names: list[str]) -> str:
+    others = f" and {plural(len(names) - 1, 'other')}" if len(names) > 1 else ""
+    return f"Worker {names[0]}{others}"
+
+
+def _fetch_output(job: Job, stored_files: ExitStack) -> None:
+    parts = [PART.format(number) for number in range(job.reduces)]
+    try:
+        StoredJob(job).fetch(f"{name}/{part}" for name in ("output", "notes") for part in parts)
+    except OSError as error:
+        stored_files.pop_all()
+        raise CannotRunJob(
+            f"Cannot collect the output. {sentence(error)} "
+            f"The complete output was saved in {job.url}/output."
+        ) from error
+
+
+def publish(job: Job, output: str) -> None:
+    """Commit a job's output. If that fails, keep the parts and raise CannotRunJob."""
+    try:
+        output_directory.publish(job.output, output)
+    except OSError as error:
+        rescued = job.output.rename(f"{job.folder}-output")
+        raise CannotRunJob(
+            f"Cannot write to --output {output}: {sentence(error)} "
+            f"The complete output was saved in {rescued}."
+        ) from error
