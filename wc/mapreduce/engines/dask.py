@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import secrets
 from collections.abc import Iterator
 from concurrent.futures import CancelledError
@@ -137,6 +138,8 @@ class Dask(PoolEngine):
 @contextmanager
 def start(address: str, job: Job) -> Iterator[Dask]:
     """Connect to the Dask scheduler at ``address``, or start a local one if it is empty."""
+    # A closed client can leave timeouts behind, which asyncio logs whenever they are collected.
+    logging.getLogger("asyncio").setLevel(logging.CRITICAL)
     with quiet(), ExitStack() as stack:
         scratch = stack.enter_context(TemporaryDirectory())  # Dask leaves a directory behind.
         settings = {"temporary-directory": scratch, "scheduler-address": None}
