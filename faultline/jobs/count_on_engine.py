@@ -168,7 +168,8 @@ def _provide_extension(listener: Listener) -> None:
     try:
         extension.install()
     except (extension.CannotBuild, OSError) as error:
-        listener.warn(f"warning: Cannot build the C extension. {error}")
+        if not extension.IN_PLACE.exists():  # Another user may have built it.
+            listener.warn(f"warning: Cannot build the C extension. {error}")
 
 
 def _run_tasks(engine: Engine, job: WordCountJob, size: int, listener: Listener) -> Counters:

@@ -25,6 +25,8 @@ from provision.build.cache import DATA, IN_CHECKOUT, PACKAGES, cache
 NAME = "_kernel.abi3.so"
 #: The package that contains the extension.
 PLACE = "wc/counts"
+#: Where this machine's Python imports the extension from.
+IN_PLACE = PACKAGES / PLACE / NAME
 BUILD_SECONDS = 300
 
 
@@ -52,8 +54,8 @@ def build() -> Path:
 
     The result is cached until the source or the compiler changes. Raises CannotBuild on failure.
     """
-    if not IN_CHECKOUT and (PACKAGES / PLACE / NAME).exists():  # already built during installation
-        return PACKAGES / PLACE / NAME
+    if not IN_CHECKOUT and IN_PLACE.exists():  # already built during installation
+        return IN_PLACE
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         raise CannotBuild("No C compiler was found.")
@@ -99,11 +101,11 @@ def _compile(target: Path) -> None:
 
 
 def install() -> None:
-    """Put the extension where this machine's Python imports it. Raises CannotBuild or OSError."""
-    built, target = build(), PACKAGES / PLACE / NAME
-    if not (target.exists() and filecmp.cmp(built, target)):
-        # Do not overwrite it in place, because processes may have the old one mapped.
-        Path(shutil.copy(built, f"{target}.{os.getpid()}")).replace(target)
+    """Bring the extension at IN_PLACE up to date. Raises CannotBuild or OSError."""
+    built = build()
+    if not (IN_PLACE.exists() and filecmp.cmp(built, IN_PLACE)):
+        # Do not overwrite the old file, because processes may have it mapped.
+        Path(shutil.copy(built, f"{IN_PLACE}.{os.getpid()}")).replace(IN_PLACE)
 
 
 def main() -> int:
