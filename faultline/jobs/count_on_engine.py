@@ -22,7 +22,13 @@ from faultline.jobs.progress.top_words import table
 from provision.build import extension
 from provision.inventory.schema import Inventory
 from provision.inventory.units import count
-from provision.reporting.exit_codes import FAILED, CommandError, Interrupted, UsageError
+from provision.reporting.exit_codes import (
+    FAILED,
+    CommandError,
+    Interrupted,
+    UsageError,
+    handle_hangup,
+)
 from provision.reporting.formats import format_duration, format_size
 from provision.reporting.result import Listener, Result
 from wc.core.errors import AppError, CannotRunJob
@@ -81,6 +87,7 @@ def count_on_engine(
         inputs = input_patterns.of_inventory(inventory)
         listener.say(f"Counting {inventory.job.input} (from [job] input in {inventory.path}).")
     request = job_request(inventory, inputs, **options)
+    handle_hangup()  # Remove the intermediate files in that case too.
     try:
         answer = _run(request, target, reduces, top, listener)
     except (CannotRunJob, InputError, OSError) as error:
@@ -88,7 +95,7 @@ def count_on_engine(
     except AppError as error:
         raise TaskFailed(f"The job failed, and wrote no output. {error}") from None
     except KeyboardInterrupt:
-        raise Interrupted("The job was interrupted. No output was written.") from None
+        raise Interrupted("The job was interrupted. Run the command again to start over.") from None
     words, rate = plural(answer["distinct"], "distinct word"), answer["bytes"] / answer["seconds"]
     listener.say(
         f"complete: {words} ({answer['tokens']:,} total) in {format_duration(answer['seconds'])} "
@@ -123,7 +130,7 @@ def _run(
     with ExitStack() as cleanup:
         with running(job, target, cleanup) as (engine, job):
             counted = _run_tasks(engine, job, size, listener)
-        contents.record(job.output, escapes=False)
+        contents.record(job.output, escapes=False, quoted=True)
         CountedInput(files, reading).save(job.output)
         publish(job, output := absolute(target.output))
     notes |= input_notes.report_records(reading, _record_notes(counted), listener)

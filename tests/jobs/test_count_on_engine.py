@@ -9,7 +9,11 @@ import pytest
 
 from faultline.api import COMMANDS
 from faultline.jobs.count_on_engine import CLUSTER_OPTIONS
+from tests.wc.mapreduce import project
 from tests.wc.mapreduce.word_counts import count, counts_in, verify, write_books
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import InputFile
+from wc.mapreduce.formats.counted_input import CountedInput
 from wc.verify import compare_output
 
 
@@ -69,6 +73,14 @@ def test_words_with_quotes_and_line_breaks_survive_in_the_output(tmp_path):
     assert verify(tmp_path / "out")["verdict"] == "valid"
 
 
+def test_a_map_reduce_app_reads_the_output_as_the_original_words(tmp_path):
+    (tmp_path / "a.txt").write_text('say "hi" a\\n')
+    count(tmp_path / "a.txt", tmp_path / "counts")
+    app = "reader = 'fields'\nescape = False\ndef map(place, fields): yield fields[0], 1\n"
+    output = project.run(tmp_path, app + project.REDUCE, input="counts")
+    assert output == '"hi"\t1\na\\n\t1\nsay\t1\n'
+
+
 def test_records_without_a_value_are_added_up_across_tasks(tmp_path):
     records = [{"meta": {"title": "red fox"}}, {"meta": None}] * 200
     (tmp_path / "a.jsonl").write_text("".join(f"{json.dumps(one)}\n" for one in records))
@@ -120,6 +132,7 @@ def test_options_that_need_a_cluster_are_refused_with_the_reason(tmp_path, optio
         ({"output": "out"}, "fab top --output"),
         ({"address": "tcp://127.0.0.1:1"}, "--address requires --engine"),
         ({"engine": "processes", "output": "out", "address": "x"}, "--address cannot be used"),
+        ({"engine": "processes", "output": "out", "folder": "in"}, "--folder must be"),
         ({"engine": "processes", "output": "."}, "already exists"),
         ({"engine": "processes", "output": "out", "reduces": 0}, "--reduces must be"),
         ({"engine": "processes", "output": "out", "split_size": 1}, "--split-size"),
@@ -178,6 +191,13 @@ def test_the_verdict_is_unknown_if_the_input_cannot_be_recounted(counted, change
     answer = verify(counted, code=2)
     assert answer["verdict"] == "unknown"
     assert reason in answer["reason"]
+
+
+def test_a_signed_url_is_neither_recorded_nor_requested(counted):
+    file = InputFile("http://127.0.0.1:1/a.txt?signature=abc", 1, 1, "none", False)
+    CountedInput([file], Reading()).save(counted)
+    assert "signature" not in (counted / ".input.json").read_text()
+    assert "may be a secret" in verify(counted, code=2)["reason"]
 
 
 def test_verify_refuses_an_unfinished_output(counted):

@@ -44,7 +44,8 @@ MAX_RERUNS = 1000
 class Job(ABC):
     """Everything an engine needs to run a job's tasks. Subclasses are frozen dataclasses.
 
-    - ``splits``: the input of each map task, keyed by the task's name.
+    - ``splits``: the input of each map task, keyed by the task's name. An engine may replace the
+      inputs with None for a reduce task, which then cannot rerun a map task.
     - ``reduces``: the number of reduce tasks.
     - ``folder``: the working directory.
     - ``url``: where the tasks keep their files instead, if the workers do not share ``folder``.
@@ -146,7 +147,7 @@ class Job(ABC):
             try:
                 return self._reduce(number)
             except DamagedRun as error:
-                if error.path.name not in self.splits:
+                if not self.splits.get(error.path.name):
                     raise
                 self.map(error.path.name, again=True)
         raise OSError(

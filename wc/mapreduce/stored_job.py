@@ -71,7 +71,8 @@ class StoredJob:
         s3.abort_uploads(f"{self.url}/")
         try:
             system, path = storage.filesystem(self.url)
-            with storage.translate_errors(self.url):
+            # On a file system, removing the directory also removes the names after it.
+            with storage.translate_errors(self.url), suppress(FileNotFoundError):
                 if names := system.find(path, withdirs=True):
                     system.rm(names, recursive=True)
         except OSError as error:

@@ -162,25 +162,29 @@ def _kernel_warning() -> Counters:
 def map_tasks(
     files: Sequence[InputFile], reading: Reading, task_bytes: int = 0
 ) -> dict[str, Batch]:
-    """Divide the input into map tasks of about ``task_bytes`` each, or of a size that suits it.
+    """Divide the input into map tasks of up to ``task_bytes`` each, or of a size that suits it.
 
     Raises CannotRunJob if there would be too many tasks.
     """
-    total = _text_bytes(files)
+    total = sum(_cost(file, file.size) for file in files)
     task_bytes = task_bytes or min(max(total // MAPS + 1, MIN_TASK_BYTES), MAX_TASK_BYTES)
-    if sum(file.size // task_bytes for file in files if not file.whole) > MAX_MAPS:
-        raise CannotRunJob(
-            f"The input would be divided into more than {MAX_MAPS:,} map tasks. Set --split-size "
-            f"to at least {total // MAX_MAPS + 1}."
-        )
     per_split = 1 if reading.is_csv else FILES_PER_SPLIT
     manifest = Manifest(task_bytes, group_small_files(files, per_split, task_bytes))
-    batches: dict[int, list[Split]] = {}
-    start = 0
+    batches: list[list[Split]] = []
+    room = -1
     for _, split in manifest.splits(1, manifest.total):
-        batches.setdefault(start // task_bytes, []).append(split)
-        start += _cost(split)
-    return {str(number): Batch(splits) for number, splits in enumerate(batches.values())}
+        cost = _cost(split, split.length) if isinstance(split, FileSplit) else split.length
+        if cost > room:
+            batches.append([])
+            room = task_bytes
+        if len(batches) > MAX_MAPS:
+            raise CannotRunJob(
+                f"The input would be divided into more than {MAX_MAPS:,} map tasks. Set "
+                f"--split-size to {2 * total // MAX_MAPS + 1} or more."
+            )
+        batches[-1].append(split)
+        room -= cost
+    return {str(number): Batch(splits) for number, splits in enumerate(batches)}
 
 
 def reduce_tasks(files: Sequence[InputFile]) -> int:
@@ -188,16 +192,15 @@ def reduce_tasks(files: Sequence[InputFile]) -> int:
 
     The vocabulary of natural text grows roughly with the square root of its size (Heaps' law).
     """
-    return max(1, math.ceil(8 * math.sqrt(_text_bytes(files) / 1e9)))
+    gigabytes = sum(text_bytes(file, file.size) for file in files) / 1e9
+    return max(1, math.ceil(8 * math.sqrt(gigabytes)))
 
 
-def _text_bytes(files: Sequence[InputFile]) -> int:
-    return sum(one.size * (EXPANSION if one.compression in DECOMPRESSORS else 1) for one in files)
+def text_bytes(file: InputFile | FileSplit, size: int) -> int:
+    """Estimate how much text there is in ``size`` bytes of a file, which may be compressed."""
+    return size * EXPANSION if file.compression in DECOMPRESSORS else size
 
 
-def _cost(split: Split) -> int:
-    """Estimate the work of counting a split, in bytes of plain text."""
-    if not isinstance(split, FileSplit):
-        return split.length
-    size = split.length * (EXPANSION if split.compression in DECOMPRESSORS else 1)
-    return size + REMOTE_FILE_BYTES * storage.is_url(split.path)
+def _cost(file: InputFile | FileSplit, size: int) -> int:
+    """Estimate the work of counting ``size`` bytes of a file, in bytes of local text."""
+    return text_bytes(file, size) + (REMOTE_FILE_BYTES if storage.is_url(file.path) else 0)

@@ -19,16 +19,17 @@ from typing import IO, NamedTuple
 
 import msgspec
 
-from wc.core.files.redaction import printable
+from wc.core.files.redaction import is_link, printable
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce.formats.counted_input import CountedInput
+from wc.mapreduce.word_count_job import text_bytes
 from wc.text.word_limit import LONGEST_WORD
 from wc.verify import all_cores, count_table
 from wc.verify.file_text import Part
 
-#: How much input to recount at once, unless a single file is larger.
-BATCH_BYTES = 512 << 20
+#: How much text to recount at once, unless a single file is larger.
+BATCH_BYTES = 128 << 20
 #: How many bytes of output go into one pair of temporary files, and the maximum number of pairs.
 BUCKET_BYTES, MAX_BUCKETS = 32 << 20, 400
 #: How many rows to hold in memory while spreading them.
@@ -63,7 +64,9 @@ def compare_output(
     size = sum(storage.status(part).size for part in parts)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="faultline-verify-")))
-        buckets = range(min(size // BUCKET_BYTES + 1, MAX_BUCKETS))
+        # The input's size matters too, because most of the output may be missing.
+        text = sum(text_bytes(file, file.size) for file in counted.files)
+        buckets = range(min(max(size // BUCKET_BYTES, text // BATCH_BYTES) + 1, MAX_BUCKETS))
         expected = [stack.enter_context(TemporaryFile(dir=folder)) for _ in buckets]
         found = [stack.enter_context(TemporaryFile(dir=folder)) for _ in buckets]
         _spread(chain.from_iterable(map(_rows, parts)), found)
@@ -82,6 +85,11 @@ def compare_output(
 
 def _require_unchanged(files: Iterable[InputFile]) -> None:
     for file in files:
+        if is_link(file.path) and "?" in file.path:
+            raise ValueError(
+                f"The query string of {file.path.partition('?')[0]} may be a secret, so it was not "
+                "recorded. To get a result that can be verified, count a copy of the file."
+            )
         if storage.status(file.path) != (file.size, file.mtime_ns):
             raise ValueError(
                 f"{printable(file.path)} has changed since it was counted. Restore the file, or "
@@ -97,7 +105,7 @@ def _recount(
     for file in counted.files:
         part = all_cores.whole_file(file.path, file.compression, reading)
         batches.setdefault(start // BATCH_BYTES, []).append((part, file.size))
-        start += file.size
+        start += text_bytes(file, file.size)
     done = 0
     for batch in batches.values():
         yield from all_cores.count(

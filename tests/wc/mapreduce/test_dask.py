@@ -247,7 +247,7 @@ def test_a_worker_that_cannot_load_the_extension_counts_from_and_to_s3_in_python
     assert "cannot load the C extension" in warning
     names = (
         ".input.json",
-        "_CONTENTS-2-parts-12-bytes-unescaped",
+        "_CONTENTS-2-parts-12-bytes-quoted",
         "_SUCCESS",
         "part-00000",
         "part-00001",

@@ -7,6 +7,7 @@ from wc.inputs.expand import expand
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce import word_count_job
+from wc.mapreduce.engines.base import start_engine
 from wc.mapreduce.word_count_job import WordCountJob, map_tasks, reduce_tasks
 
 READING = Reading("whitespace-3")
@@ -43,12 +44,29 @@ def test_a_reduce_task_reruns_only_the_map_task_whose_output_is_damaged(
     ("files", "size", "compression", "maps", "reduces"),
     [
         (1, 100, "none", 1, 1),
-        (100, 10**7, "none", 16, 8),
+        (100, 10**7, "none", 17, 8),
         (1, 10**9, "none", 16, 8),
-        (100, 10**7, "gzip", 30, 16),
-        (1000, 10**9, "none", 7451, 253),
+        (100, 10**7, "gzip", 34, 16),
+        (1000, 10**9, "none", 8000, 253),
+        (40, 127 << 20, "none", 40, 19),
     ],
 )
 def test_the_numbers_of_tasks_follow_the_amount_of_text(files, size, compression, maps, reduces):
     inputs = [InputFile(f"/{n}", size, 0, compression, compression == "gzip") for n in range(files)]
     assert (len(map_tasks(inputs, READING)), reduce_tasks(inputs)) == (maps, reduces)
+
+
+def test_small_remote_files_share_their_tasks():
+    inputs = [InputFile(f"s3://bucket/{n}", 1000, 0, "none", False) for n in range(10_000)]
+    assert len(map_tasks(inputs, READING)) == 79
+
+
+def test_a_reduce_task_in_a_pool_is_sent_the_splits_once_it_needs_them(tmp_path):
+    expected = write_books(tmp_path / "in")
+    splits = map_tasks(expand(f"{tmp_path}/in/*", READING), READING, 20_000)
+    job = WordCountJob(splits, 2, tmp_path / "job", READING)
+    job.make_folder()
+    with start_engine("processes", "", job) as engine:
+        list(engine.run(job, "map", list(splits)[1:]))
+        assert len(list(engine.run(job, "reduce", range(2)))) == 2
+    assert counts_in(job.output) == expected

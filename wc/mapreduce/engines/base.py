@@ -69,24 +69,39 @@ class PoolEngine(Engine, ABC):
         """Send a request to every worker, and return their replies."""
 
     def run(self, job: Job, method: str, names: Sequence[Any]) -> Iterator[Any]:
-        if not names:
-            return
         if method == "map":
             jobs = [pickle.dumps(job.replace(splits={name: job.splits[name]})) for name in names]
-        else:  # A reduce task needs all the splits, in case it has to rerun a map task.
+        elif method == "reduce":  # The splits may list millions of files, and are rarely needed.
+            jobs = [pickle.dumps(job.replace(splits=dict.fromkeys(job.splits)))] * len(names)
+        else:
             jobs = [pickle.dumps(job)] * len(names)
+        again = []
+        for name, reply in self._send(jobs, method, names):
+            if reply[1] == "damaged":
+                again.append(name)
+            else:
+                yield _result(job, reply, _activity(job, method, name))
+        if again:  # These reduce tasks need the splits, to rerun a map task.
+            for name, reply in self._send([pickle.dumps(job)] * len(again), method, again):
+                yield _result(job, reply, _activity(job, method, name))
+
+    def _send(
+        self, jobs: list[bytes], method: str, names: Sequence[Any]
+    ) -> Iterator[tuple[Any, Reply]]:
         requests = [(pickled, method, (name,)) for pickled, name in zip(jobs, names, strict=True)]
-        for index, reply in self.distribute(requests):
-            task = f"running {method} task {names[index]}"
-            if method == "check_combiner":
-                task = "trying the app on a sample of the input"
-            if method == "map":
-                task += f" ({job.splits[names[index]].describe()})"
-            yield _result(job, reply, task)
+        for index, reply in self.distribute(requests) if requests else ():
+            yield names[index], reply
 
     def ask_workers(self, job: Job, method: str) -> dict[str, Any]:
         replies = self.broadcast((pickle.dumps(job), method, ()))
         return {reply[0]: _result(job, reply, "loading the job") for reply in replies}
+
+
+def _activity(job: Job, method: str, name: Any) -> str:
+    if method == "check_combiner":
+        return "trying the app on a sample of the input"
+    task = f"running {method} task {name}"
+    return f"{task} ({job.splits[name].describe()})" if method == "map" else task
 
 
 def _result(job: Job, reply: Reply, activity: str) -> Any:
@@ -95,7 +110,7 @@ def _result(job: Job, reply: Reply, activity: str) -> Any:
     where = f" on worker {worker}" if worker else ""
     if outcome == "result":
         return pickle.loads(value)  # noqa: S301 - from our own task process
-    if outcome == "app error":
+    if outcome in ("app error", "damaged"):
         raise AppError(value)
     if outcome == "os error":
         raise OSError(f"A task failed{where}: {value}" if worker else value)

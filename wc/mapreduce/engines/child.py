@@ -51,7 +51,7 @@ class Tasks:
         except (OSError, CannotRunJob) as error:
             return "os error", str(error)
         except (AppError, BadInput, DamagedRun) as error:
-            return "app error", str(error)
+            return "damaged" if isinstance(error, DamagedRun) else "app error", str(error)
         except BaseException as error:
             return "app error", f"A task failed with {error!r}."
 

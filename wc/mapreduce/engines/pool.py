@@ -21,7 +21,7 @@ from typing import Any, Literal
 
 #: A pickled job, the name of one of its methods, and the arguments.
 Request = tuple[bytes, str, tuple[Any, ...]]
-Outcome = Literal["result", "app error", "os error", "unusable", "exited"]
+Outcome = Literal["result", "app error", "damaged", "os error", "unusable", "exited"]
 #: The worker's name, the outcome, and a pickled result, an error message or an exit status.
 Reply = tuple[str, Outcome, Any]
 
@@ -105,7 +105,7 @@ class Pool:
                 break
             with self._lock:
                 child.kill()  # A failed attempt or a check may have left state behind in the app.
-            if is_check:
+            if is_check or outcome == "damaged":  # The engine sends that task again.
                 break
         return self._worker, outcome, value
 

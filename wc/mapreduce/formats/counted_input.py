@@ -38,8 +38,10 @@ class CountedInput(NamedTuple):
         try:
             record = json.loads(content)
             if record["version"] == VERSION:
+                reading = Reading(**record["reading"])
                 files = [InputFile(*row) for row in record["files"]]
-                return cls(files, Reading(**record["reading"]))
+                if all(type(file.path) is str and type(file.size) is int for file in files):
+                    return cls(files, reading)
         except (ValueError, LookupError, TypeError):
             pass
         raise ValueError(

@@ -15,6 +15,7 @@ decompressed bytes, in the file's own encoding, except that the first line is al
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -171,7 +172,11 @@ def _numbered_lines(source: _Source) -> Iterator[Record]:
 
 def _fields(source: _Source) -> Iterator[Record]:
     escapes = cache(partial(_escapes, source))
+    contents = cache(partial(chaining.contents_of, source.path))
     for key, line in _lines(source):
+        if '"' in line and (record := contents()) and record.quoted:
+            yield key, _unquoted(line, key)
+            continue
         try:
             yield key, rows.parse(line) if "\\" in line and escapes() else tuple(line.split("\t"))
         except ValueError as error:
@@ -181,6 +186,16 @@ def _fields(source: _Source) -> Iterator[Record]:
             )
             if not source.options.skip(reason):
                 raise BadInput(reason) from None
+
+
+def _unquoted(line: str, key: object) -> tuple[str, str]:
+    """Parse a row of a word count's output whose word is quoted."""
+    if not (row := re.fullmatch(r'"((?:[^"]|"")*+)"\t(\d+)', line)):
+        raise BadInput(
+            f"{place(key, 'fields')}: The word contains a line break, so the `fields` reader "
+            "cannot read it. Use the `file` reader with Python's `csv` module."
+        )
+    return row[1].replace('""', '"'), row[2]
 
 
 def _escapes(source: _Source) -> bool:

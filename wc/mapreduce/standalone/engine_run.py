@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import shutil
 from collections.abc import Iterator
@@ -33,6 +34,11 @@ class Target(NamedTuple):
     def check(self) -> None:
         """Raise CannotRunJob if the options conflict, or OSError if the output cannot be used."""
         output_directory.require_available(self.output)
+        if self.folder and (storage.is_url(self.folder) or os.path.isfile(self.folder)):
+            raise CannotRunJob(
+                f"--folder must be a directory, got {self.folder}. To keep the intermediate files "
+                "in an object store, use a URL for --output and leave out --folder."
+            )
         if self.address and self.engine in ("sequential", "processes"):
             raise CannotRunJob(
                 f"--address cannot be used with --engine {self.engine}. Choose the engine that "
