@@ -30,7 +30,8 @@ class Bench:
         self.inventory = inventory
         self.folder = folder
 
-    def command(self, *words: str) -> list[str]:
+    @staticmethod
+    def command(*words: str) -> list[str]:
         """Build a `fab` command line. Run it with ``popen_options`` to target this cluster."""
         return [str(Path(sys.executable).with_name("fab")), *words]
 

@@ -21,9 +21,10 @@ SAMPLE_SECONDS, UNDISTURBED = 0.1, 0.95
 
 @dataclass
 class Peak:
-    """The highest total memory use seen so far, in bytes."""
+    """The highest total memory use so far, and the highest RSS of any one process, in bytes."""
 
     size: int = 0
+    largest: int = 0
 
 
 def share(process: psutil.Process) -> int:
@@ -36,6 +37,13 @@ def share(process: psutil.Process) -> int:
         for kind in ("pss", "uss", "rss"):
             if getattr(memory, kind, 0):
                 return int(getattr(memory, kind))
+    return 0
+
+
+def peak_rss(pid: int) -> int:
+    """Return the highest RSS that a process has ever had, in bytes, or 0 if it has exited."""
+    with suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/status", "rb") as file:
+        return next((int(line.split()[1]) * 1024 for line in file if line.startswith(b"VmHWM:")), 0)
     return 0
 
 
@@ -81,8 +89,10 @@ def sample(
     def run() -> None:
         while True:
             began = time.thread_time()
-            growth = (size - before.get(pid, 0) for pid, size in shares(processes()).items())
+            sizes = shares(processes())
+            growth = (size - before.get(pid, 0) for pid, size in sizes.items())
             peak.size = max(peak.size, sum(size for size in growth if size > 0))
+            peak.largest = max([peak.largest, *map(peak_rss, sizes)])
             # Use CPU time, because wall time grows with the load.
             took = time.thread_time() - began
             if done.wait(max(SAMPLE_SECONDS, took * UNDISTURBED / (1 - UNDISTURBED))):

@@ -11,6 +11,11 @@ DuckDB and ClickHouse also count the `text` column of files named *.csv, and can
 
     python bench/peers/duckdb_words.py --database DB FILE...       # count, and store the counts
     python bench/peers/duckdb_words.py --database DB --output TSV  # write them, most frequent first
+
+DuckDB also counts the `text` field of files named *.jsonl. ClickHouse, Dask and Spark can write all
+the counts, in any order, to TSV files named part-* in a new directory:
+
+    python bench/peers/spark_words.py --parts DIRECTORY FILE...
 """
 
 from __future__ import annotations
@@ -19,6 +24,7 @@ import argparse
 import hashlib
 import heapq
 import json
+import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -61,11 +67,13 @@ def main(
     count: Callable[[list[str], int], Answer],
     store: Callable[[list[str], int, str], None] | None = None,
     export: Callable[[str, int, str], None] | None = None,
+    write: Callable[[list[str], int, str], None] | None = None,
 ) -> None:
     """Call ``count(paths, workers)`` with the command-line arguments and print the result.
 
     A database also provides ``store(paths, workers, database)`` and
-    ``export(database, workers, output)``.
+    ``export(database, workers, output)``. A system that supports --parts provides
+    ``write(paths, workers, directory)``.
     """
     parser = argparse.ArgumentParser(description="Count whitespace-separated words.")
     parser.add_argument(
@@ -77,6 +85,8 @@ def main(
     if store:
         parser.add_argument("--database", help="Store the counts here instead of summarizing them.")
         parser.add_argument("--output", help="Export the counts in --database to this TSV file.")
+    if write:
+        parser.add_argument("--parts", help="Write all the counts to files in this new directory.")
     arguments = parser.parse_args()
     if export and arguments.output:
         if not arguments.database:
@@ -94,5 +104,8 @@ def main(
             paths.append(name)
     if store and arguments.database:
         store(paths, arguments.workers, arguments.database)
+    elif write and arguments.parts:
+        os.mkdir(arguments.parts)
+        write(paths, arguments.workers, arguments.parts)
     else:
         print(json.dumps(asdict(count(paths, arguments.workers))), flush=True)

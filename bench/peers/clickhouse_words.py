@@ -58,5 +58,10 @@ def export(name: str, workers: int, output: str) -> None:
         session.query(f"insert into {target} select word, n from counts {ORDER}")
 
 
+def write(paths: list[str], workers: int, directory: str) -> None:
+    target = f"function file({literal(f'{directory}/part-0')}, TSV)"
+    connect(workers).query(f"insert into {target} {counting(paths)}")
+
+
 if __name__ == "__main__":
-    main(count, store, export)
+    main(count, store, export, write)

@@ -1,22 +1,28 @@
-"""Count words with a Dask bag, using one partition per file and a tree reduction."""
+"""Count words with a Dask bag that has one partition per thread, using Arrow's compute kernels.
+
+This is faster than `frequencies`, and than a Counter in each process.
+"""
 
 from __future__ import annotations
 
 import dask.bag
-from answer import Answer, answer_of, main
-from dask.multiprocessing import get
+import pyarrow as pa
+from answer import Answer, main
+from arrow_counts import add_up, count_files, summarize, write_part
 
 
-def words(path: str) -> list[str]:
-    with open(path, "rb") as file:
-        return file.read().decode().split()
+def counted(paths: list[str], workers: int) -> pa.Table:
+    counts = dask.bag.from_sequence(paths, npartitions=workers).reduction(count_files, add_up)
+    return counts.compute(scheduler="threads", num_workers=workers)
 
 
 def count(paths: list[str], workers: int) -> Answer:
-    bag = dask.bag.from_sequence(paths, npartitions=min(len(paths), 1000))
-    counted = bag.map(words).flatten().frequencies(split_every=8)
-    return answer_of(dict(counted.compute(scheduler=get, num_workers=workers)))
+    return summarize(counted(paths, workers))
+
+
+def write(paths: list[str], workers: int, directory: str) -> None:
+    write_part(counted(paths, workers), directory)
 
 
 if __name__ == "__main__":
-    main(count)
+    main(count, write=write)

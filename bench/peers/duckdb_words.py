@@ -39,6 +39,16 @@ from (
 )
 group by word
 """
+#: Naming only the field that we need saves DuckDB from sampling the file and converting the others.
+JSON_TWEETS = """
+select word, count(*) as n
+from (
+    select unnest(string_split(replace(text, chr(10), ' '), ' ')) as word
+    from read_ndjson([{files}], columns = {{'text': 'VARCHAR'}})
+)
+where word <> ''
+group by word
+"""
 SORTED = "select word, n from counts order by n desc, word desc"
 
 
@@ -51,7 +61,7 @@ def counted(paths: list[str], workers: int, name: str = ":memory:") -> duckdb.Du
             columns = dict.fromkeys(file.readline().strip().split(","), "VARCHAR")
         query = TWEETS.format(files=files, columns=columns)
     else:
-        query = TEXT.format(files=files)
+        query = (JSON_TWEETS if paths[0].endswith(".jsonl") else TEXT).format(files=files)
     database = duckdb.connect(name, config={"threads": workers})
     database.execute("set preserve_insertion_order = false")
     return database.execute(f"create table counts as {query}")

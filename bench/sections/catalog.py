@@ -12,12 +12,13 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.sections import databases, growth, histories, kernels, scale, tls
+from bench.sections import databases, engines, growth, histories, kernels, scale, tls
 from bench.suite import systems
 from bench.suite.cases import (
     BEFORE,
     OURS,
     Case,
+    Goal,
     Section,
     Table,
     disagreements,
@@ -129,10 +130,13 @@ def commands(plan: Plan) -> list[Table]:
                 bench.command(*words), **bench.popen_options
             )[0],
         )
-        for words in (["-l"], ["status"], ["top"], start)
+        for words in (["-l"], ["status"], ["top"], ["--version"], start)
         for prefix, bench in benches.items()
     ]
-    return [plan.measure(f"one {SMALL // 1000} kB file", cases)]
+    table = plan.measure(f"one {SMALL // 1000} kB file", cases)
+    tiny, version = (table.seconds(f"{OURS}, `fab {word}`") for word in ("start-job", "--version"))
+    plan.goals.append(Goal("a tiny job: time", tiny, "`fab --version`", version, 2, is_limit=True))
+    return [table]
 
 
 def kernel(plan: Plan) -> list[Table]:
@@ -162,6 +166,7 @@ END_TO_END: dict[str, Callable[[Plan], list[Table]]] = {
 }
 SECTIONS = {
     "databases": databases.databases,
+    "engines": engines.engines,
     **END_TO_END,
     "sort": sort,
     "kernel": kernel,
@@ -174,7 +179,7 @@ SECTIONS = {
 
 def run(name: str, plan: Plan) -> Section:
     """Run one benchmark section. The section may modify ``plan``."""
-    plan.notes = []
+    plan.notes, plan.goals = [], []
     before = load_average()
     with ExitStack() as plan.opened:
         tables = SECTIONS[name](plan)
@@ -185,7 +190,9 @@ def run(name: str, plan: Plan) -> Section:
         plan.notes.append(f'Rows marked "before" use the code from {commit(plan.before)}.')
     wrong = disagreements(tables)
     load, slow = [before, load_average()], plan.slow_seconds
-    return Section(name, plan.runs, tables, plan.notes, load, wrong=wrong, slow_seconds=slow)
+    return Section(
+        name, plan.runs, tables, plan.notes, load, wrong=wrong, slow_seconds=slow, goals=plan.goals
+    )
 
 
 def commit(folder: Path | None) -> str:

@@ -1,4 +1,4 @@
-"""Compare faultline with DuckDB and ClickHouse on CSV files, on text and on exporting the result.
+"""Compare faultline with DuckDB and ClickHouse on CSV, JSON Lines, text and exporting the result.
 
 Sampling memory takes some CPU time, and verification is slow, so only the first run of each case
 includes them.
@@ -10,19 +10,24 @@ from functools import partial
 
 from bench.sections.exports import export_cases
 from bench.suite import systems
-from bench.suite.cases import OURS, Case, Table, first_then
-from bench.suite.corpora import GROWING, REAL, TWEETS, Corpus
+from bench.suite.cases import OURS, Case, Goal, Table, first_then
+from bench.suite.corpora import JSON_TWEETS, REAL, TWEETS, Corpus
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan
+from bench.suite.systems import ALL
 
 PEERS = ["duckdb", "clickhouse"]
-#: Each workload's name, kind of corpus, number of files, and size relative to --megabytes.
+DUCKDB, CLICKHOUSE = (ALL[name].title for name in PEERS)
+#: Each workload's name, kind of corpus, number of files, size relative to --megabytes, and the
+#: system to beat, with the speedup that we aim for.
 WORKLOADS = (
-    ("one CSV file of tweets", TWEETS, 1, 0.354),
-    ("24 CSV files of tweets", TWEETS, 24, 0.354),
-    ("text", REAL, 100, 1),
-    ("text with a growing vocabulary", GROWING, 390, 3.9),
+    ("one CSV file of tweets", TWEETS, 1, 0.354, CLICKHOUSE, 1),
+    ("24 CSV files of tweets", TWEETS, 24, 0.354, CLICKHOUSE, 1),
+    ("one JSON Lines file of tweets", JSON_TWEETS, 1, 0.354, DUCKDB, 1),
+    ("text", REAL, 100, 1, CLICKHOUSE, 1.2),
 )
+#: The goals for the speed of the export and for the memory used on text, relative to ClickHouse.
+EXPORT_GOAL, MEMORY_GOAL = 0.7, 1.3
 #: Compact soon after the command has returned. All other settings are the defaults.
 REDIS = {"compact_after": 3}
 #: High enough for every case to get all of its runs.
@@ -33,16 +38,32 @@ def databases(plan: Plan) -> list[Table]:
     plan.slow_seconds = SLOW_SECONDS
     plan.peers = {name: peer for name, peer in plan.peers.items() if name in PEERS}
     clusters, tables = plan.clusters(3, redis=REDIS), []
-    for name, kind, files, share in WORKLOADS:
+
+    def measure(title: str, cases: list[Case], rival: str, target: float) -> Table:
+        table = plan.measure(title, cases, OURS)
+        tables.append(table)
+        ours, theirs = table.seconds(OURS), table.seconds(rival)
+        plan.goals.append(Goal(f"{title}: speed", ours, rival, theirs, target))
+        return table
+
+    for name, kind, files, share, rival, target in WORKLOADS:
         text = plan.corpus(files, round(plan.total * share) // files, kind)
         if kind == REAL:
-            tables.append(plan.measure("export to TSV", export_cases(plan, text), OURS))
+            measure("export to TSV", export_cases(plan, text), CLICKHOUSE, EXPORT_GOAL)
         title = f"{name}, {text.size / MB:,.0f} MB"
-        tables.append(plan.measure(title, _count_cases(plan, clusters, text), OURS))
+        table = measure(title, _count_cases(plan, clusters, text), rival, target)
+        if kind == REAL:
+            ours, theirs = table.megabytes(OURS), table.megabytes(rival)
+            plan.goals.append(
+                Goal(f"{title}: memory", ours, rival, theirs, MEMORY_GOAL, is_limit=True, unit="MB")
+            )
     return tables
 
 
 def _count_cases(plan: Plan, clusters: dict[str, Jobs], text: Corpus) -> list[Case]:
+    peers = list(plan.peers.values())
+    if text.kind == JSON_TWEETS:  # Older checkouts cannot read JSON Lines.
+        clusters, peers = {"": clusters[""]}, [peer for peer in peers if peer.title == DUCKDB]
     calls = {
         f"{prefix}{OURS}": first_then(
             partial(cluster.count_until_idle, text, verify=True, save_now=True),
@@ -50,7 +71,7 @@ def _count_cases(plan: Plan, clusters: dict[str, Jobs], text: Corpus) -> list[Ca
         )
         for prefix, cluster in clusters.items()
     }
-    for peer in plan.peers.values():
+    for peer in peers:
         run = partial(systems.run, peer, text)
         calls[peer.title] = first_then(partial(run, memory=True), run)
     return [Case(system, call, text.size, text.files) for system, call in calls.items()]

@@ -42,18 +42,19 @@ def _case(system: str, export: Callable[..., RunResult], output: Path) -> Case:
     def run(*, first: bool = False) -> RunResult:
         result = export(memory=first)
         if first and not result.error:
-            result.answer = _summary(system, _rows(system, output))
+            result.answer = summary(_in_order(system, read_rows(system, output, header=True)))
         output.unlink(missing_ok=True)
         return result
 
     return Case(system, first_then(partial(run, first=True), run))
 
 
-def _rows(system: str, path: Path) -> Iterator[list[str]]:
+def read_rows(system: str, path: Path, *, header: bool) -> Iterator[list[str]]:
     """Parse a TSV file. ClickHouse uses backslash escapes, and the other systems use quotes."""
     csv.field_size_limit(sys.maxsize)
     with path.open(encoding="utf-8", newline="") as file:
-        file.readline()
+        if header:
+            file.readline()
         if system != ALL["clickhouse"].title:
             yield from csv.reader(file, delimiter="\t")
             return
@@ -61,13 +62,22 @@ def _rows(system: str, path: Path) -> Iterator[list[str]]:
             yield re.sub(r"\\(.)", lambda m: ESCAPES.get(m[1], m[1]), line).rsplit("\t", 1)
 
 
-def _summary(system: str, rows: Iterable[list[str]]) -> dict[str, int]:
-    """Hash every row, ignoring the order of ties. Raises WrongResult if they are not sorted."""
-    distinct, digest, previous = 0, 0, sys.maxsize
+def _in_order(system: str, rows: Iterable[list[str]]) -> Iterator[list[str]]:
+    """Yield the rows. Raises WrongResult unless the most frequent words come first."""
+    previous = sys.maxsize
+    for row in rows:
+        count = int(row[1])
+        if count > previous:
+            raise WrongResult(f"The export from {system} is out of order at {row[0]!r}.")
+        previous = count
+        yield row
+
+
+def summary(rows: Iterable[list[str]]) -> dict[str, int]:
+    """Return the totals of the rows, and a hash of all of them that ignores their order."""
+    distinct, total, digest = 0, 0, 0
     for word, number in rows:
         count = int(number)
-        if count > previous:
-            raise WrongResult(f"The export from {system} is out of order at {word!r}.")
         digest += xxhash.xxh64_intdigest(word.encode(), seed=count)
-        distinct, previous = distinct + 1, count
-    return {"distinct": distinct, "digest": digest}
+        distinct, total = distinct + 1, total + count
+    return {"distinct": distinct, "total": total, "digest": digest}

@@ -37,7 +37,7 @@ class Case:
 
     ``size`` is the input size in bytes. ``at`` is the value of the parameter being varied, such as
     the number of hosts. If ``unchecked`` is set, the result is not compared with other systems'
-    results.
+    results. ``base`` names a system to compare the time with, instead of the table's baseline.
     """
 
     system: str
@@ -46,24 +46,28 @@ class Case:
     files: int = 1
     at: float = 0.0
     unchecked: bool = False
+    base: str = ""
 
 
 @dataclass
 class Row:
     """The measurements for a benchmark case, with one list entry per run.
 
-    ``memory``, ``redis`` and ``disk`` are in bytes. ``redis`` and ``disk`` are measured after the
-    run and summed over all hosts. ``more`` contains additional timings, keyed by name. ``cpu`` is
-    the CPU time used while the command ran, in seconds.
+    ``memory``, ``largest``, ``redis`` and ``disk`` are in bytes. ``largest`` is the memory of the
+    largest process. ``redis`` and ``disk`` are measured after the run and summed over all hosts.
+    ``more`` contains additional timings, keyed by name. ``cpu`` is the CPU time used while the
+    command ran, in seconds.
     """
 
     system: str
     at: float
     size: int
     files: int
+    base: str = ""
     seconds: list[float] = field(default_factory=list)
     cpu: list[float] = field(default_factory=list)
     memory: list[int] = field(default_factory=list)
+    largest: list[int] = field(default_factory=list)
     redis: list[int] = field(default_factory=list)
     disk: list[int] = field(default_factory=list)
     more: dict[str, list[float]] = field(default_factory=dict)
@@ -88,6 +92,36 @@ class Table:
     axis: str = ""
     base: str = ""
 
+    def row(self, system: str) -> Row | None:
+        """Return a system's row, or None if the system failed or did not take part."""
+        return next((row for row in self.rows if row.system == system and not row.error), None)
+
+    def seconds(self, system: str) -> float:
+        """Return a system's median time, or 0 if it was not measured."""
+        return row.median if (row := self.row(system)) else 0.0
+
+    def megabytes(self, system: str) -> float:
+        """Return a system's peak memory, or 0 if it was not measured."""
+        return max(row.memory, default=0) / 1e6 if (row := self.row(system)) else 0.0
+
+
+@dataclass
+class Goal:
+    """One of our figures beside a peer's, with the ratio that we aim for.
+
+    The ratio is normally a speedup (``theirs / ours``), which should be at least ``target``. If
+    ``is_limit`` is set, it is a cost (``ours / theirs``), which should be at most ``target``. A
+    figure of 0 was not measured.
+    """
+
+    title: str
+    ours: float
+    peer: str
+    theirs: float
+    target: float
+    is_limit: bool = False
+    unit: str = "s"
+
 
 @dataclass
 class Section:
@@ -101,6 +135,7 @@ class Section:
     machine: str = field(default_factory=machine)
     wrong: list[str] = field(default_factory=list)
     slow_seconds: float = SLOW_SECONDS
+    goals: list[Goal] = field(default_factory=list)
 
 
 def first_then(
@@ -121,7 +156,7 @@ def measure(
     slow_seconds: float = SLOW_SECONDS,
 ) -> Table:
     """Run the cases in interleaved rounds. A case that fails is not run again."""
-    rows = [Row(case.system, case.at, case.size, case.files) for case in cases]
+    rows = [Row(case.system, case.at, case.size, case.files, case.base) for case in cases]
     for number in range(1, runs + 1):
         for case, row in zip(cases, rows, strict=True):
             slow = row.seconds and row.seconds[0] > slow_seconds
@@ -143,6 +178,7 @@ def _add(row: Row, result: RunResult, unchecked: bool) -> None:
     row.size = result.size or row.size
     if result.memory:
         row.memory.append(result.memory)
+        row.largest.append(result.largest)
     if result.redis:
         row.redis.append(result.redis)
     if result.disk:

@@ -24,7 +24,7 @@ from bench.texts.tweets import tweet_files
 
 CACHE = Path("/var/tmp/faultline-corpora")
 #: The kinds of corpora that are based on real text.
-FROM_SOURCE = REAL, GROWING, TWEETS = "real", "growing", "tweets"
+FROM_SOURCE = REAL, GROWING, TWEETS, JSON_TWEETS = "real", "growing", "tweets", "json-tweets"
 #: The kinds of corpora that consist of made-up words.
 ZIPF, EQUAL, MIXED = "zipf", "equal", "mixed"
 SEED = 1
@@ -110,8 +110,9 @@ def corpus(
                 contents = _real(files, size, cache, say)
             elif kind == GROWING:
                 contents = _generated(files, size, growing_text(source_text(cache, say).path, SEED))
-            elif kind == TWEETS:
-                contents = tweet_files(source_text(cache, say).path, files, size, SEED)
+            elif kind in (TWEETS, JSON_TWEETS):
+                path = source_text(cache, say).path
+                contents = tweet_files(path, files, size, SEED, as_json=kind == JSON_TWEETS)
             else:
                 contents = _generated(files, size, blocks(kind, words))
             figures = _write(Path(name), folder, contents, _suffix(kind))
@@ -155,7 +156,7 @@ def whole_characters(data: bytes) -> bytes:
 
 
 def _suffix(kind: str) -> str:
-    return ".csv" if kind == TWEETS else ".txt"
+    return {TWEETS: ".csv", JSON_TWEETS: ".jsonl"}.get(kind, ".txt")
 
 
 def _write(made: Path, folder: Path, contents: Iterator[bytes], suffix: str) -> dict[str, int]:

@@ -25,7 +25,7 @@ from bench.harness import Bench, cluster, folder, processor_seconds
 from bench.memory import processes_matching, sample, shares, tree
 from bench.peers.answer import TOP, answer
 from bench.suite.cases import CPU, IDLE, INVALID, VERIFY
-from bench.suite.corpora import TWEETS, Corpus
+from bench.suite.corpora import JSON_TWEETS, TWEETS, Corpus
 from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, time_command
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import connect
@@ -96,6 +96,19 @@ class Jobs:
         """Time `fab top --output` on a job that has just finished, and measure its extra memory."""
         setup = [_start_job(corpus), ["checkpoint"]]
         return self._run(["top", f"--output={output}"], lambda *_: None, memory=memory, setup=setup)
+
+    def count_and_export(self, corpus: Corpus, output: Path) -> RunResult:
+        """Time `fab start-job` and the `fab top --output` that follows it, together."""
+
+        def export(result: RunResult, _: str) -> None:
+            if not result.error:
+                command = self._bench.command("top", f"--output={output}")
+                exported, _ = time_command(command, **self._bench.popen_options)
+                result.seconds += exported.seconds
+                result.processor_seconds += exported.processor_seconds
+                result.error = exported.error
+
+        return self._run(_start_job(corpus), export)
 
     def count_until_idle(
         self, corpus: Corpus, *, verify: bool, save_now: bool = False
@@ -229,8 +242,8 @@ class Jobs:
 
 
 def _start_job(corpus: Corpus) -> list[str]:
-    options = ["--tokenizer", "tweets-csv"] if corpus.kind == TWEETS else []
-    return ["start-job", "--input", corpus.pattern, *options]
+    options = {TWEETS: ["--tokenizer", "tweets-csv"], JSON_TWEETS: ["--column", "text"]}
+    return ["start-job", "--input", corpus.pattern, *options.get(corpus.kind, [])]
 
 
 def _await_start(processes: list[psutil.Process]) -> None:

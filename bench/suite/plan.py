@@ -10,7 +10,7 @@ from typing import Any
 
 from bench.harness import REPOSITORY
 from bench.suite import jobs, systems
-from bench.suite.cases import BEFORE, OURS, SLOW_SECONDS, Case, Table, measure
+from bench.suite.cases import BEFORE, OURS, SLOW_SECONDS, Case, Goal, Table, measure
 from bench.suite.corpora import REAL, Corpus, corpus
 from bench.suite.jobs import Jobs
 from bench.suite.systems import Peer
@@ -34,6 +34,7 @@ class Plan:
     before: Path | None = None
     slow_seconds: float = SLOW_SECONDS
     notes: list[str] = field(default_factory=list)
+    goals: list[Goal] = field(default_factory=list)
     #: Resources to clean up at the end of the section.
     opened: ExitStack = field(default_factory=ExitStack)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from bench.harness import ratios
 from bench.sections.kernels import FIRST
-from bench.suite.cases import BEFORE, CPU, IDLE, OURS, VERIFY, Row, Section, Table
+from bench.suite.cases import BEFORE, CPU, IDLE, OURS, VERIFY, Goal, Row, Section, Table
 from bench.suite.jobs import COUNTED, PUBLISHED
 from bench.suite.systems import ALL
 
@@ -22,6 +22,11 @@ INTRODUCTION = {
     "benchmark script. The first run also measures memory (the peak combined PSS), continues until "
     "every replica has compacted and saved its data, and is verified. For faultline's export, "
     "memory is what the command adds to the running cluster.",
+    "engines": "Each command is timed from start to finish, including starting Dask or Spark, and "
+    "writes all the counts to TSV files. The other systems use two threads. Times are medians, and "
+    "a ratio above 1 means that the faultline engine above that row is faster. The first run also "
+    "measures memory (the peak combined PSS, and the peak RSS of the largest process), and its "
+    "output is checked: every row for the smaller input, and the totals for the larger one.",
     "histories": "A single process reads a simulated register history from a file and checks it. "
     "Times include process startup. The invalid history contains one stale read.",
     "kernel": "All cases use a single thread. The kernels and Counter each count in-memory data in "
@@ -50,6 +55,11 @@ TIMINGS = {
     CPU: "CPU (s)",
     VERIFY: "verify (s)",
 }
+#: The sections that are shown as a single table, and the last columns of that table.
+WORKLOAD_COLUMNS = {
+    "databases": ["CPU until idle (s)", "memory (MB)", "verify (s)"],
+    "engines": ["memory (MB)", "largest process (MB)"],
+}
 
 
 def heading(section: Section) -> str:
@@ -63,8 +73,8 @@ def heading(section: Section) -> str:
 
 def markdown(section: Section) -> str:
     parts = [INTRODUCTION.get(section.name, DEFAULT_INTRODUCTION), heading(section)]
-    if section.name == "databases":
-        parts.append(workloads(section.tables))
+    if section.name in WORKLOAD_COLUMNS:
+        parts.append(workloads(section.tables, WORKLOAD_COLUMNS[section.name]))
     else:
         parts += [f"**{table.title}**\n\n{rows(table)}" for table in section.tables]
     parts += ["\n".join(f"- {note}" for note in section.notes)] if section.notes else []
@@ -83,10 +93,9 @@ def rows(table: Table) -> str:
     return _markdown(names, [[line.get(name) or "-" for name in names] for line in lines])
 
 
-def workloads(tables: Iterable[Table]) -> str:
+def workloads(tables: Iterable[Table], columns: list[str]) -> str:
     """Format several workloads as one table, with a line for each system."""
-    head = ["work", "system", "median (s)", "min to max", "ratio", "CPU (s)"]
-    head += ["CPU until idle (s)", "memory (MB)", "verify (s)"]
+    head = ["work", "system", "runs", "median (s)", "min to max", "ratio", "CPU (s)", *columns]
     lines = []
     for table in tables:
         words = next((row.answer["distinct"] for row in table.rows if row.answer), 0)
@@ -95,7 +104,8 @@ def workloads(tables: Iterable[Table]) -> str:
             cells = _cells(row, table)
             cells["CPU until idle (s)"] = cells.get(TIMINGS[CPU], "")
             cells["CPU (s)"] = _shown(statistics.median(row.cpu)) if row.cpu else ""
-            if row.system == table.base:
+            cells["largest process (MB)"] = f"{max(row.largest) / 1e6:,.0f}" if row.largest else ""
+            if row is table.rows[0]:
                 cells |= {"work": work, "ratio": ""}
             lines.append([cells.get(name, "") for name in head])
     return _markdown(head, lines)
@@ -125,15 +135,20 @@ def _cells(row: Row, table: Table) -> dict[str, str]:
 
 
 def _ratio(row: Row, table: Table) -> str:
-    """Format a row's time relative to the table's baseline.
+    """Format a row's time relative to its own baseline or, if it has none, the table's.
 
-    Rows from an older checkout are compared with the same case in this checkout instead.
+    Rows from an older checkout are compared with the same case in this checkout by default.
     """
     system = row.system.removeprefix(BEFORE) if row.system.startswith(BEFORE) else table.base
     for base in table.rows:
-        if (base.system, base.at) == (system, row.at) and base.seconds and not base.error:
-            rounds = min(len(row.seconds), len(base.seconds))
-            ratio = ratios(row.seconds[:rounds], base.seconds[:rounds])
+        if (
+            (base.system, base.at) == (row.base or system, row.at)
+            and base.seconds
+            and not base.error
+        ):
+            if len(row.seconds) != len(base.seconds):  # The runs cannot be paired.
+                return f"{row.median / base.median:.2f}"
+            ratio = ratios(row.seconds, base.seconds)
             return f"{ratio['ratio']:.2f} ({ratio['least']:.2f} to {ratio['greatest']:.2f})"
     return ""
 
@@ -163,6 +178,26 @@ def summary(tables: Iterable[Table]) -> str:
                 for other in beside
             ] or [[*work, "", ""]]
     return _markdown(["workload", "faultline (s)", "compared with", "speedup"], lines)
+
+
+def goals(targets: Iterable[Goal]) -> str:
+    """Format a table that shows each figure beside the peer's, and whether its goal is met."""
+    lines = []
+    for goal in targets:
+        ours, theirs = (
+            f"{f'{figure:,.0f}' if goal.unit == 'MB' else _shown(figure)} {goal.unit}"
+            if figure
+            else "not measured"
+            for figure in (goal.ours, goal.theirs)
+        )
+        target = f"{'at most' if goal.is_limit else 'at least'} {goal.target:g}"
+        verdict = ["", target, ""]
+        if goal.ours and goal.theirs:
+            ratio = goal.ours / goal.theirs if goal.is_limit else goal.theirs / goal.ours
+            is_met = ratio <= goal.target if goal.is_limit else ratio >= goal.target
+            verdict = [f"{ratio:.2f}", target, "yes" if is_met else "no"]
+        lines.append([goal.title, ours, f"{goal.peer}: {theirs}", *verdict])
+    return _markdown(["measurement", OURS, "compared with", "ratio", "goal", "met"], lines)
 
 
 def _markdown(head: list[str], lines: list[list[str]]) -> str:

@@ -61,7 +61,8 @@ ALL = {
     "clickhouse": Peer("ClickHouse", "clickhouse_words", "chdb"),
     "polars": Peer("polars", "polars_words", "polars"),
     "dask": Peer("Dask bag", "dask_words", "dask"),
-    "spark": Peer("PySpark", "spark_words", "pyspark", "java"),
+    "dask-dataframe": Peer("Dask DataFrame", "dask_dataframe_words", "dask"),
+    "spark": Peer("Spark SQL", "spark_words", "pyspark", "java"),
 }
 PLAIN = Peer("plain script, one process", "plain_script")
 
@@ -71,6 +72,7 @@ class RunResult:
     """The measurements from a single run.
 
     - ``memory``: the peak combined memory use of all processes, in bytes.
+    - ``largest``: the peak RSS of the largest process, in bytes.
     - ``redis``, ``disk``: the bytes left in Redis and on the hosts' disks, or 0 if not measured.
     - ``size``: the number of bytes counted, or 0 if it equals the corpus size.
     - ``error``: the error message, if the run failed.
@@ -86,6 +88,7 @@ class RunResult:
     size: int = 0
     error: str = ""
     more: dict[str, float] = field(default_factory=dict)
+    largest: int = 0
 
 
 def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
@@ -190,7 +193,8 @@ def time_command(
             _kill_tree(process)
     if process.returncode != 0:
         return RunResult(seconds, error=" ".join(err.split())[-SHOWN:] or "no error output"), out
-    return RunResult(seconds, memory=peak.size, processor_seconds=processor_seconds() - used), out
+    used = processor_seconds() - used
+    return RunResult(seconds, memory=peak.size, largest=peak.largest, processor_seconds=used), out
 
 
 def _kill_tree(process: subprocess.Popen[str]) -> None:

@@ -2,7 +2,7 @@
 
 Each tweet is a run of English words from the source text. Mentions, links, hashtags and typos make
 the vocabulary grow with the size of the file. Commas, quotes and line breaks exercise the parser,
-and double spaces produce the empty word.
+and double spaces produce the empty word. The same tweets are also available as JSON Lines.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import csv
 import io
 import itertools
+import json
 import random
 import re
 import time
@@ -18,6 +19,7 @@ from pathlib import Path
 from string import ascii_letters, ascii_lowercase, digits
 
 HEADER = b"tweet_id,author_id,inbound,created_at,text,response_tweet_id,in_response_to_tweet_id\n"
+FIELDS = HEADER.decode().strip().split(",")
 #: Matches an ordinary word, as opposed to markup or code.
 WORD = re.compile(rb"(?<= )[A-Za-z][a-z']{0,11}[.,!?]?(?=\s)")
 #: The maximum amount of source text to take words from.
@@ -28,8 +30,10 @@ COMPANIES = 100
 START = 1_506_816_000
 
 
-def tweet_files(source: Path, files: int, size: int, seed: int) -> Iterator[bytes]:
-    """Yield the contents of CSV files that have about ``size`` bytes each.
+def tweet_files(
+    source: Path, files: int, size: int, seed: int, *, as_json: bool = False
+) -> Iterator[bytes]:
+    """Yield the contents of CSV or JSON Lines files that have about ``size`` bytes each.
 
     The records depend only on the total size, so one large file has the same words as many small
     ones.
@@ -37,16 +41,28 @@ def tweet_files(source: Path, files: int, size: int, seed: int) -> Iterator[byte
     with source.open("rb") as file:
         text = file.read(min(SOURCE_BYTES, max(files * size, 1_000_000)))
     records = _records(b" ".join(WORD.findall(text)).decode().split(" "), random.Random(seed))
+    lines = map(_json_line if as_json else _csv_line, records)
     written = 0
     for number in range(1, files + 1):
-        parts = [HEADER]
+        parts = [] if as_json else [HEADER]
         while written < number * size:
-            parts.append(next(records))
+            parts.append(next(lines))
             written += len(parts[-1])
         yield b"".join(parts)
 
 
-def _records(words: list[str], rng: random.Random) -> Iterator[bytes]:
+def _csv_line(record: tuple[object, ...]) -> bytes:
+    line = io.StringIO()
+    csv.writer(line, lineterminator="\n").writerow(record)
+    return line.getvalue().encode()
+
+
+def _json_line(record: tuple[object, ...]) -> bytes:
+    """Encode a record with Python's defaults, which escape every character that is not ASCII."""
+    return json.dumps(dict(zip(FIELDS, record, strict=True))).encode() + b"\n"
+
+
+def _records(words: list[str], rng: random.Random) -> Iterator[tuple[object, ...]]:
     companies = [f"{rng.choice(words).strip('.,!?').title()}Help" for _ in range(COMPANIES)]
     for number in itertools.count(1):
         inbound = rng.random() < 0.55
@@ -56,11 +72,8 @@ def _records(words: list[str], rng: random.Random) -> Iterator[bytes]:
         created = time.strftime("%a %b %d %H:%M:%S +0000 %Y", time.gmtime(START + 2 * number))
         text = f"@{recipient} {_text(words, rng)}"
         replies = ",".join(str(number + n + 1) for n in range(rng.choice((0, 0, 1, 1, 1, 1, 2))))
-        parent = number - 1 if rng.random() < 0.7 else ""
-        line = io.StringIO()
-        row = (number, author, inbound, created, text, replies, parent)
-        csv.writer(line, lineterminator="\n").writerow(row)
-        yield line.getvalue().encode()
+        parent = number - 1 if rng.random() < 0.7 else None
+        yield number, author, inbound, created, text, replies, parent
 
 
 def _text(words: list[str], rng: random.Random) -> str:
