@@ -97,8 +97,8 @@ def report_records(reading: Reading, found: RecordNotes | None, listener: Listen
     elif reading.by_field:
         notes |= {"records": None, "missing_values": None}
         listener.say(
-            f"The number of records with no value for {reading.column!r} is unknown, because the "
-            "replicas that recorded it were lost or unreachable. The word counts are not affected."
+            f"The number of records with no value for {reading.column!r} is unknown, because no "
+            "reachable replica has it for every split. The word counts are not affected."
         )
     if quotes := sorted(found.quotes.items() if found else ()):
         notes["odd_quotes"] = {path: OddQuote(line=n, quoting=style) for path, (n, style) in quotes}

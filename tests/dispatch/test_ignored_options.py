@@ -67,6 +67,17 @@ def test_the_column_option_is_refused_for_an_existing_plain_text_job(inventory: 
         require_same(job_request(inventory, [], name="j", column="text"), SPEC)
 
 
+def test_a_job_that_counts_a_field_is_not_the_same_as_one_that_counts_plain_text(
+    inventory: Inventory,
+) -> None:
+    field, text = (job_request(inventory, ["/in/*"], name="j", column=c) for c in ("text", None))
+    require_same(field, replace(SPEC, by_field=True))
+    with pytest.raises(JobError, match="no --column"):
+        require_same(field, SPEC)
+    with pytest.raises(JobError, match="--column text"):
+        require_same(text, replace(SPEC, by_field=True))
+
+
 def test_performance_options_cause_a_warning_if_the_job_already_exists(
     inventory: Inventory,
 ) -> None:

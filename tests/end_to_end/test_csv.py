@@ -1,5 +1,6 @@
-"""Count one CSV file in many splits while faults are injected, and export the result."""
+"""Count a CSV file in many splits while faults are injected, and count a field of mixed files."""
 
+import gzip
 import os
 import random
 import signal
@@ -45,3 +46,25 @@ def test_the_counts_of_a_csv_file_match_pandas_despite_faults(cluster, folder, i
     rows = pd.read_csv(folder / "words.tsv", sep="\t", keep_default_na=False)
     assert len(rows) == len(expected)
     assert same(Counter(dict(zip(rows["word"], rows["count"], strict=True))), expected)
+
+
+def test_a_field_is_counted_in_jobs_updates_and_streams(cluster, folder):
+    lines = '{"meta": {"title": "Green\\ntea"}}\n{"meta": null}\n'
+    (folder / "a.jsonl").write_text(lines * 300)
+    (folder / "b.gz").write_bytes(gzip.compress(lines.encode()))
+    (folder / "c.tsv").write_text('id\tmeta.title\n1\t"Black" tea\n2\t\n')
+    options = ("--input", f"{folder}/*", "--column", "meta.title", "--tokenizer", "letters")
+
+    job = cluster.call("start-job", *options, "--split-size", "1KiB", "--name", "field")
+    assert dict(job["words"]) == {"tea": 302, "green": 301, "black": 1}
+    assert (job["records"], job["missing_values"]) == (604, 302)
+    assert job["odd_quotes"] == {f"{folder}/c.tsv": {"line": 2, "quoting": "none"}}
+    assert cluster.call("verify", "--job", "field")["verdict"] == "valid"
+
+    (folder / "a.jsonl").write_text(lines)
+    assert cluster.call("start-job", "--update", "--name", "field")["missing_values"] == 3
+
+    stream = cluster.call("stream", *options, "--quoting", "none", "--rate", "100")
+    assert dict(stream["words"]) == {"tea": 3, "green": 2, "black": 1}
+    assert (stream["missing_values"], "odd_quotes" in stream) == (3, False)
+    assert cluster.call("verify", "--job", stream["job"])["verdict"] == "valid"

@@ -42,7 +42,7 @@ INVALID = {
         "--encoding-errors must be one of strict, replace, got 'ignore'",
     ),
     "encoding": (f"{OPEN} --encoding hex", "a text encoding such as"),
-    "column of plain text": (f"{OPEN} --column a", "Add --tokenizer tweets-csv"),
+    "quoting of plain text": (f"{OPEN} --quoting none", "to count with --column"),
     "split size": (
         f"{OPEN} --split-size 0",
         "--split-size must be 'auto' or a size between 1B and 1024GiB",

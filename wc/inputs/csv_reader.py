@@ -308,7 +308,8 @@ def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> Iterator[i
 
     size, rules = len(data), reading.csv_rules
     if holds_json(data[: encodings.HEAD_BYTES].decode(errors="replace"), reading):
-        position, end, next_record = 0, size, re.compile(rb"\s*+[^\n]*+\n")
+        # A record includes the blank lines around it.
+        position, end, next_record = 0, size, re.compile(rb"\s*+[^\n]*+\n(?:\s*\n)?")
     else:
         if reading.quoting != "standard":
             data = csv_quoting.mask(data[:], reading.quoting)
@@ -332,7 +333,7 @@ def _encoded_cuts(data: bytes, codec: str, records: int, reading: Reading) -> It
         batch, previous = utf8[start:end], position
         if end == len(utf8):
             position = len(data)
-        else:
+        elif batch:  # JSON Lines has no header
             newline = batch[-1:].decode().encode(codec)
             for _ in range(batch.count(batch[-1])):
                 position = encodings.line_end(data, newline, position)

@@ -42,7 +42,7 @@ class FieldReader(Iterator[bytes]):
             else [FileSplit(path, 0, size, size, ns, "none") for path, size, ns in split.files]
         )
         self._open(self._splits[0])
-        self._pieces = self._fields()
+        self._pieces = (chunk for chunk in self._source) if reading.is_csv else self._fields()
         self._is_converted = False
 
     def part(self) -> Part | None:

@@ -4,16 +4,19 @@ A worker stores each split's notes under its dot, on every replica, just before 
 Notes depend only on the split, so storing them twice changes nothing. Only the notes of the splits
 in the result are added up, which makes the totals exact after retries and retractions.
 
-Repair does not copy notes. If no replica has a split's notes, the totals are unknown.
+Repair does not copy notes. Instead, a driver fetches any that its replica lacks when the job ends.
+If no reachable replica has a split's notes, the totals are unknown.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
+from wc.backends.backend_types import Unavailable
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
@@ -35,14 +38,18 @@ def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> dict[str, 
     """
     if not spec.reading.has_records:
         return {}
-    stored: dict[str, bytes] = {}
-    for notes in replicas.ask_all(lambda replica: replica.job(spec.name).notes()).values():
-        stored |= notes
+    live = [f"{o}/{seq}" for o in spec.origins for seq in bitmap.members(store.dot_sets(o).live)]
+    stored = store.notes()
+    if lacking := [dot for dot in live if dot not in stored]:
+        answers = replicas.ask_all(lambda replica: replica.job(spec.name).notes()).values()
+        if copied := {dot: notes[dot] for notes in answers for dot in lacking if dot in notes}:
+            stored |= copied
+            with suppress(Unavailable):
+                store.keep_notes(copied)
     combined = RecordNotes()
-    for origin in spec.origins:
-        for seq in bitmap.members(store.dot_sets(origin).live):
-            if found := stored.get(f"{origin}/{seq}"):
-                combined.add(_DECODER.decode(found))
-            elif spec.by_field:  # other jobs only store warnings
-                return {}
+    for dot in live:
+        if dot in stored:
+            combined.add(_DECODER.decode(stored[dot]))
+        elif spec.by_field:  # other jobs only store warnings
+            return {}
     return {"notes": msgspec.to_builtins(combined)}

@@ -102,7 +102,8 @@ def _add_spaced(counts: Counter[str], read: Callable[[int], str], _: Part) -> No
 
 
 def _add_field(counts: Counter[str], read: Callable[[int], str], part: Part) -> None:
-    values = serial_csv.values(iter(partial(read, CHUNK), ""), 4, part.column, part.quoting)
+    blocks = iter(partial(read, CHUNK), "")
+    values = serial_csv.values(blocks, 4, part.column, part.quoting, empty_ok=True)
     counts.update(chain.from_iterable(map(str.split, values)))
 
 

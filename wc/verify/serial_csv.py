@@ -100,12 +100,14 @@ def count_records(
     return counts
 
 
-def values(chunks: Iterable[str], rules: int, column: str, quoting: str) -> Iterator[str]:
+def values(
+    chunks: Iterable[str], rules: int, column: str, quoting: str, *, empty_ok: bool = False
+) -> Iterator[str]:
     """Yield the value in each record, or "" if it has none. Raises ValueError like `count`."""
     begin, chunks = "", iter(chunks)
     while len(begin) < HEADER_CHARACTERS and (chunk := next(chunks, None)) is not None:
         begin += chunk
-    if serial_json.is_json(begin) or not begin.strip("\ufeff \t\r\n"):
+    if serial_json.is_json(begin) or (empty_ok and not begin.strip("\ufeff \t\r\n")):
         yield from serial_json.values(_lines(chain([begin], chunks), "\n"), column)
         return
     chunks = _masked(chain([begin], chunks), quoting)

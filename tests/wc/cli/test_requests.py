@@ -81,6 +81,11 @@ def test_old_hosts_get_the_arguments_that_they_require():
     assert '"publishes"' in old_hosts.versions_of(ClearTasks(tasks=TASKS))[0].command_line()[1]
 
 
+def test_old_hosts_get_an_unknown_option_rather_than_plan_a_field_as_plain_text():
+    plan = PlanFiles(input="/*", tokenizer="letters-3", column="text", field="text")
+    assert "--field=text" in old_hosts.versions_of(plan)[0].command_line()[0]
+
+
 @pytest.mark.parametrize(
     "sent",
     [

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from wc.counts import delta, kernel
-from wc.inputs.csv_reader import RecordReader, record_batches
+from wc.inputs.csv_reader import record_batches
+from wc.inputs.field_reader import FieldReader
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
 from wc.verify import file_text, serial_csv
@@ -22,9 +23,11 @@ def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
     rules = int(reading.tokenizer[-1])
     for batch in record_batches(str(path), 3, reading):
         split = FileSplit(str(path), *batch, status.st_size, status.st_mtime_ns, "records")
-        pieces = RecordReader(split, reading)
+        pieces = FieldReader(split, reading)
         words = Counter(delta.unpack(kernel.count(pieces, reading.tokenizer, part=pieces.part())))
-        twice = serial_csv.count_records(data, {batch: 2}, decoder(), rules, reading.column)
+        twice = serial_csv.count_records(
+            data, {batch: 2}, decoder(), rules, reading.column, reading.quoting
+        )
         assert twice == words + words
         batches.append(words)
     return batches
@@ -64,3 +67,20 @@ def test_a_csv_file_cannot_be_streamed_if_its_records_cannot_be_decoded_separate
     path.write_bytes("text\n차\n차\n".encode("iso2022_kr"))
     with pytest.raises(kernel.BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):
         record_batches(str(path), 1, Reading("tweets-csv-4", encoding="iso2022_kr"))
+
+
+@pytest.mark.parametrize("codec", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    ("header", "record", "quoting"),
+    [
+        ("", '{"text": "\\"a é"}\n\n', "standard"),
+        ("id\ttext\n", '1\t"a é\n', "none"),
+        ("id,text\n", '1,"\\"a é"\n', "backslash"),
+    ],
+)
+def test_json_lines_and_other_quoting_can_be_streamed(
+    tmp_path: Path, header: str, record: str, quoting: str, codec: str
+) -> None:
+    (path := tmp_path / "a").write_text(header + record * 4, codec)
+    batches = streamed(path, Reading("tweets-csv-4", quoting=quoting))
+    assert batches == [{'"a': 3, "é": 3}, {'"a': 1, "é": 1}]

@@ -27,8 +27,9 @@ ROWS = "1,green tea,en\n2,tea,en\n"
         ("id,text,lang\n" + ROWS * 999 + ",,\n", "ends with empty rows"),
         ("id;text\n1;tea\n;\n", "ends with empty rows"),
         ("id,text\n1,tea\r\n2,tea\r\n", "mixed line endings"),
-        ('{"id": 1, "text": "green tea"}\n', r"JSON .* jq -r '\[.text\] \| @csv' FILE\) > "),
-        ('[{"text": "tea"}]\n', r"jq -r '\.\[\] \| \[.text\] \| @csv'"),
+        ('{"id": 1, "text": "green tea"}\n{"id": 2\n', "JSON Lines.* line 2 is not valid JSON"),
+        ('{\n  "text": "tea"\n}\n', r"line 1 .*jq -c \. FILE"),
+        ('[{"text": "tea"}]\n', r"jq -c '\.\[\]' FILE"),
     ],
 )
 def test_planning_explains_why_a_csv_file_is_invalid(

@@ -217,7 +217,7 @@ def test_the_csv_tokenizer_recognizes_the_same_missing_values_as_pandas(size):
             r"Line 1 \('id,body'\) has no column named 'text'\. .*--column",
         ),
         ("\nid,TEXT, text\n", "Line 2 .* 'TEXT' and ' text'. .*--column"),
-        ('{"text": "a"}\n', "Line 1 .* JSON .* to CSV, .*jq -r"),
+        ('[{"text": "a"}]\n', "Line 1 .* JSON.* to JSON Lines .*jq -c"),
         ('id,text\n1,"a\nb"\n\n1,2,3\n', "Record 3 .* line 5.* 3 fields, .* header has 2"),
         ("id,text\n1,2,3\n", "Record 2 .* line 2.* 3 fields"),
         ('id,text\n1,"a\n', "Record 2 .* line 2.* missing a closing quote"),

@@ -17,16 +17,16 @@ from hypothesis import strategies as st
 from tests.wc.support import csv_truth, strategies
 from tests.wc.support.recount import count_file
 from wc.counts import delta, kernel
-from wc.verify import file_text, serial_count, serial_csv
+from wc.verify import file_text, serial_count, serial_csv, serial_json
 
 on_disk = settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
 def test_the_recount_shares_no_code_with_the_workers():
-    for module in (serial_count, serial_csv, file_text):
+    for module in (serial_count, serial_csv, serial_json, file_text):
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-        allowed = r"from wc\S+( import serial_csv$|\.(file_text|unicode_14|window_guard) )"
+        allowed = r"from wc\S+( import serial_(csv|json)$|\.(file_text|unicode_14|window_guard) )"
         imported = {line for line in map(ast.unparse, found) if not re.match(allowed, line)}
         assert imported
         assert "wc" not in " ".join(imported)

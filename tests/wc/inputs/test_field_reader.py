@@ -1,0 +1,228 @@
+"""A field has the same words and notes however its file is divided, and `verify` agrees."""
+
+from __future__ import annotations
+
+import csv
+import gzip
+import io
+import json
+import random
+import subprocess
+import sys
+from collections import Counter
+from itertools import count as numbers
+
+import pytest
+
+from wc.counts import delta
+from wc.inputs import split_counts
+from wc.inputs.expand import expand
+from wc.inputs.split_reader import BadInput
+from wc.jobs.findings import Findings, RecordNotes
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import Manifest, group_small_files
+from wc.text import json_field
+from wc.verify import all_cores, serial_count
+
+FIELD = Reading("whitespace-3", by_field=True)
+TWEETS = Reading("tweets-csv-4")
+SIZES = [7, 100, 1 << 20]
+#: Enough valid lines to keep whatever follows them from being examined during planning.
+JSON_LINES, TSV_LINES = '{"text": "some tea"}\n' * 300, "id\ttext\n" + "1\tsome more tea\n" * 299
+
+
+@pytest.fixture
+def save(tmp_path):
+    names = numbers()
+
+    def save(content):
+        path = tmp_path / str(next(names))
+        path.write_bytes(content if isinstance(content, bytes) else content.encode())
+        return path
+
+    return save
+
+
+def count(pattern, reading=FIELD, size=1 << 20):
+    """Count some files' splits in random order, check them against `verify`, and add them up."""
+    files = expand(str(pattern), reading)
+    manifest = Manifest(size, group_small_files(files, 1 if reading.is_csv else 64, size))
+    words, notes = Counter(), RecordNotes()
+    for seq in random.Random(size).sample(range(1, manifest.total + 1), manifest.total):
+        packed, noticed = split_counts.count(manifest.split(seq), reading)
+        words.update(delta.unpack(packed))
+        notes.add(noticed)
+    parts = [all_cores.whole_file(file.path, file.compression, reading) for file in files]
+    assert serial_count.count_parts(parts, reading.tokenizer, reading.errors) == words
+    return words, notes
+
+
+@pytest.mark.parametrize(
+    ("line", "column", "text"),
+    [
+        (r'{"a": "x", "text": "caf\u00e9\nis \ud83d\ude00"}', "text", "café is 😀"),
+        (r'{"text": "cut \ud83d"}', "text", "cut \ufffd"),
+        (r'{"a": "\ud83d", "b": NaN, "text": "tea"}', "text", "tea"),
+        ('{"text": [1.50, true, null, ["a b"], 1e999]}', "text", "1.50 true a b 1e999"),
+        ('{"text": ""}', "text", ""),
+        ('{"text": "old", "text": "new"}', "text", "new"),
+        ('{"m": {"a": {"b": "deep"}}}', "m.a.b", "deep"),
+        ('{"m": {"a": "nested"}, "m.a": "exact"}', "m.a", "exact"),
+        ('{"m": {"a": "nested"}, "m.a": null}', "m.a", "nested"),
+        (r'{"say \"a\"": "tea"}', 'say "a"', "tea"),
+        ('{"r\\u00e9ponse": "oui"}', "réponse", "oui"),
+        ('{"text": null}', "text", None),
+        ('{"text": NaN}', "text", None),
+        ('{"Text": "tea"}', "text", None),
+        ('{"m": "tea"}', "m.a", None),
+        ('{"m": {}}', "m.a", None),
+    ],
+)
+@pytest.mark.parametrize("blank", ["", " \n"], ids=["msgspec", "json"])
+def test_the_words_of_a_json_value(save, line, column, text, blank):
+    words, notes = count(save(f"{{}}\n{blank}{line}\n"), FIELD._replace(column=column))
+    assert words == Counter((text or "").split())
+    assert notes == RecordNotes(records=2, missing=1 + (text is None))
+
+
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("codec", ["utf-8", "utf-8-sig", "utf-16", "cp1252", "gzip"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        '\r\n{"text": "Good stay\\nwould"}\r\n\r\n{"id": 2}\r\n{"text": "NA, thé"}',
+        'Reviews\r\nid,Text\r\n1,"Good stay\nwould"\r\n\r\n2,\r\n3,"NA, thé"\r\n,\r\n',
+        'id\ttext\n1\t"Good stay\nwould"\n2\n3\tNA, thé',
+    ],
+    ids=["jsonl", "csv", "tsv"],
+)
+def test_every_format_gives_the_same_words(save, text, codec, size):
+    data = gzip.compress(text.encode("utf-8-sig")) if codec == "gzip" else text.encode(codec)
+    reading = Reading("letters-3", encoding="cp1252" * (codec == "cp1252"), by_field=True)
+    words, notes = count(save(data), reading, size)
+    assert words == Counter(["good", "stay", "would", "na", "thé"])
+    assert notes == RecordNotes(records=3, missing=1)
+
+
+def test_files_of_different_formats_can_share_a_split(save, tmp_path):
+    for content in ('{"text": "a b"}', "text,id\nb c,1\n,2", "", "id\ttext\n1\tc"):
+        save(content)
+    assert count(tmp_path / "*") == ({"a": 1, "b": 2, "c": 2}, RecordNotes(records=4, missing=1))
+
+
+@pytest.mark.parametrize("content", [JSON_LINES, TSV_LINES], ids=["jsonl", "tsv"])
+def test_an_uncompressed_file_is_divided_into_splits(save, content):
+    assert not expand(str(save(content)), FIELD)[0].whole
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_tweets_csv_counts_json_lines_like_the_same_table_in_csv(save, size):
+    lines = '{"text": "a  \\"b\\"\\nc"}\n{}\n{"text": "NA"}\n'
+    table = 'id,text\n1,"a  ""b""\nc"\n2,\n3,NA\n'
+    assert count(save(lines), TWEETS, size) == count(save(table), TWEETS, size)
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress], ids=["splits", "gzip"])
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        (JSON_LINES + '{"text": "tea"', "not valid JSON .* column 15"),
+        (JSON_LINES + '{"text": "a"} {"text": "b"}\n', "not valid JSON"),
+        (JSON_LINES + '{"text":\n"tea"}\n', "not valid JSON"),
+        (JSON_LINES + '{"a": 01, "text": "tea"}\n', "not valid JSON"),
+        (JSON_LINES + '["tea"]\n', "not a JSON object"),
+        (JSON_LINES + '{"text": {"en": "tea"}}\n', "object in 'text'.*'en'"),
+        (JSON_LINES + '{"a": ' + "[" * 9999 + "]" * 9999 + "}\n", "nested too deeply"),
+        (TSV_LINES + "1\t2\t3\n", "has 3 fields"),
+        (TSV_LINES + '1\t"tea\n', "closing quote.*--quoting"),
+    ],
+    ids=range(9),
+)
+def test_a_malformed_record_is_reported_with_its_file_and_line(save, content, problem, pack):
+    path = save(pack(content.encode()))
+    with pytest.raises(BadInput, match=f"{path}: .*line 301\\b.* {problem}"):
+        count(path, size=1000)
+    with pytest.raises(ValueError, match=r"line 301|3 fields|quoted field"):
+        serial_count.count_parts([all_cores.whole_file(str(path), "", FIELD)], "letters", "strict")
+
+
+def test_an_invalid_byte_in_another_field_is_reported_with_its_position(save):
+    path = save(JSON_LINES.encode() + b'{"a": "\xff", "text": "tea"}\n')
+    with pytest.raises(BadInput, match="UTF-8 at byte 6307, line 301"):
+        count(path, size=1000)
+    assert count(path, FIELD._replace(errors="replace"), 1000)[0]["tea"] == 301
+
+
+def test_the_length_of_a_json_line_is_limited(save, monkeypatch):
+    monkeypatch.setattr(json_field, "LONGEST_LINE", 300_000)
+    with pytest.raises(BadInput, match="line 301 is longer than"):
+        count(save(JSON_LINES + json.dumps({"text": "tea " * 200_000})))
+
+
+@pytest.mark.parametrize("size", [1000, 1 << 20])
+@pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
+@pytest.mark.parametrize(
+    ("separator", "rows", "quoting"),
+    [
+        ("\t", '2\t"we shall see\n3\tthird\n4\tso called "plan\n', "none"),
+        (",", '2,"we shall see\n3,third\n4,so called "plan\n', "none"),
+        ("\t", '2\t"we shall see\n3\tit is 6"\n', "none"),
+        (",", '2,"Hello" she said\n', "none"),
+        (",", '2,"she said \\"hello\\" twice"\n', "backslash"),
+        (",", '2,she said \\"hello\\" twice\n', "backslash"),
+        (",", '2,"a ""b""\n3,c"\n4,6" nail\n5,"C:\\" \n', None),
+        ("\t", '2\t"def f():\n\treturn"\n3\t"a\tb"\n', None),
+    ],
+)
+def test_the_first_odd_quote_is_reported(save, separator, rows, quoting, reading, size):
+    start = TSV_LINES.replace("\t", separator)
+    path = save(start + rows + start + rows)
+    expected = {str(path): (301, quoting)} if quoting else {}
+    assert count(path, reading, size)[1].quotes == expected
+
+
+@pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
+@pytest.mark.parametrize(
+    ("quoting", "alphabet", "dialect"),
+    [
+        ("none", 'aé ,"\\', {"delimiter": "\t", "quoting": csv.QUOTE_NONE, "quotechar": None}),
+        ("backslash", 'aé ,"\\\n', {"doublequote": False, "escapechar": "\\"}),
+    ],
+)
+def test_quoting_reads_what_the_csv_module_writes(save, reading, quoting, alphabet, dialect):
+    rng = random.Random(1)
+    for _ in range(60):
+        rows = [["".join(rng.choices(alphabet, k=6)) + "z" for _ in "ab"] for _ in range(6)]
+        csv.writer(out := io.StringIO(), **dialect).writerows([["id", "text"], *rows])
+        found = count(save(out.getvalue()), reading._replace(quoting=quoting), rng.randint(1, 99))
+        space = " " if reading.is_csv else None
+        assert found[0] == Counter(word for _, text in rows for word in text.split(space))
+        assert not found[1].quotes
+
+
+@pytest.mark.parametrize(
+    ("content", "is_json"),
+    [
+        ('{"text": "tea"}\n', True),
+        (gzip.compress('\n[ {"a": 1}]'.encode("utf-16"), mtime=0), True),
+        ("{braces} in prose", False),
+    ],
+)
+def test_json_that_is_counted_as_plain_text_is_noticed(save, content, is_json):
+    expand(str(save(content)), Reading(), findings := Findings())
+    assert bool(findings.json) == is_json
+
+
+def test_planning_lists_the_keys_if_the_first_records_lack_the_field(save):
+    path = str(save(json.dumps({"id": 1, "body": "tea " * 2000}) + "\n"))
+    expand(path, FIELD, findings := Findings())
+    assert (findings.has_field, findings.keys) == (False, {path: ["id", "body"]})
+    expand(path, FIELD._replace(column="body"), findings := Findings())
+    assert findings.has_field
+
+
+def test_a_split_can_be_counted_without_the_cluster_s_packages():
+    code = (
+        "import sys; sys.modules.update(redis=None, bitarray=None); import " + split_counts.__name__
+    )
+    subprocess.run([sys.executable, "-c", code], check=True)
