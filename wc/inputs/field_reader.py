@@ -116,7 +116,7 @@ class FieldReader(Iterator[bytes]):
             else:
                 self._notes.records += len(values)
                 self._notes.missing += values.count(None)
-                yield "\n".join([*filter(None, values), ""]).encode()
+                yield b"\n".join([*map(str.encode, filter(None, values)), b""])
 
     def _from_csv(self, chunks: Iterator[bytes], part: Part) -> Iterator[bytes]:
         reading = self._reading

@@ -31,7 +31,7 @@ def refusal(
             with storage.open_file(path) as file:
                 source = decompressed(file, kind) if kind in DECOMPRESSORS else file
                 text, has_field = _sample(source.read(SEARCHED_BYTES), SEARCHED_BYTES, reading)
-            if first := text.lstrip("\ufeff \t\r\n").partition("\n")[0]:
+            if first := text.lstrip(json_field.BLANK).partition("\n")[0]:
                 findings.keys[path] = json_field.keys_of(first)
     except BadRecord as error:
         return f"cannot be read as JSON Lines. {error}"

@@ -17,6 +17,8 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from functools import cache
+from io import BytesIO
+from itertools import filterfalse
 from operator import attrgetter
 from typing import Any
 
@@ -26,10 +28,11 @@ from wc.text.csv_header import BadRecord
 
 #: The maximum length of a line in bytes.
 LONGEST_LINE = 64 << 20
+#: The characters that are ignored at the start of a line.
+BLANK = "\ufeff \t\r\n\v\f"
 
 _START = re.compile(r'\ufeff?\s*+\{\s*+["}]', re.ASCII)
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
-_BLANK = "\ufeff \t\r"
 _NOT_A_LINE = "If the file is one JSON document, convert it with `jq -c . FILE`."
 _decode = json.JSONDecoder(
     parse_int=str, parse_float=str, parse_constant=lambda name: None if name == "NaN" else name
@@ -50,7 +53,8 @@ def read_field(pieces: Iterable[bytes], name: str) -> Iterator[list[str | None]]
     for first, lines in _lines(pieces):
         try:
             # `decode_lines` would accept several objects on a line, and objects that span lines.
-            values = list(map(value, map(_decoder(name).decode, filter(None, lines))))
+            records = map(_decoder(name).decode, filterfalse(bytes.isspace, lines))
+            values = list(map(value, records))
         except (ValueError, RecursionError):
             values = list(_read_each(lines, name, first))
         yield values
@@ -58,22 +62,25 @@ def read_field(pieces: Iterable[bytes], name: str) -> Iterator[list[str | None]]
 
 def keys_of(line: str) -> list[str]:
     """Return the keys of the object on a valid line."""
-    return list(_decode(line.strip(_BLANK)))
+    return list(_decode(line.strip(BLANK)))
 
 
 def _lines(pieces: Iterable[bytes]) -> Iterator[tuple[int, list[bytes]]]:
     """Yield the lines that end in each chunk, with the number of the first one."""
     begun: list[bytes] = []
     size, number = 0, 1
-    for piece in pieces:
-        first, *others = piece.split(b"\n")
+    for piece in filter(None, pieces):
+        first, *others = BytesIO(piece).readlines()  # faster than `split`
         begun.append(first)
         if (size := size + len(first)) > LONGEST_LINE:
             raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
-        if others:
-            yield number, [b"".join(begun), *others[:-1]]
-            begun, size, number = others[-1:], len(others[-1]), number + len(others)
-    yield number, [b"".join(begun)]
+        if first.endswith(b"\n"):
+            lines = [b"".join(begun), *others]
+            begun = [] if piece.endswith(b"\n") else [lines.pop()]
+            yield number, lines
+            size, number = sum(map(len, begun)), number + len(lines)
+    if begun:
+        yield number, [b"".join(begun)]
 
 
 @cache
@@ -97,7 +104,8 @@ def _nested_value(record: Any) -> Any:
 
 def _read_each(lines: list[bytes], name: str, first: int) -> Iterator[str | None]:
     for number, line in enumerate(lines, first):
-        if not (text := line.decode().lstrip(_BLANK)):
+        whole = line.decode().rstrip("\r\n")
+        if not (text := whole.lstrip(BLANK)):
             continue
         try:
             if not isinstance(record := _decode(text), dict):
@@ -105,7 +113,7 @@ def _read_each(lines: list[bytes], name: str, first: int) -> Iterator[str | None
             value = _find(record, name)
             yield None if value is None else _SURROGATE.sub("\ufffd", _text(value, name, number))
         except json.JSONDecodeError as error:
-            column = len(line.decode()) - len(text) + error.colno
+            column = len(whole) - len(text) + error.colno
             reason = f"{error.msg.removesuffix(' at')} at column {column}"
             remedy = _NOT_A_LINE if text.rstrip() == "{" else "Fix or delete the line."
             raise _bad_line(number, f"is not valid JSON ({reason}). {remedy}") from None

@@ -19,7 +19,7 @@ def values(lines: Iterable[str], name: str) -> Iterator[str]:
     constants = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
     decoder = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=constants.get)
     for number, line in enumerate(lines, 1):
-        if content := line.lstrip("\ufeff \t\r"):
+        if content := line.lstrip("\ufeff \t\r\v\f"):
             try:
                 text = " ".join(_items(_field(decoder.decode(content), name.split("."))))
             except (ValueError, RecursionError) as error:

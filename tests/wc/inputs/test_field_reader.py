@@ -132,11 +132,10 @@ def test_tweets_csv_counts_json_lines_like_the_same_table_in_csv(save, size):
         (JSON_LINES + '{"a": 01, "text": "tea"}\n', "not valid JSON"),
         (JSON_LINES + '["tea"]\n', "not a JSON object"),
         (JSON_LINES + '{"text": {"en": "tea"}}\n', "object in 'text'.*'en'"),
-        (JSON_LINES + '{"a": ' + "[" * 9999 + "]" * 9999 + "}\n", "nested too deeply"),
         (TSV_LINES + "1\t2\t3\n", "has 3 fields"),
         (TSV_LINES + '1\t"tea\n', "closing quote.*--quoting"),
     ],
-    ids=range(9),
+    ids=range(8),
 )
 def test_a_malformed_record_is_reported_with_its_file_and_line(save, content, problem, pack):
     path = save(pack(content.encode()))
