@@ -182,6 +182,8 @@ def _wait(
         to_end = partial(follow, cluster, spec, report, is_new=is_new)
         progress, words = final_words(cluster, spec.name, to_end, top, listener)
     counts = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
+    noticed = input_notes.record_notes(progress.outcomes.values())
+    counts |= cast(JobResult, input_notes.report_records(spec.reading, noticed, listener))
     return progress, counts | {"host": words["host"], "complete": progress.complete}
 
 

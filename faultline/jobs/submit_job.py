@@ -247,6 +247,7 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
         and has_deltas
         and not (request.tasks or request.stream),
         utf16=request.utf16 or is_exposed,
+        by_field=reading.by_field,
     )
 
 

@@ -41,6 +41,7 @@ parse(const uint8_t *text, size_t length, Dialect dialect, uint8_t *value, Answe
     enum { START, BARE, QUOTED, AFTER_QUOTE } state = START;
     Consumed consumed = {0};
     size_t start = 0, field = 0, size = 0, lines = 0;
+    bool closed = false; /* the field's closing quote has been read */
     for (size_t at = 0; at < length && field < dialect.width; at++) {
         uint8_t byte = text[at];
         bool keep = false;
@@ -66,6 +67,9 @@ parse(const uint8_t *text, size_t length, Dialect dialect, uint8_t *value, Answe
             field = size = 0;
             state = START;
         } else if (!(byte == ' ' && state == START && field && dialect.padded)) {
+            closed = state == AFTER_QUOTE || (state == BARE && closed);
+            if (closed && byte != ' ' && byte != '\r')
+                break;
             keep = true;
             state = BARE;
         }

@@ -44,6 +44,7 @@ from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.replication import record_notes
 from wc.replication.damaged_counts import remove_damaged
 from wc.stream import left_out
 from wc.stream.windows import open_windows
@@ -314,6 +315,7 @@ class JobRun:
             **end,
             # A republished job finishes more than once. Its duration is based on the first time.
             "first": end if first is None else first,
+            **record_notes.total(self.job.spec, self.job.store, self.job.replicas),
             "job": self.job.name,
             "revision": manifest.revision,
             "complete": not dead and not shed,

@@ -42,7 +42,7 @@ class FieldReader(Iterator[bytes]):
             else [FileSplit(path, 0, size, size, ns, "none") for path, size, ns in split.files]
         )
         self._open(self._splits[0])
-        self._pieces = self._fields()
+        self._pieces = (chunk for chunk in self._source) if reading.is_csv else self._fields()
         self._is_converted = False
 
     def part(self) -> Part | None:
@@ -116,7 +116,7 @@ class FieldReader(Iterator[bytes]):
             else:
                 self._notes.records += len(values)
                 self._notes.missing += values.count(None)
-                yield "\n".join([*filter(None, values), ""]).encode()
+                yield b"\n".join([*map(str.encode, filter(None, values)), b""])
 
     def _from_csv(self, chunks: Iterator[bytes], part: Part) -> Iterator[bytes]:
         reading = self._reading

@@ -42,6 +42,8 @@ Results, stored on every replica:
                                     retracted dots of sha1(mark), in hex
   {job}:dead               hash     ORIGIN/seq -> the split's final error as JSON. The first field is `attempt`,
                                     which is omitted for the first attempt
+  {job}:notes              hash     ORIGIN/seq -> numbers of records and missing values, and odd quotes, as JSON
+                                    (wc/replication/record_notes.py)
   {job}:counts             zset     published totals, read with ZREVRANGE (written by the driver, or directly by
                                     commits if the job stores no deltas)
   {job}:published          string   digest of the dots included in `counts` (written by the driver)

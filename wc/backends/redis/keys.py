@@ -55,6 +55,7 @@ class JobKeys:
         self.published = self._key("published")
         self.extent = self._key("extent")
         self.sum = self._key("sum")
+        self.notes = self._key("notes")
 
     def _key(self, *parts: str) -> str:
         return ":".join((self._tag, *parts))
@@ -119,7 +120,7 @@ class JobKeys:
         """Return every key that the job may have, temporary ones included."""
         names = [self.manifest, self.files, self.digest, self.voids, self.bases, self.latency]
         names += [self.errors, self.dead, self.stats, self.pace, self.counts, self.published]
-        names += [self.extent, self.sum, self.histogram, self.windows, self.archived]
+        names += [self.extent, self.sum, self.histogram, self.windows, self.archived, self.notes]
         for origin in origins:
             names += [self.tasks(origin), self.started(origin), self.copies(origin)]
             names += [self.applied(origin), self.retracted(origin), self.deltas(origin)]

@@ -473,6 +473,16 @@ class ResultStore(Publication):
         """Return the raw JSON for each window, or None if it is missing."""
         return self._hmget(self.keys.windows, numbers)
 
+    # Notes about records (wc/replication/record_notes.py).
+
+    def keep_notes(self, notes: dict[str, bytes]) -> None:
+        """Store the encoded notes of some splits, keyed by "ORIGIN/seq"."""
+        self._redis.hset(self.keys.notes, mapping=notes)
+
+    def notes(self) -> dict[str, bytes]:
+        """Return the encoded notes that this replica has, keyed by "ORIGIN/seq"."""
+        return {dot.decode(): one for dot, one in self._redis.hgetall(self.keys.notes).items()}
+
     # Statistics.
 
     def note_stopped(self) -> None:

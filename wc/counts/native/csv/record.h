@@ -61,15 +61,20 @@ read_quoted(Parser *parser, const Dialect *dialect, bool wanted)
     }
 }
 
-/* Read a field and the separator or newline after it. Returns false if the input ends first. */
+/* Read a field and the separator or newline after it. Returns false if the input ends first, or if text
+ * follows a closing quote, which Python warns about. */
 ALWAYS_INLINE bool
 read_field(Parser *parser, const Dialect *dialect, bool wanted)
 {
-    if (parser->at < parser->end && *parser->at == '"')
+    bool quoted = parser->at < parser->end && *parser->at == '"';
+    if (quoted)
         read_quoted(parser, dialect, wanted);
     const uint8_t *stop = find_either(parser->at, parser->end, dialect->separator, dialect->newline);
     if (stop == parser->end)
         return false;
+    for (const uint8_t *behind = parser->at; quoted && behind < stop; behind++)
+        if (*behind != ' ' && *behind != '\r')
+            return false;
     if (wanted) {
         const uint8_t *last = stop;
         while (dialect->crlf && *stop == '\n' && last > parser->at && last[-1] == '\r')
