@@ -16,16 +16,17 @@ from typing import NamedTuple
 from cgroups.common.wording import plural, sentence
 from faultline.counts.words import Counts, heading, host_states, with_job_state
 from faultline.jobs.progress.job_state import facts_of, job_state
-from faultline.jobs.progress.top_words import WordStream, word_stream
+from faultline.jobs.progress.top_words import WordStream, tsv_stream, word_stream
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.formats import format_size
 from provision.reporting.output import BROKEN_PIPE
 from provision.reporting.result import Listener, Result
 from wc.core.word_groups import tsv_rows
 from wc.requests.job_requests import ReadSpec
-from wc.requests.word_requests import StreamTop
+from wc.requests.word_requests import StreamTop, StreamTsv
 
 STDOUT = "-"
 #: The number of rows that fit below the header in Excel and LibreOffice.
@@ -71,10 +72,20 @@ def export(
                 f"Job {name} is a map-reduce job, so its results are in its output directory. Use "
                 "--job to choose a word count."
             )
-        request = StreamTop(job=name, limit=limit, repair=repair, groups=True)
-        stream = cluster.first(
-            lambda host: stack.enter_context(word_stream(cluster, host, request)), hosts
-        )
+
+        def open_rows(host: Host) -> WordStream[bytes]:
+            if file_format is TSV:
+                try:
+                    as_tsv = StreamTsv(job=name, limit=limit, repair=repair, tsv=True)
+                    return stack.enter_context(tsv_stream(cluster, host, as_tsv))
+                except HostError as error:
+                    if not error.is_outdated:  # otherwise, format the rows here
+                        raise
+            in_groups = StreamTop(job=name, limit=limit, repair=repair, groups=True)
+            header, rows, groups = stack.enter_context(word_stream(cluster, host, in_groups))
+            return WordStream(header, rows, (file_format.rows(*group).encode() for group in groups))
+
+        stream = cluster.first(open_rows, hosts)
         if repair:
             states = host_states(cluster, name)[1]
         _write(output, _chunks(stream, file_format, show))
@@ -112,14 +123,14 @@ def _check(output: str, listener: Listener) -> Format:
 
 
 def _chunks(
-    stream: WordStream, file_format: Format, show: Callable[[str], None]
+    stream: WordStream[bytes], file_format: Format, show: Callable[[str], None]
 ) -> Iterator[bytes]:
     yield file_format.header.encode()
     written = 0
-    for count, words in stream.groups:
-        yield file_format.rows(count, words).encode()
-        written += len(words)
-        show(f"writing: {written:,}/{plural(stream.rows, 'word')}")
+    for chunk in stream.parts:
+        yield chunk
+        written += len(chunk)
+        show(f"writing {plural(stream.rows, 'word')}: {format_size(written)}")
 
 
 def _write(output: str, chunks: Iterable[bytes]) -> None:

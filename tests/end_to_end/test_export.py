@@ -1,5 +1,6 @@
 """`fab top --output` writes all of a job's counts, or reports that the output is incomplete."""
 
+import hashlib
 import json
 import subprocess
 from contextlib import suppress
@@ -8,12 +9,12 @@ import psutil
 import pytest
 
 from tests.end_to_end.support import running_commands, shares_one_host, wait_for_job
-from wc.core.word_groups import GROUP_WORDS
+from wc.requests.word_requests import StreamTop, StreamTsv
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 
-#: The words to export. The host sends them in two groups, each larger than a pipe's buffer.
-WORDS = [f"{number:0100}" for number in reversed(range(2 * GROUP_WORDS))]
+#: The words to export. Even when compressed, they fill a pipe's buffer many times over.
+WORDS = sorted((hashlib.sha512(b"%d" % n).hexdigest() for n in range(20_000)), reverse=True)
 LINES = ["word\tcount", "=1+1\t2", *(f"{word}\t1" for word in WORDS)]
 EXPORT = ("top", "--job", "exported", "--output")
 
@@ -33,6 +34,15 @@ def test_an_export_writes_all_words_by_descending_count(one_host, tmp_path):
 
 def test_an_export_goes_to_standard_output_if_the_path_is_a_hyphen(one_host):
     assert one_host.fab(*EXPORT, "-", "--limit", "11").stdout.splitlines() == LINES[:12]
+
+
+def test_an_export_works_even_if_the_host_cannot_format_tsv(one_host, tmp_path, monkeypatch):
+    def with_unknown_option(request):
+        return [*StreamTop.command_line(request)[0], "--unknown"], None
+
+    monkeypatch.setattr(StreamTsv, "command_line", with_unknown_option)
+    one_host.call(*EXPORT, f"{tmp_path}/words.tsv")
+    assert (tmp_path / "words.tsv").read_text().splitlines() == LINES
 
 
 def test_the_file_extension_selects_the_format(one_host, tmp_path):

@@ -38,6 +38,7 @@ SMALL = {
     "MAPPED": "5000u",
     "ROUND_WORDS": "4u",
     "AHEAD": "2u",
+    "RARE": "3u",
     # Force collisions by allowing only 16 hash values, until the table switches to a random seed.
     "HASH_MASK(seed)": "((seed)[0] == CANONICAL[0] ? 0xE0000001u : UINT32_MAX)",
 }

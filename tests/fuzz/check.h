@@ -90,15 +90,17 @@ check_top(const Table *table, const Answer *answer, size_t most)
         memcpy(words, answer->words, answer->used * sizeof(Counted));
         qsort(words, answer->used, sizeof(Counted), by_count);
     }
-    Ranked *ranking = exactly(answer->used * sizeof(Ranked));
-    rank_words(table, ranking, most);
+    Ranking ranking;
+    EXPECT(begin_ranking(table, &ranking, most) == OK);
     for (size_t i = 0; i < most; i++) {
-        const Entry *entry = &table->entries[ranking[i].slot];
+        const Entry *entry = peek_word(table, &ranking);
+        skip_word(&ranking);
         Counted found = {word_of(table, entry), length_of(entry), entry->count};
         EXPECT(by_count(&found, &words[i]) == 0);
         check_row(table, entry, &words[i]);
     }
-    free(ranking);
+    EXPECT(!peek_word(table, &ranking));
+    free_block(ranking.block);
     free(words);
 }
 

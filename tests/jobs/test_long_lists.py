@@ -10,14 +10,16 @@ import pytest
 
 from faultline.counts.export import CSV, JSON_LINES, TSV
 from faultline.counts.words import replica_lines
-from faultline.jobs.progress.top_words import WordList, ask_top, table
+from faultline.jobs.progress.top_words import WordList, ask_top, table, tsv_stream
 from faultline.wc_client import local_fork_server
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.contract import CommandFailed, ShellResult
 from provision.reporting.output import json_pieces
 from tests.netns import unique_name, write_inventory
+from wc.core import tsv_chunks
 from wc.core.word_groups import grouped
 from wc.counts import delta, kernel, python_kernel
+from wc.requests.word_requests import StreamTsv
 
 ODD = ["", '"', '"a"', "a\tb", "\n", "a\r", "\r\n", "\\", "\\n", "nan", "NULL", "007", "é😀", "#"]
 PAIRS = [(word, 9 - number // 3) for number, word in enumerate(ODD)]
@@ -92,6 +94,21 @@ def test_a_truncated_word_list_is_an_error_even_if_the_host_command_succeeds(
     monkeypatch.setattr(local_fork_server, "stream", lambda *_: lines)
     with pytest.raises(HostError):
         ask_top(hosts, "job", 0, hosts.inventory.hosts)
+
+
+@pytest.mark.parametrize("lost", range(3))
+def test_a_tsv_stream_is_an_error_if_any_of_its_lines_is_missing(hosts, monkeypatch, lost):
+    def receive():
+        with tsv_stream(hosts, hosts.inventory.hosts[0], StreamTsv(tsv=True)) as stream:
+            return list(stream.parts)
+
+    chunks = ["é\t2\n".encode(), b"a\t1\n"]
+    lines = list(map(json.dumps, tsv_chunks.encode(iter(chunks))))
+    monkeypatch.setattr(local_fork_server, "stream", lambda *_: [HEADER, *lines])
+    assert receive() == chunks
+    del lines[lost]
+    with pytest.raises(HostError, match="did not arrive"):
+        receive()
 
 
 def test_fab_top_lists_all_words_even_if_the_host_cannot_send_them_in_groups(hosts, monkeypatch):

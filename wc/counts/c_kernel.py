@@ -179,8 +179,11 @@ class Tally:
         return self._table.total
 
     def add(self, *packed: bytes) -> None:
+        self.prepare(*packed)()
+
+    def prepare(self, *packed: bytes) -> Callable[[], None]:
         try:
-            self._table.add(*packed)
+            return partial(self._table.add, _kernel.check(*packed))
         except _kernel.BadDelta as error:
             raise DeltaError(str(error)) from None
 
@@ -194,24 +197,15 @@ class Tally:
         return [(word, times) for times, words in self.groups(k) for word in words]
 
     def groups(self, k: int) -> Iterator[Group]:
-        start, (ranking, end) = 0, self._ranking(k)
-        while start < end:
-            times, words = self._table.group(ranking, start, end)
-            start += len(words)
-            yield times, words
+        return iter(partial(_kernel.next_group, self._ranking(k)), (0, []))
 
     def tsv(self, k: int) -> Iterator[bytes]:
-        start, (ranking, end) = 0, self._ranking(k)
-        while start < end:
-            start, rows = self._table.tsv(ranking, start, end)
-            yield rows
+        return iter(partial(_kernel.next_rows, self._ranking(k)), b"")
 
-    def _ranking(self, k: int) -> tuple[bytes, int]:
-        """Return a ranking of the top k words, and the number of words in it."""
+    def _ranking(self, k: int) -> object:
         if k < 0:
             raise ValueError(f"The number of top words cannot be negative, got {k}.")
-        size = min(k or len(self), len(self))
-        return self._table.rank(size), size
+        return self._table.rank(min(k or len(self), len(self)))
 
     def first(self, k: int) -> "Tally":
         tally = Tally()

@@ -8,7 +8,7 @@ import from this module rather than from a specific kernel.
 
 import importlib
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from wc.core.word_groups import Group
@@ -41,6 +41,12 @@ class Tally(Protocol):
         If any delta is invalid, raise DeltaError and leave the tally unchanged.
         """
 
+    def prepare(self, *packed: bytes) -> Callable[[], None]:
+        """Return a function that adds the deltas. Either step may raise DeltaError.
+
+        This step does not use the tally, so it can run while another thread is adding to it.
+        """
+
     def subtract(self, packed: bytes, /) -> None:
         """Subtract a delta, removing words whose count drops to 0.
 
@@ -58,7 +64,7 @@ class Tally(Protocol):
     def groups(self, k: int, /) -> Iterable[Group]:
         """Yield the same words as `top`, in small groups that share a count.
 
-        Use this for long lists. Do not modify or pack the tally while iterating.
+        Use this for long lists. Do not modify the tally while iterating.
         """
 
     def tsv(self, k: int, /) -> Iterable[bytes]:

@@ -7,7 +7,8 @@ For speed, it keeps words as bytes and relies on methods that loop in C, such as
 import heapq
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain, pairwise, repeat
 from operator import add
 
@@ -96,6 +97,9 @@ class Tally:
             sums = map(add, counts, map(totals.get, words, repeat(0)))
             totals.update(zip(words, sums, strict=True))
             self.total += sum(counts)
+
+    def prepare(self, *packed: bytes) -> Callable[[], None]:
+        return partial(self.add, *packed)
 
     def subtract(self, packed: bytes) -> None:
         words, counts = delta.unpack_encoded(packed)

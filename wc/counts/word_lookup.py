@@ -36,6 +36,10 @@ class Lookup:
         for packed_delta in packed:
             self._change(_whole(packed_delta), 1)
 
+    def prepare(self, *packed: bytes) -> Callable[[], None]:
+        """Return a function that adds the deltas, as wc.counts.kernel.Tally.prepare does."""
+        return lambda: self.add(*packed)
+
     def add_parts(self, size: int, read: Read) -> None:
         """Add a delta of `size` bytes, reading only the parts that are needed.
 

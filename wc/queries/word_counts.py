@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.core.replies import TopWords, Words
-from wc.core.word_groups import Group, grouped
+from wc.core.word_groups import Group, grouped, tsv_rows
+from wc.counts.kernel import Tally
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import UnreadableCounts, View, WordsView
@@ -42,26 +43,42 @@ def top_groups(
     This avoids holding a long list in memory.
     Raises UnreadableCounts if some counts are lost, or if a finished result changes midway.
     """
+    state, rows, words = _long_list(store, spec, limit)
+    return state, rows, words if isinstance(words, Iterator) else words.groups(rows)
+
+
+def top_tsv(store: ResultStore, spec: JobSpec, limit: int) -> tuple[TopWords, int, Iterator[bytes]]:
+    """Like `top_groups`, but return the words as chunks of TSV."""
+    state, rows, words = _long_list(store, spec, limit)
+    if isinstance(words, Iterator):
+        return state, rows, (tsv_rows(*group).encode() for group in words)
+    return state, rows, iter(words.tsv(rows))
+
+
+def _long_list(
+    store: ResultStore, spec: JobSpec, limit: int
+) -> tuple[TopWords, int, Iterator[Group] | Tally]:
+    """Like `top_groups`, but if the counts had to be added up, return the tally of all words."""
     reading = store.read(spec.origins)
     status, extent = reading.status, reading.extent
-    groups: Iterable[Group]
+    words: Iterator[Group] | Tally
     if (
         _has_top(reading, spec, limit)
         and extent
         and (0 < limit <= PAGE_WORDS or not spec.has_deltas)
     ):
         rows = min(limit or extent.words, extent.words)
-        groups = _pages(store, spec, rows, status.digest)
+        words = _pages(store, spec, rows, status.digest)
     elif spec.has_deltas:  # adding up is faster than reading a large sorted set
         view = View(spec.origins)
         status = view.read(store)
         rows = min(limit or len(view.tally), len(view.tally))
-        groups = view.tally.groups(rows)
+        words = view.tally
     else:  # workers are still changing the sorted set, so pages could repeat or skip words
         reading = store.read(spec.origins, top=limit)
         status, rows = reading.status, len(reading.published)
-        groups = grouped(reading.published.items())
-    return {**_with_state([], spec, status), "digest": status.digest}, rows, groups
+        words = grouped(reading.published.items())
+    return {**_with_state([], spec, status), "digest": status.digest}, rows, words
 
 
 def _pages(store: ResultStore, spec: JobSpec, rows: int, digest: str) -> Iterator[Group]:

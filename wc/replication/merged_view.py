@@ -40,6 +40,8 @@ class Sum(Protocol):
 
     def add(self, *packed: bytes) -> None: ...
 
+    def prepare(self, *packed: bytes) -> Callable[[], None]: ...
+
     def subtract(self, packed: bytes, /) -> None: ...
 
 
@@ -116,7 +118,7 @@ class Fold(Generic[T]):
     @contextmanager
     def _batching(self) -> Iterator[None]:
         self._batch.clear()  # discard leftovers from a failed refresh
-        # Large batches are added in a second thread while the next batch is being fetched.
+        # Large batches are added in a second thread while the next batch is fetched and checked.
         self._adding = BackgroundCall("sum")
         with closing(self._adding):
             yield
@@ -151,7 +153,7 @@ class Fold(Generic[T]):
             folded += len(deltas)
             batch_bytes = sum(len(delta) for _, _, delta in self._batch)
             if batch_bytes >= BATCH_BYTES or len(self._batch) >= BATCH_DOTS:
-                self._adding.run(partial(self._add, self._batch))
+                self._adding.run(self._prepare(self._batch))
                 self._batch = []
         for deltas in batches(list(bitmap.members(retracted)), partial(store.contents, origin)):
             self._adding.wait()
@@ -162,14 +164,21 @@ class Fold(Generic[T]):
         return folded == bitmap.count(fresh) + bitmap.count(retracted)
 
     def _add_batch(self) -> None:
+        add = self._prepare(self._batch)
         self._adding.wait()
-        self._add(self._batch)
+        add()
 
-    def _add(self, batch: list[tuple[str, int, bytes]]) -> None:
-        self.tally.add(*(delta for _, _, delta in batch))
-        for origin, seq, _ in batch:
-            bitmap.add(self._added[origin], seq)
-        batch.clear()
+    def _prepare(self, batch: list[tuple[str, int, bytes]]) -> Callable[[], None]:
+        """Check a batch, and return a function that adds it to the sum."""
+        add_counts = self.tally.prepare(*(delta for _, _, delta in batch))
+
+        def add() -> None:
+            add_counts()
+            for origin, seq, _ in batch:
+                bitmap.add(self._added[origin], seq)
+            batch.clear()
+
+        return add
 
     def _covers(self, origin: str, dots: DotSets) -> bool:
         """Return True if the running sum is consistent with a host's compacted counts.

@@ -9,6 +9,7 @@ from wc.requests.replica_requests import ReadRepair
 from wc.requests.word_count_request import JobOrLatest, R, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
+    from wc.core.tsv_chunks import TsvChunk
     from wc.jobs.manifests.manifest import Manifest
     from wc.requests.local_host import LocalHost
 
@@ -61,6 +62,23 @@ class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
         yield header | {"repair": repair} if repair else header
         for count, words in groups:
             yield WordGroup(count=count, words=words)
+
+
+class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk"]], command="top"):
+    """Like StreamTop, but format the words on the host, which is much faster."""
+
+    tsv: Annotated[Literal[True], "Print a header, and then one line per compressed chunk of TSV."]
+
+    def run(self, host: "LocalHost") -> Iterator["TopHeader | TsvChunk"]:
+        from wc.core import tsv_chunks
+        from wc.queries.word_counts import top_tsv
+
+        store, spec = host.job(self.job)
+        repair = ReadRepair(job=spec.name).run(host) if self.repair else None
+        state, rows, chunks = top_tsv(store, spec, self.limit)
+        header: TopHeader = {**state, "host": host.replica.name, "rows": rows}
+        yield header | {"repair": repair} if repair else header
+        yield from tsv_chunks.encode(chunks)
 
 
 class CountWords(WordCountRequest[Words], command="count"):

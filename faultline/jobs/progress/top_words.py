@@ -11,7 +11,7 @@ import marshal
 from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import chain, repeat
-from typing import NamedTuple, cast
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from faultline.jobs.option_values import ALL_WORDS
 from faultline.wc_client.job_hosts import HostError, JobHosts
@@ -21,10 +21,12 @@ from provision.reporting.output import LongList
 from provision.reporting.result import Verbatim
 from wc.core.replies import TopWords
 from wc.core.word_groups import Group, grouped
-from wc.requests.word_requests import ReadTop, StreamTop, WordGroup
+from wc.requests.word_requests import ReadTop, StreamTop, StreamTsv, WordGroup
 
 #: Lists with more words than this are streamed from the host, and printed without borders.
 SHORT_LIST = 1000
+
+T = TypeVar("T")
 
 
 def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str] = ()) -> TopWords:
@@ -52,7 +54,7 @@ def ask_top(
         if not 0 < limit <= SHORT_LIST:
             try:
                 with word_stream(cluster, host, in_groups) as stream:
-                    return cast(TopWords, {**stream.header, "words": WordList(stream.groups)})
+                    return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
             except HostError as error:
                 if not error.is_outdated:  # otherwise, ask for the whole list at once
                     raise
@@ -61,16 +63,16 @@ def ask_top(
     return cluster.first(ask, hosts)
 
 
-class WordStream(NamedTuple):
+class WordStream(NamedTuple, Generic[T]):
     """A job's state on one replica, the number of words to expect, and the words as they arrive."""
 
     header: TopWords
     rows: int
-    groups: Iterator[Group]
+    parts: Iterator[T]
 
 
 @contextmanager
-def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[WordStream]:
+def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[WordStream[Group]]:
     """Receive a job's most frequent words from a host for the duration of the block.
 
     Raises HostError if the command fails, or if any of its output is missing.
@@ -78,18 +80,41 @@ def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[W
 
     def groups() -> Iterator[Group]:
         received = 0
-        for line in cast(Iterator[WordGroup], lines):
+        for line in cast(Iterator[WordGroup], stream.parts):
             received += len(line["words"])
             yield line["count"], line["words"]
-        if received != rows:
-            reason = f"Expected {rows:,} words, but received {received:,}. Try again."
+        if received != stream.rows:
+            reason = f"Expected {stream.rows:,} words, but received {received:,}. Try again."
             raise HostError(host.name, reason)
 
+    with _lines(cluster, host, request) as stream:
+        yield WordStream(stream.header, stream.rows, groups())
+
+
+@contextmanager
+def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[WordStream[bytes]]:
+    """Like `word_stream`, but receive chunks of TSV rows."""
+    from wc.core import tsv_chunks  # noqa: PLC0415 - slow to import
+
+    def chunks() -> Iterator[bytes]:
+        try:
+            yield from tsv_chunks.decode(stream.parts)
+        except EOFError:
+            raise HostError(host.name, "Some of the words did not arrive. Try again.") from None
+
+    with _lines(cluster, host, request) as stream:
+        yield WordStream(stream.header, stream.rows, chunks())
+
+
+@contextmanager
+def _lines(
+    cluster: JobHosts, host: Host, request: StreamTop | StreamTsv
+) -> Iterator[WordStream[Any]]:
     with closing(cluster.follow(host, request)) as lines:
         if (header := next(lines, None)) is None:
             raise HostError(host.name, "The command ended without a response. Try again.")
         rows = cast(dict[str, int], header).pop("rows")
-        yield WordStream(cast(TopWords, header), rows, groups())
+        yield WordStream(cast(TopWords, header), rows, lines)
 
 
 class WordList(LongList):

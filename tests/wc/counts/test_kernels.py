@@ -281,6 +281,17 @@ def test_a_tally_raises_an_error_only_if_its_total_exceeds_64_bits(compiled: Mod
         tally.add(delta.pack({"few": 1}))
 
 
+def test_a_ranking_cannot_be_read_after_its_tally_changes(compiled: ModuleType) -> None:
+    tally = compiled.Tally()
+    tally.add(delta.pack({"a": 3, "b": 2, "c": 1}))
+    groups, rows = tally.groups(0), tally.tsv(0)
+    assert (next(groups), tally.get("a"), next(groups)) == ((3, ["a"]), 3, (2, ["b"]))
+    tally.subtract(delta.pack({"c": 1}))
+    for ranking in (groups, rows):
+        with pytest.raises(RuntimeError, match="changed"):
+            next(ranking)
+
+
 def test_the_c_hash_table_uses_at_most_64_bytes_per_short_word(compiled: ModuleType) -> None:
     table = compiled._table()
     for start in range(0, 1_000_000, 10_000):

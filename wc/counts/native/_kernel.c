@@ -22,6 +22,7 @@
 typedef struct {
     PyObject_HEAD
     bool busy;
+    uint64_t changes; /* number of calls that may have changed the table */
     Table table;
 } TableObject;
 
@@ -32,7 +33,7 @@ static PyObject *BadDelta; /* (reason) */
 static PyObject *xxh3_128; /* computes delta checksums */
 
 static int
-begin(TableObject *self)
+begin_reading(TableObject *self)
 {
     if (self->busy) {
         PyErr_SetString(PyExc_RuntimeError, "This tally is in use by another thread.");
@@ -40,6 +41,13 @@ begin(TableObject *self)
     }
     self->busy = true;
     return 0;
+}
+
+static int
+begin(TableObject *self)
+{
+    self->changes += !self->busy;
+    return begin_reading(self);
 }
 
 /* Set the Python exception for an error code and return true, or return false if the code is OK. */
@@ -50,8 +58,6 @@ failed_with(int failure)
         PyErr_NoMemory();
     else if (failure == LONG_WORD)
         PyErr_SetNone(LongWord);
-    else if (failure == CHANGED)
-        PyErr_SetString(PyExc_RuntimeError, "The tally changed after it was ranked.");
     else if (failure == TOO_LARGE)
         PyErr_SetString(PyExc_OverflowError, "The tally is too large. It is limited to 2^32 distinct words, "
                                              "2^32 bytes per word and a total count that fits in 64 bits.");
@@ -207,7 +213,7 @@ Table_rows(TableObject *self, PyObject *args)
     Py_ssize_t first, most;
     if (!PyArg_ParseTuple(args, "nn", &first, &most))
         return NULL;
-    if (begin(self))
+    if (begin_reading(self))
         return NULL;
     const Table *table = &self->table;
     PyObject *rows = PyList_New(0);
@@ -230,7 +236,7 @@ static PyObject *
 Table_get(TableObject *self, PyObject *text)
 {
     Word word;
-    if (word_from(&self->table, text, &word) || begin(self))
+    if (word_from(&self->table, text, &word) || begin_reading(self))
         return NULL;
     uint64_t count = find(&self->table, &word)->count;
     self->busy = false;
@@ -267,8 +273,7 @@ static PyMethodDef Table_methods[] = {
     {"count_column", (PyCFunction)Table_count_column, METH_VARARGS,
      "count_column(data, (separator, newline, crlf, padded), column, width): Count the words in the valid CSV "
      "records at the start of `data`. Returns the number of bytes, records and lines consumed."},
-    {"add", (PyCFunction)Table_add, METH_VARARGS,
-     "Add one or more deltas. Passing them in a single call is faster. Raises BadDelta."},
+    {"add", (PyCFunction)Table_add, METH_O, "Add the deltas that check() returned."},
     {"subtract", (PyCFunction)Table_subtract, METH_O,
      "Subtract a delta. Raises BadDelta, or ValueError if a count would become negative."},
     {"pack", (PyCFunction)Table_pack, METH_NOARGS, "Return all counts as one delta."},
@@ -276,11 +281,7 @@ static PyMethodDef Table_methods[] = {
      "Return the result of pack() and the words that may need NFC normalization or contain a byte order "
      "mark, each followed by a space."},
     {"clear", (PyCFunction)Table_clear, METH_NOARGS, "Remove all words."},
-    {"rank", (PyCFunction)Table_rank, METH_O, "Sort the k most frequent words, and return an opaque ranking."},
-    {"group", (PyCFunction)Table_group, METH_VARARGS,
-     "group(ranking, start, end): Return the count at position `start`, and the next words with that count."},
-    {"tsv", (PyCFunction)Table_tsv, METH_VARARGS,
-     "tsv(ranking, start, end): Format some rows from position `start`. Returns the next position and the rows."},
+    {"rank", (PyCFunction)Table_rank, METH_O, "Return an opaque ranking of the k most frequent words."},
     {"rows", (PyCFunction)Table_rows, METH_VARARGS,
      "rows(first, most): Return the next cursor (0 when done) and up to `most` (word, count) pairs."},
     {"get", (PyCFunction)Table_get, METH_O, "Return the count of a word."},
@@ -311,7 +312,10 @@ static PyType_Spec Table_spec = {
 };
 
 static PyMethodDef kernel_functions[] = {
+    {"check", check, METH_VARARGS, "Validate deltas for Table.add(). Raises BadDelta."},
     {"divide", divide, METH_VARARGS, "divide(delta, parts): Return one delta per hash range. Raises BadDelta."},
+    {"next_group", next_group, METH_O, "Return a ranking's next count (0 at the end) and some words that have it."},
+    {"next_rows", next_rows, METH_O, "Return a ranking's next rows as TSV, or no bytes at the end."},
     {"valid_length", valid_length, METH_O, "Return the length of the longest prefix that is valid UTF-8."},
     {NULL, NULL, 0, NULL},
 };

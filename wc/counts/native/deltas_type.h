@@ -1,6 +1,6 @@
-/* The functions that work with deltas: add, subtract, pack and divide. Included by _kernel.c.
+/* The functions that work with deltas: check, add, subtract, pack and divide. Included by _kernel.c.
  *
- * Each call validates all of its deltas before applying any. Checksums come from the xxhash package.
+ * Deltas are validated before any of them is applied. Checksums come from the xxhash package.
  */
 #ifndef FAULTLINE_DELTAS_H
 #define FAULTLINE_DELTAS_H
@@ -54,24 +54,59 @@ is_refused(PyObject *packed, Delta *delta)
     return wrong != NULL;
 }
 
+#define CHECKED "wc.counts._kernel.checked"
+
+/* Valid deltas, and the tuple that keeps their bytes alive. Python sees this as a capsule. */
+typedef struct {
+    PyObject *packed;
+    size_t many;
+    Delta deltas[];
+} Checked;
+
+static void
+free_checked(PyObject *capsule)
+{
+    Checked *checked = PyCapsule_GetPointer(capsule, CHECKED);
+    Py_DECREF(checked->packed);
+    free(checked);
+}
+
 static PyObject *
-Table_add(TableObject *self, PyObject *args)
+check(PyObject *Py_UNUSED(module), PyObject *args)
 {
     size_t many = (size_t)PyTuple_Size(args), good = 0;
-    if (begin(self))
-        return NULL;
-    Delta *deltas = malloc((many + 1) * sizeof *deltas);
-    int failure = deltas ? OK : NO_MEMORY;
-    while (deltas && good < many && !is_refused(PyTuple_GetItem(args, (Py_ssize_t)good), &deltas[good]))
+    Checked *checked = malloc(sizeof *checked + many * sizeof(Delta));
+    if (!checked)
+        return PyErr_NoMemory();
+    while (good < many && !is_refused(PyTuple_GetItem(args, (Py_ssize_t)good), &checked->deltas[good]))
         good++;
-    if (deltas && good == many) {
+    PyObject *capsule = good == many ? PyCapsule_New(checked, CHECKED, free_checked) : NULL;
+    if (!capsule) {
+        free(checked);
+        return NULL;
+    }
+    checked->packed = Py_NewRef(args);
+    checked->many = many;
+    return capsule;
+}
+
+static PyObject *
+Table_add(TableObject *self, PyObject *capsule)
+{
+    const Checked *checked = PyCapsule_GetPointer(capsule, CHECKED);
+    if (!checked || begin(self))
+        return NULL;
+    Delta *deltas = malloc((checked->many + 1) * sizeof *deltas); /* a copy, because adding moves their cursors */
+    int failure = NO_MEMORY;
+    if (deltas) {
+        memcpy(deltas, checked->deltas, checked->many * sizeof *deltas);
         Py_BEGIN_ALLOW_THREADS
-        failure = add_deltas(&self->table, deltas, many);
+        failure = add_deltas(&self->table, deltas, checked->many);
         Py_END_ALLOW_THREADS
     }
     free(deltas);
     self->busy = false;
-    if (failed_with(failure) || good < many)
+    if (failed_with(failure))
         return NULL;
     return Py_NewRef(Py_None);
 }
@@ -122,7 +157,7 @@ Table_pack(TableObject *self, PyObject *Py_UNUSED(ignored))
 {
     Packing packing = {0};
     int failure;
-    if (begin(self))
+    if (begin_reading(self))
         return NULL;
     Py_BEGIN_ALLOW_THREADS
     failure = order_words(&self->table, &packing);

@@ -3,39 +3,59 @@
  * This is Bentley and Sedgewick's multikey quicksort. Each word has a series of 64-bit keys: its count,
  * followed by its bytes, seven at a time. The next key is loaded only for words that tie on the current
  * one, so comparisons never follow a pointer, even among URLs that share a long prefix.
+ *
+ * Words are sorted only as they are read, so the first ones are ready early, and each is still in the CPU
+ * cache when it is used.
  */
 #ifndef FAULTLINE_RANKING_H
 #define FAULTLINE_RANKING_H
 
-#include "table/table.h"
+#include "table/batch.h"
 
 typedef struct {
     uint64_t key;
     size_t slot;
 } Ranked;
 
-/* The words in [start, end) have the same first `offset` bytes, once they tie on their current keys. */
+/* A run of unsorted words. Those that tie on their current keys have the same first `offset` bytes. */
 typedef struct {
-    Ranked *start, *end;
+    Ranked *end;
     size_t offset;
 } Span;
 
-/* Load the next keys: up to seven bytes and their number, which tells a NUL from the end of the word. */
-static inline void
-load_keys(const Table *table, Span *span)
+/* The words before `next` have been read, and those before `sorted` are in their final places. The rest are
+ * divided into a stack of spans, none of them empty, with the first on top. */
+typedef struct {
+    Block block;
+    Ranked *next, *sorted;
+    Span *top;
+    size_t left; /* number of words still to be read */
+    uint64_t random;
+} Ranking;
+
+/* Return a key with up to `most` (at most 7) of a word's bytes, from `offset` on. Its low byte is their number,
+ * which tells a NUL from the end of the word. */
+static inline uint64_t
+key_of(const Table *table, const Entry *entry, size_t offset, size_t most)
 {
-    for (Ranked *word = span->start; word < span->end; word++) {
-        if (span->end - word > 8)
-            PREFETCH(&table->entries[word[8].slot]);
-        const Entry *entry = &table->entries[word->slot];
-        const uint8_t *bytes = word_of(table, entry) + span->offset;
-        size_t left = length_of(entry) - span->offset, length = left < 7 ? left : 7;
-        uint64_t key = length;
-        for (size_t i = 0; i < length; i++)
-            key |= (uint64_t)bytes[i] << (56 - 8 * i);
-        word->key = key;
+    size_t left = length_of(entry) - offset, length = left < most ? left : most;
+    uint64_t bytes = __builtin_bswap64(little8(word_of(table, entry) + offset));
+    return (bytes & ~(UINT64_MAX >> 8 * length)) >> 8 * (7 - most) | length;
+}
+
+/* Load the keys of the words in [start, stop). See key_of(). */
+static inline void
+load_keys(const Table *table, Ranked *start, Ranked *stop, size_t offset, size_t most)
+{
+    for (Ranked *end; start < stop; start = end) {
+        end = stop - start < BATCH ? stop : start + BATCH;
+        for (Ranked *word = start; word < end; word++)
+            PREFETCH(&table->entries[word->slot].key.far.tag);
+        for (Ranked *word = start; word < end; word++)
+            PREFETCH(word_of(table, &table->entries[word->slot]) + offset);
+        for (Ranked *word = start; word < end; word++)
+            word->key = key_of(table, &table->entries[word->slot], offset, most);
     }
-    span->offset += 7;
 }
 
 /* Move the words whose key is at least `least` to the front, without branching. Returns their end. */
@@ -51,26 +71,72 @@ move_to_front(Ranked *front, Ranked *end, uint64_t least)
     return front;
 }
 
-/* Sort a span, except for the words that belong at or after `limit`. */
-static inline void
-sort_span(const Table *table, Span span, const Ranked *limit, uint64_t *random)
+/* Return the median of three random keys, and whether it is also the lowest of them. */
+static inline uint64_t
+pivot_of(const Ranked *words, uint64_t many, uint64_t *random, bool *is_lowest)
 {
-    while (span.end - span.start > 1 && span.start < limit) {
-        *random += K0;
-        uint64_t pivot = span.start[mix(*random, K1) % (size_t)(span.end - span.start)].key;
-        Ranked *lower = move_to_front(span.start, span.end, pivot);
-        Ranked *tied = pivot == UINT64_MAX ? span.start : move_to_front(span.start, lower, pivot + 1);
-        Span parts[2] = {{span.start, tied, span.offset}, {tied, lower, span.offset}};
-        if (lower - tied > 1 && tied < limit)
-            load_keys(table, &parts[1]);
-        span.start = lower;
-        /* Keep the largest of the three parts for the loop, so that the recursion stays shallow. */
-        for (unsigned i = 0; i < 2; i++) {
-            bool is_larger = parts[i].end - parts[i].start > span.end - span.start;
-            sort_span(table, is_larger ? span : parts[i], limit, random);
-            span = is_larger ? parts[i] : span;
-        }
+    uint64_t keys[3];
+    for (unsigned i = 0; i < 3; i++)
+        keys[i] = words[(mix(*random += K0, K1) >> 32) * many >> 32].key;
+    uint64_t low = keys[0] < keys[1] ? keys[0] : keys[1], high = keys[0] ^ keys[1] ^ low;
+    uint64_t lowest = low < keys[2] ? low : keys[2], other = low ^ keys[2] ^ lowest;
+    uint64_t median = high < other ? high : other;
+    *is_lowest = median == lowest;
+    return median;
+}
+
+static inline void
+push_span(Ranking *ranking, const Ranked *start, Ranked *end, size_t offset)
+{
+    ranking->top[1] = (Span){end, offset};
+    ranking->top += start < end;
+}
+
+/* Take the first span, and either accept its only word or divide it into smaller spans. */
+static inline void
+split_span(const Table *table, Ranking *ranking)
+{
+    Span span = *ranking->top--;
+    Ranked *start = ranking->sorted;
+    if (span.end - start == 1) {
+        ranking->sorted++;
+        return;
     }
+    bool is_lowest;
+    uint64_t pivot = pivot_of(start, (uint64_t)(span.end - start), &ranking->random, &is_lowest);
+    Ranked *lower = move_to_front(start, span.end, pivot), *tied = lower;
+    if (is_lowest) /* otherwise both sides have words, so the ties can wait */
+        tied = pivot == UINT64_MAX ? start : move_to_front(start, lower, pivot + 1);
+    if (lower - tied > 1)
+        load_keys(table, tied, lower, span.offset, 7);
+    push_span(ranking, lower, span.end, span.offset);
+    push_span(ranking, tied, lower, span.offset + 7);
+    push_span(ranking, start, tied, span.offset);
+}
+
+/* Return the next word without consuming it, or NULL at the end. The table must not have changed. */
+static inline const Entry *
+peek_word(const Table *table, Ranking *ranking)
+{
+    if (!ranking->left)
+        return NULL;
+    if (ranking->next == ranking->sorted) {
+        const Ranked *end = ranking->next + (ranking->left < BATCH ? ranking->left : BATCH);
+        while (ranking->sorted < end)
+            split_span(table, ranking);
+        for (const Ranked *word = ranking->next; word < end; word++)
+            fetch_home(table, word->slot);
+        for (const Ranked *word = ranking->next; word < end; word++)
+            PREFETCH(word_of(table, &table->entries[word->slot]));
+    }
+    return &table->entries[ranking->next->slot];
+}
+
+static inline void
+skip_word(Ranking *ranking)
+{
+    ranking->next++;
+    ranking->left--;
 }
 
 /* Map a count to a logarithmic bucket. Buckets preserve order, and the counts in one bucket differ by at
@@ -97,17 +163,37 @@ lowest_count(const Table *table, size_t most)
     return class < 8 ? class : (uint64_t)(8 + class % 8) << (class / 8 - 1);
 }
 
-/* Fill `ranking`, which must have room for all live words, so that it starts with the top `most`. */
-static inline void
-rank_words(const Table *table, Ranked *ranking, size_t most)
+/* Counts below this share the first key with six bytes of the word, which saves a cache miss per word. */
+#define RARE 255u
+
+/* Start reading the top `most` words. The caller frees `ranking->block`. */
+static inline int
+begin_ranking(const Table *table, Ranking *ranking, size_t most)
 {
+    Block block = new_block((table->live + 2) * (sizeof(Ranked) + sizeof(Span))); /* few spans are ever touched */
+    if (!block.bytes)
+        return NO_MEMORY;
+    Ranked *words = (Ranked *)(void *)block.bytes, *end = words;
+    Span *stack = (Span *)(void *)(words + table->live + 2);
+    *ranking = (Ranking){block, words, words, stack, most < table->live ? most : table->live, table->random};
     uint64_t lowest = lowest_count(table, most);
-    Span all = {ranking, ranking, 0};
-    for (size_t slot = 0; slot < all_slots(table); slot++)
-        if (table->entries[slot].count >= lowest)
-            *all.end++ = (Ranked){table->entries[slot].count, slot};
-    uint64_t random = table->random;
-    sort_span(table, all, ranking + most, &random);
+    for (size_t slot = 0, all = all_slots(table); slot < all;) {
+        Ranked *word = end;
+        for (; slot < all && end - word < BATCH; slot++) {
+            *end = (Ranked){0, slot};
+            end += table->entries[slot].count >= lowest;
+        }
+        for (load_keys(table, word, end, 0, 6); word < end; word++) {
+            uint64_t count = table->entries[word->slot].count;
+            word->key = count < RARE ? count << 56 | word->key : UINT64_MAX;
+        }
+    }
+    Ranked *rare = move_to_front(words, end, UINT64_MAX);
+    for (Ranked *word = words; word < rare; word++)
+        word->key = table->entries[word->slot].count;
+    push_span(ranking, rare, end, 6);
+    push_span(ranking, words, rare, 0);
+    return OK;
 }
 
 #endif

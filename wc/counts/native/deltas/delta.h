@@ -71,30 +71,53 @@ length_at(const Delta *delta, uint64_t i)
     return fetch(delta->lengths + i * delta->length_width, delta->length_width);
 }
 
-/* Sums and maxima of a delta's columns. */
+/* The sums of a delta's columns. `most` and `longest` have the same highest bit as their maxima. */
 typedef struct {
     uint64_t total, most, longest, bytes;
 } Sums;
+
+/* A column's sum, whether that has overflowed, whether any number is 0, and the bitwise OR of its numbers. */
+typedef struct {
+    uint64_t sum, bits;
+    bool over, none;
+} Column;
+
+ALWAYS_INLINE Column
+sum_of_width(const uint8_t *at, uint64_t many, unsigned width)
+{
+    uint64_t sum = 0, bits = 0, over = 0, below = 0;
+    for (uint64_t i = 0; i < many; i++) {
+        uint64_t number = fetch(at + i * width, width);
+        sum += number;
+        bits |= number;
+        over |= (width == 8 || many > UINT32_MAX) && sum < number;
+        below |= (number - 1) & ~number; /* has its top bit set only for 0 */
+    }
+    return (Column){sum, bits, over, below >> 63};
+}
+
+/* Each width has its own loop, which the compiler vectorizes. */
+static inline Column
+sum_of(const uint8_t *at, uint64_t many, unsigned width)
+{
+    switch (width) {
+    case 1: return sum_of_width(at, many, 1);
+    case 2: return sum_of_width(at, many, 2);
+    case 4: return sum_of_width(at, many, 4);
+    default: return sum_of_width(at, many, 8);
+    }
+}
 
 /* Sum up the columns. Returns an error message, or NULL. */
 static inline const char *
 sum_columns(const Delta *delta, Sums *sums)
 {
-    Sums sum = {0};
-    bool none = false, over = false;
-    for (uint64_t i = 0; i < delta->words; i++) {
-        uint64_t count = count_at(delta, i), length = length_at(delta, i);
-        none |= count == 0;
-        over |= count > UINT64_MAX - sum.total;
-        sum.total += count;
-        sum.bytes += length; /* cannot overflow with fewer than 2^32 words */
-        sum.most = count > sum.most ? count : sum.most;
-        sum.longest = length > sum.longest ? length : sum.longest;
-    }
-    *sums = sum;
-    return none ? "Every count must be at least 1, got 0."
-           : over ? "The total count does not fit in 64 bits."
-                  : NULL;
+    Column counts = sum_of(delta->counts, delta->words, delta->count_width);
+    Column lengths = sum_of(delta->lengths, delta->words, delta->length_width);
+    *sums = (Sums){counts.sum, counts.bits, lengths.bits, lengths.sum};
+    return counts.none ? "Every count must be at least 1, got 0."
+           : counts.over ? "The total count does not fit in 64 bits."
+                         : NULL;
 }
 
 /* Check that the words are in ascending order and start on character boundaries. Returns an error

@@ -78,17 +78,21 @@ order_words(const Table *table, Packing *packing)
     if (!rows)
         return NO_MEMORY;
     size_t many = 0, bytes = 0;
-    for (size_t i = 0, all = all_slots(table); i < all; i++) { /* branchless because occupancy is unpredictable */
-        rows[many] = i;
-        many += table->entries[i].count != 0;
-    }
     uint64_t count_bits = 0, length_bits = 0;
-    for (size_t i = 0; i < many; i++) {
-        const Entry *entry = &table->entries[rows[i]];
-        count_bits |= entry->count;
-        length_bits |= length_of(entry);
-        bytes += length_of(entry);
-        rows[i] |= (uint64_t)entry_hash(table, entry) << 32;
+    for (size_t slot = 0, all = all_slots(table); slot < all;) { /* in steps that fit in the CPU cache */
+        size_t i = many, stop = all - slot < BATCH ? all : slot + BATCH;
+        for (; slot < stop; slot++) { /* branchless because occupancy is unpredictable */
+            PREFETCH(&table->entries[slot + 2 * BATCH < all ? slot + 2 * BATCH : slot]);
+            rows[many] = slot;
+            many += table->entries[slot].count != 0;
+        }
+        for (; i < many; i++) {
+            const Entry *entry = &table->entries[rows[i]];
+            count_bits |= entry->count;
+            length_bits |= length_of(entry);
+            bytes += length_of(entry);
+            rows[i] |= (uint64_t)entry_hash(table, entry) << 32;
+        }
     }
     packing->count_width = width_of(count_bits);
     packing->length_width = width_of(length_bits);
@@ -109,8 +113,12 @@ pack_into(uint8_t *at, const Table *table, const Packing *packing)
     uint8_t *counts = at + HEADER, *lengths = counts + words * count_width;
     uint8_t *bytes = lengths + words * length_width, *end = at + packing->size;
     for (size_t i = 0; i < words; i++) {
-        if (i + AHEAD < words)
-            PREFETCH(word_of(table, &table->entries[(uint32_t)packing->rows[i + AHEAD]]));
+        if (i + 4 * AHEAD < words) {
+            PREFETCH(&table->entries[(uint32_t)packing->rows[i + 4 * AHEAD]]);
+            const uint8_t *later = word_of(table, &table->entries[(uint32_t)packing->rows[i + AHEAD]]);
+            PREFETCH(later);
+            PREFETCH(later + READABLE - 1);
+        }
         const Entry *entry = &table->entries[(uint32_t)packing->rows[i]];
         size_t length = length_of(entry);
         if (LIKELY(length <= READABLE && (size_t)(end - bytes) >= READABLE))

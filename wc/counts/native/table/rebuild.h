@@ -6,7 +6,7 @@
 
 #define FEW_SLOTS 1024u
 /* To save memory, tables of this size or larger grow by 50% instead of doubling. */
-#define LARGE_SLOTS ((size_t)1 << 18)
+#define LARGE_SLOTS ((size_t)1 << 21)
 #define FARTHEST_MEAN 32u /* limit on the mean probe distance, normally about 1 when two thirds full */
 #define FREQUENT 4u /* words with at least this count get priority for their home slots */
 

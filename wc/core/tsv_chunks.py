@@ -1,0 +1,53 @@
+"""Send a long TSV file from a host to the controller, as a series of JSON objects.
+
+Compressing the rows is about three times as fast as escaping and parsing them as JSON strings.
+"""
+
+import sys
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypedDict
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+#: The Zstandard level. This shrinks sorted words to a third, and lower levels are barely faster.
+LEVEL = -1
+
+
+class TsvChunk(TypedDict):
+    """The position of some rows in bytes, and their compressed text in Base64.
+
+    The last chunk has no text, so its position is the total size.
+    """
+
+    offset: int
+    zstd: str
+
+
+def encode(chunks: Iterator[bytes]) -> Iterator[TsvChunk]:
+    """Encode chunks that are not empty. A second thread produces each one ahead of time."""
+    offset = 0
+    with ThreadPoolExecutor(1) as pool:
+        following = pool.submit(next, chunks, b"")
+        while chunk := following.result():
+            following = pool.submit(next, chunks, b"")
+            yield TsvChunk(offset=offset, zstd=b64encode(zstd.compress(chunk, LEVEL)).decode())
+            offset += len(chunk)
+    yield TsvChunk(offset=offset, zstd="")
+
+
+def decode(messages: Iterable[TsvChunk]) -> Iterator[bytes]:
+    """Yield the original chunks. Raises EOFError at the end if any are missing."""
+    received, is_complete = 0, False
+    for message in messages:
+        is_complete = message["offset"] == received and not message["zstd"]
+        if message["zstd"]:
+            chunk = zstd.decompress(b64decode(message["zstd"]))
+            received += len(chunk)
+            yield chunk
+    if not is_complete:
+        raise EOFError
