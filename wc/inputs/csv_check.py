@@ -39,6 +39,11 @@ def refusal(
     codec, _ = codec_of(content, reading.encoding)
     skips_rows = reading.csv_rules >= 4
     text, is_whole = _text(content, codec, reading.quoting), len(content) < HEAD_BYTES
+    if reading.by_field and re.match(r'\s*\[\s*[\[{"]', text):  # it might pass for a header
+        return (
+            "holds a JSON array. If it is an array of objects, convert it to JSON Lines with "
+            "`jq -c '.[]' FILE > FILE.jsonl`."
+        )
     header = _header(text, reading.column, is_whole)
     if skips_rows and not is_whole and (header is None or kind in DECOMPRESSORS):
         with storage.open_file(path) as file:
@@ -89,8 +94,8 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
         return ""
     rest = text[header.size :]
     record = header.layout.record.match(rest)
-    is_last = header.column == len(header.names) - 1
-    if header.layout.line_end == "\n" and is_last and record and record[1].endswith("\r\n"):
+    keeps_return = reading.is_csv and header.column == len(header.names) - 1
+    if header.layout.line_end == "\n" and keeps_return and record and record[1].endswith("\r\n"):
         return (
             "has mixed line endings, so \\r would be counted as part of some words. "
             "Convert it with `dos2unix`."

@@ -74,9 +74,14 @@ def _findings(*_key: object) -> _Findings:
 def holds_json(begin: str, reading: Reading) -> bool:
     """Return True if a file that starts with this text is read as JSON Lines rather than CSV.
 
-    That includes an empty file, except for tweets-csv, which requires a header.
+    That includes an empty file, except for tweets-csv, which requires a header. That tokenizer also
+    allows a JSON object as a title above the header.
     """
-    return is_json_lines(begin) or (reading.by_field and not begin.strip("\ufeff \t\r\n"))
+    content = begin.strip("\ufeff \t\r\n")
+    if reading.by_field:
+        return is_json_lines(begin) or not content
+    is_title = re.match(r"(?>[^\r\n]*})[^\r\n]*+[\s\ufeff]*+[^{]", content)
+    return is_json_lines(begin) and not is_title
 
 
 class RecordReader(SplitReader):

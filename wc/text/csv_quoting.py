@@ -66,7 +66,8 @@ def _odd_field(layout: Layout) -> re.Pattern[bytes]:
     """Return a pattern that skips regular fields, and captures the next field."""
     ends = re.escape(layout.separator) + layout.newline
     padding = " *+" if layout.padded else ""
-    rows = rf'(?!(?=[^"]*?{layout.newline})[^"]*?\S\t)' if layout.separator == "\t" else ""
+    text = '(?:[^"]|"")*?'
+    rows = rf'(?!(?={text}{layout.newline}){text}[^"\s]\t)' if layout.separator == "\t" else ""
     inside = '[^"]*+(?:""[^"]*+)*+"'
     bare = rf'(?!")[^{ends}\\]*+(?>(?:\\(?!")[^{ends}\\]*+)*)'
     regular = rf'(?:"{rows}{inside} *+\r*|{bare})(?:{ends[:-1]}{padding}|{layout.newline})'

@@ -103,7 +103,7 @@ def _add_spaced(counts: Counter[str], read: Callable[[int], str], _: Part) -> No
 
 def _add_field(counts: Counter[str], read: Callable[[int], str], part: Part) -> None:
     blocks = iter(partial(read, CHUNK), "")
-    values = serial_csv.values(blocks, 4, part.column, part.quoting, empty_ok=True)
+    values = serial_csv.values(blocks, 4, part.column, part.quoting, by_field=True)
     counts.update(chain.from_iterable(map(str.split, values)))
 
 

@@ -76,7 +76,7 @@ def count_records(
     chunks = [decoder.decode(data[start:end], end == len(data)) for start, end in pairwise(cuts)]
     characters = dict(zip(cuts, accumulate(map(len, chunks), initial=0), strict=True))
     text = "".join(chunks)
-    if is_json := serial_json.is_json(text):
+    if is_json := serial_json.is_json(text, has_titles=True):
         boundaries = {0, len(text), *(newline.end() for newline in re.finditer("\n", text))}
     else:
         text = "".join(_masked([text], quoting))
@@ -101,13 +101,17 @@ def count_records(
 
 
 def values(
-    chunks: Iterable[str], rules: int, column: str, quoting: str, *, empty_ok: bool = False
+    chunks: Iterable[str], rules: int, column: str, quoting: str, *, by_field: bool = False
 ) -> Iterator[str]:
-    """Yield the value in each record, or "" if it has none. Raises ValueError like `count`."""
+    """Yield the value in each record, or "" if it has none. Raises ValueError like `count`.
+
+    ``by_field`` is True if the values are for a tokenizer other than tweets-csv.
+    """
     begin, chunks = "", iter(chunks)
     while len(begin) < HEADER_CHARACTERS and (chunk := next(chunks, None)) is not None:
         begin += chunk
-    if serial_json.is_json(begin) or (empty_ok and not begin.strip("\ufeff \t\r\n")):
+    is_empty = by_field and not begin.strip("\ufeff \t\r\n")
+    if is_empty or serial_json.is_json(begin, has_titles=not by_field):
         yield from serial_json.values(_lines(chain([begin], chunks), "\n"), column)
         return
     chunks = _masked(chain([begin], chunks), quoting)

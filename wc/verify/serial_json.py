@@ -6,9 +6,18 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 
-def is_json(begin: str) -> bool:
-    """Return True if a file that starts with this text holds JSON Lines."""
-    return re.sub(r"[ \t\r\n]", "", begin[:4096]).removeprefix("\ufeff")[:2] in ('{"', "{}")
+def is_json(begin: str, *, has_titles: bool) -> bool:
+    """Return True if a file that starts with this text holds JSON Lines.
+
+    If ``has_titles`` is set, an object that is followed by something else is a CSV file's title.
+    """
+    lines = re.split("[\r\n]", begin.lstrip("\ufeff \t\r\n")[:4096])
+    first, *others = [line for line in (one.strip("\ufeff \t\v\f") for one in lines) if line] or [
+        ""
+    ]
+    if has_titles and "}" in first and others and not others[0].startswith("{"):
+        return False
+    return re.sub(r"[ \t]", "", "".join([first, *others[:1]]))[:2] in ('{"', "{}")
 
 
 def values(lines: Iterable[str], name: str) -> Iterator[str]:

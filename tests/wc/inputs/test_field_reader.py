@@ -16,7 +16,7 @@ import pytest
 
 from wc.counts import delta
 from wc.inputs import split_counts
-from wc.inputs.expand import expand
+from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import BadInput
 from wc.jobs.findings import Findings, RecordNotes
 from wc.jobs.job_options import Reading
@@ -145,6 +145,27 @@ def test_a_malformed_record_is_reported_with_its_file_and_line(save, content, pr
         serial_count.count_parts([all_cores.whole_file(str(path), "", FIELD)], "letters", "strict")
 
 
+@pytest.mark.parametrize("size", SIZES)
+def test_tweets_csv_skips_a_json_object_above_the_header(save, size):
+    path = save('{"exported":"2024"}\nid,text,n\n1,a b,2\n')
+    assert count(path, TWEETS, size)[0] == {"a": 1, "b": 1}
+
+
+@pytest.mark.parametrize(
+    "content",
+    ["id,text\n1,a\r\n2,a\r\n", "\n" * 5000 + '{"text": "a a"}\n'],
+    ids=["mixed line ends", "blank lines"],
+)
+def test_untidy_lines_do_not_change_a_field_s_words(save, content):
+    assert count(save(content))[0] == {"a": 2}
+
+
+@pytest.mark.parametrize("content", ['[{"a":["b","text"],"text":"c"}]', '["id", "text", "n"]\n'])
+def test_a_json_array_is_not_mistaken_for_a_header(save, content):
+    with pytest.raises(InputError, match="JSON array"):
+        count(save(content))
+
+
 def test_an_invalid_byte_in_another_field_is_reported_with_its_position(save):
     path = save(JSON_LINES.encode() + b'{"a": "\xff", "text": "tea"}\n')
     with pytest.raises(BadInput, match="UTF-8 at byte 6307, line 301"):
@@ -166,6 +187,8 @@ def test_the_length_of_a_json_line_is_limited(save, monkeypatch):
         ("\t", '2\t"we shall see\n3\tthird\n4\tso called "plan\n', "none"),
         (",", '2,"we shall see\n3,third\n4,so called "plan\n', "none"),
         ("\t", '2\t"we shall see\n3\tit is 6"\n', "none"),
+        ("\t", '2\t"we ""shall\n3\tit is 6"\n', "none"),
+        ("\t", '"two\nlines"\tok\n', None),
         (",", '2,"Hello" she said\n', "none"),
         (",", '2,"she said \\"hello\\" twice"\n', "backslash"),
         (",", '2,she said \\"hello\\" twice\n', "backslash"),
