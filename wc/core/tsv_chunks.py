@@ -1,6 +1,6 @@
 """Send a long TSV file from a host to the controller, as a series of JSON objects.
 
-Compressing the rows is about three times as fast as escaping and parsing them as JSON strings.
+The rows are compressed, which takes less time than escaping and parsing them as JSON strings.
 """
 
 import sys

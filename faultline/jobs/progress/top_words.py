@@ -1,7 +1,8 @@
 """Ask the replicas for a job's most frequent words, and show them as a table.
 
 A long list is streamed from the host in groups of words that share a count (see StreamTop in
-wc/requests/word_requests.py), and stays in that form until it is printed.
+wc/requests/word_requests.py), and stays in that form until it is printed. For a TSV export, the
+host formats the rows itself (StreamTsv).
 """
 
 from __future__ import annotations
