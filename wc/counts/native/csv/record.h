@@ -73,7 +73,7 @@ read_field(Parser *parser, const Dialect *dialect, bool wanted)
     if (stop == parser->end)
         return false;
     for (const uint8_t *behind = parser->at; quoted && behind < stop; behind++)
-        if (*behind != ' ' && *behind != '\r')
+        if (*behind != '\r' && (*behind != ' ' || behind[-1] == '\r'))
             return false;
     if (wanted) {
         const uint8_t *last = stop;
