@@ -13,6 +13,7 @@ from collections.abc import Generator, Iterator
 from itertools import chain
 
 from wc.core.files.redaction import printable
+from wc.counts import kernel
 from wc.inputs.csv_reader import RecordReader, holds_json
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.split_reader import BadInput, SplitReader
@@ -21,6 +22,7 @@ from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit, Split
 from wc.text import csv_quoting, json_field
 from wc.text.csv_header import BadRecord, Header, Layout
+from wc.text.csv_records import Consumed
 from wc.text.tweets_csv import ColumnReader, Part
 from wc.text.utf8_stream import valid_stream
 
@@ -36,6 +38,7 @@ class FieldReader(Iterator[bytes]):
 
     def __init__(self, split: Split, reading: Reading) -> None:
         self._reading, self._notes = reading, RecordNotes()
+        self._extracted: list[bytes] = []
         self._splits = (
             [split]
             if isinstance(split, FileSplit)
@@ -103,31 +106,42 @@ class FieldReader(Iterator[bytes]):
             self._note_quote()
 
     def _text(self, chunks: Iterator[bytes], part: Part | None) -> Generator[bytes, None, None]:
-        valid = valid_stream(chunks, self._reading.errors)
+        valid = valid_stream(chunks, self._reading.errors, kernel.valid_length)
         try:
             yield from self._from_csv(valid, part) if part else self._from_json(valid)
         except BadRecord as error:
             raise BadInput(f"{printable(self.path)}: {self._explain(error)}") from None
 
     def _from_json(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
-        for values in json_field.read_field(chunks, self._reading.column):
-            if self._reading.is_csv:
-                yield _as_records([(value or "").encode() for value in values])
-            else:
-                self._notes.records += len(values)
-                self._notes.missing += values.count(None)
-                yield b"\n".join([*map(str.encode, filter(None, values)), b""])
+        fast = None if self._reading.is_csv else self._extract
+        for values in json_field.read_field(chunks, self._reading.column, fast):
+            encoded = [(value or "").encode() for value in values]
+            yield self._as_lines(encoded, values.count(None)) if fast else _as_records(encoded)
 
     def _from_csv(self, chunks: Iterator[bytes], part: Part) -> Iterator[bytes]:
         reading = self._reading
-        column = ColumnReader(reading.csv_rules, reading.column, part, verbatim=reading.by_field)
+        fast = None if reading.is_csv else self._extract
+        column = ColumnReader(
+            reading.csv_rules, reading.column, part, fast, verbatim=reading.by_field
+        )
         for values in column.read(csv_quoting.masked(chunks, reading.quoting)):
             if reading.is_csv:
                 yield csv_quoting.unmask(_as_records(values), b'""')
             else:
-                self._notes.records += len(values)
-                self._notes.missing += values.count(b"")
-                yield csv_quoting.unmask(b"\n".join([*values, b""]))
+                yield csv_quoting.unmask(self._as_lines(values, values.count(b"")))
+
+    def _extract(self, data: bytes, field: Header | str) -> Consumed:
+        """Let the kernel read as many records as it can, and keep their text for `_as_lines`."""
+        text, missing, (size, records, lines) = kernel.extract(data, field)
+        self._extracted.append(text)
+        self._notes.add(RecordNotes(records=records, missing=missing))
+        return size, records, lines
+
+    def _as_lines(self, values: list[bytes], missing: int) -> bytes:
+        """Return the text that the kernel has extracted, followed by the values that it left."""
+        self._notes.add(RecordNotes(records=len(values), missing=missing))
+        texts, self._extracted = self._extracted, []
+        return b"".join([*texts, b"\n".join(values), b"\n"] if values else texts)
 
     def _explain(self, error: BadRecord) -> str:
         return self._source.explain(error) if isinstance(self._source, RecordReader) else str(error)

@@ -53,6 +53,8 @@ class Layout:
         self.separator, self.line_end, self.padded = separator, line_end, padded
         self.newline = line_end[-1:]
         """The last character of every line ending."""
+        self.dialect = separator, self.newline, line_end == "\r\n", padded
+        """The layout in the form that the C parser takes."""
         self.filler = f"{separator} \t\r\n".encode()
         """The bytes that empty rows consist of."""
         end, bare = _LINE_ENDS[line_end]

@@ -13,9 +13,13 @@ MISSING = frozenset(
     b"<NA>,N/A,NA,NULL,NaN,None,n/a,nan,null".split(b",")
 )
 
-#: Counts the words of any number of valid records at the start of the data, and returns the number
-#: of bytes, records and lines that it consumed. Python reads the rest and reports any error.
-FastPath = Callable[[bytes, Header], tuple[int, int, int]]
+#: The number of bytes, records and lines that a fast path has read.
+Consumed = tuple[int, int, int]
+#: Counts or collects the values of any number of valid records at the start of the data. Python
+#: reads the rest and reports any error.
+FastPath = Callable[[bytes, Header], Consumed]
+#: The values that a fast path has read, each followed by a newline, and how many were missing.
+Extracted = tuple[bytes, int, Consumed]
 #: The maximum length of a record or header in bytes, including its line ending.
 LONGEST_RECORD = 4 * LONGEST_WORD
 #: The remedy for errors that quotes can cause.
@@ -51,7 +55,7 @@ class Records:
     def read(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Return the values of the complete records in ``data``, and the incomplete remainder.
 
-        Values that the fast path has counted are left out. Raises BadRecord if a record has too
+        Values that the fast path has taken are left out. Raises BadRecord if a record has too
         many fields or a word is too long.
         """
         if self._fast:

@@ -9,13 +9,14 @@
 
 msgspec reads the lines in which the field is a string or is missing, and skips the other fields
 without building them. If it rejects a line, the json module reads that chunk and has the final say.
+The C kernel has a fast path for the same kind of lines (wc/counts/native/json_line.h).
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from io import BytesIO
 from itertools import filterfalse
@@ -25,6 +26,7 @@ from typing import Any
 import msgspec
 
 from wc.text.csv_header import BadRecord
+from wc.text.csv_records import Consumed
 
 #: The maximum length of a line in bytes.
 LONGEST_LINE = 64 << 20
@@ -44,20 +46,29 @@ def is_json_lines(begin: str) -> bool:
     return bool(_START.match(begin))
 
 
-def read_field(pieces: Iterable[bytes], name: str) -> Iterator[list[str | None]]:
+def read_field(
+    pieces: Iterable[bytes], name: str, fast: Callable[[bytes, str], Consumed] | None = None
+) -> Iterator[list[str | None]]:
     """Yield the field's values after each chunk of valid UTF-8. A missing value is None.
 
-    Raises BadRecord for the first malformed line.
+    ``fast`` may take any number of valid lines from the start of each chunk, and their values are
+    left out. Raises BadRecord for the first malformed line.
     """
-    value = _nested_value if "." in name else attrgetter("value")
-    for first, lines in _lines(pieces):
-        try:
-            # `decode_lines` would accept several objects on a line, and objects that span lines.
-            records = map(_decoder(name).decode, filterfalse(bytes.isspace, lines))
-            values = list(map(value, records))
-        except (ValueError, RecursionError):
-            values = list(_read_each(lines, name, first))
-        yield values
+    begun: list[bytes] = []
+    size, number = 0, 1
+    for piece in pieces:
+        if (size := size + (piece.find(b"\n") + 1 or len(piece))) > LONGEST_LINE:
+            raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
+        begun.append(piece)
+        if end := piece.rfind(b"\n") + 1:
+            data, size = b"".join(begun), len(piece) - end
+            start, _, taken = fast(data, name) if fast else (0, 0, 0)
+            lines = BytesIO(data[start:]).readlines()  # faster than `split`
+            begun = [lines.pop()] if size else []
+            yield _read_all(lines, name, number + taken)
+            number += taken + len(lines)
+    if size:
+        yield _read_all([b"".join(begun)], name, number)
 
 
 def keys_of(line: str) -> list[str]:
@@ -65,22 +76,14 @@ def keys_of(line: str) -> list[str]:
     return list(_decode(line.strip(BLANK)))
 
 
-def _lines(pieces: Iterable[bytes]) -> Iterator[tuple[int, list[bytes]]]:
-    """Yield the lines that end in each chunk, with the number of the first one."""
-    begun: list[bytes] = []
-    size, number = 0, 1
-    for piece in filter(None, pieces):
-        first, *others = BytesIO(piece).readlines()  # faster than `split`
-        begun.append(first)
-        if (size := size + len(first)) > LONGEST_LINE:
-            raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
-        if first.endswith(b"\n"):
-            lines = [b"".join(begun), *others]
-            begun = [] if piece.endswith(b"\n") else [lines.pop()]
-            yield number, lines
-            size, number = sum(map(len, begun)), number + len(lines)
-    if begun:
-        yield number, [b"".join(begun)]
+def _read_all(lines: list[bytes], name: str, first: int) -> list[str | None]:
+    value = _nested_value if "." in name else attrgetter("value")
+    try:
+        # `decode_lines` would accept several objects on a line, and objects that span lines.
+        records = map(_decoder(name).decode, filterfalse(bytes.isspace, lines))
+        return list(map(value, records))
+    except (ValueError, RecursionError):
+        return list(_read_each(lines, name, first))
 
 
 @cache

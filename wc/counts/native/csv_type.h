@@ -4,16 +4,26 @@
 
 #include "csv/column.h"
 
+/* Parse the arguments (data, (separator, newline, crlf, padded), column, width). Returns -1 on failure. */
+static int
+parse_records(PyObject *args, PyObject **data, Dialect *dialect)
+{
+    int separator, newline, crlf, padded;
+    Py_ssize_t column, width;
+    if (!PyArg_ParseTuple(args, "S(CCpp)nn", data, &separator, &newline, &crlf, &padded, &column, &width))
+        return -1;
+    *dialect = (Dialect){(uint8_t)separator, (uint8_t)newline, crlf, padded, (size_t)column, (size_t)width};
+    return 0;
+}
+
 static PyObject *
 Table_count_column(TableObject *self, PyObject *args)
 {
     PyObject *data;
-    int separator, newline, crlf, padded, failure;
-    Py_ssize_t column, width;
-    if (!PyArg_ParseTuple(args, "S(CCpp)nn", &data, &separator, &newline, &crlf, &padded, &column, &width) ||
-        begin(self))
+    Dialect dialect;
+    int failure;
+    if (parse_records(args, &data, &dialect) || begin(self))
         return NULL;
-    Dialect dialect = {(uint8_t)separator, (uint8_t)newline, crlf, padded, (size_t)column, (size_t)width};
     const uint8_t *bytes = (const uint8_t *)PyBytes_AsString(data);
     size_t length = (size_t)PyBytes_Size(data);
     Consumed consumed;

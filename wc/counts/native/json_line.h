@@ -1,0 +1,193 @@
+/* Parse one line of JSON Lines and extract the value of a field. The rules are in wc/text/json_field.py.
+ *
+ * Only valid lines in which the field is a string or is missing are accepted. Python reads the others, so this
+ * code reports no errors. The input must end with a newline, which stops every loop.
+ *
+ * Each skip_ function returns a pointer to the byte after what it read, or NULL to leave the line to Python.
+ */
+#ifndef FAULTLINE_JSON_LINE_H
+#define FAULTLINE_JSON_LINE_H
+
+#include "base.h"
+
+#define DEEPEST 32 /* levels of nested objects and lists */
+
+/* A search for a field in an object. */
+typedef struct {
+    const uint8_t *name, *dot, *end; /* `dot` is the first dot in the name, or NULL */
+    const uint8_t *found;            /* the opening quote of the value, or NULL */
+} Search;
+
+static inline Search
+search_for(const uint8_t *name, const uint8_t *end)
+{
+    return (Search){name, memchr(name, '.', (size_t)(end - name)), end, NULL};
+}
+
+static inline bool
+is_key(const uint8_t *key, ptrdiff_t size, const uint8_t *name, const uint8_t *end)
+{
+    return size == end - name && !memcmp(key, name, (size_t)size);
+}
+
+static inline const uint8_t *
+after_spaces(const uint8_t *at)
+{
+    while (*at == ' ' || *at == '\t' || *at == '\r')
+        at++;
+    return at;
+}
+
+/* Return a pointer to the next quote, backslash or control character. */
+ALWAYS_INLINE const uint8_t *
+find_special(const uint8_t *at, const uint8_t *end)
+{
+    for (; end - at >= 16; at += 16) {
+        Bytes bytes = load16(at);
+        uint64_t found = high_bits((bytes == '"') | (bytes == '\\') | (bytes < ' '));
+        if (found)
+            return at + LOWEST_BIT(found);
+    }
+    while (*at != '"' && *at != '\\' && *at >= ' ')
+        at++;
+    return at;
+}
+
+/* Return the character or surrogate that the escape at `*at` stands for and move past it, or return -1. */
+static inline int32_t
+read_escape(const uint8_t **at)
+{
+    static const char SHORT[256] = {['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['b'] = '\b',
+                                    ['f'] = '\f', ['n'] = '\n',  ['r'] = '\r', ['t'] = '\t'};
+    uint8_t kind = (*at)[1];
+    *at += 2;
+    if (kind != 'u')
+        return SHORT[kind] ? SHORT[kind] : -1;
+    int32_t code = 0;
+    for (unsigned i = 0; i < 4; i++, ++*at) {
+        unsigned digit = **at - (unsigned)'0', letter = (**at | 0x20u) - 'a';
+        if (digit > 9 && letter > 5)
+            return -1;
+        code = code << 4 | (int32_t)choose(digit <= 9, digit, letter + 10);
+    }
+    return code;
+}
+
+ALWAYS_INLINE const uint8_t *
+skip_string(const uint8_t *at, const uint8_t *end)
+{
+    for (at++; *(at = find_special(at, end)) == '\\';)
+        if (read_escape(&at) < 0)
+            return NULL;
+    return *at == '"' ? at + 1 : NULL;
+}
+
+static inline const uint8_t *
+skip_digits(const uint8_t *at)
+{
+    const uint8_t *first = at;
+    while (*at >= '0' && *at <= '9')
+        at++;
+    return at > first ? at : NULL;
+}
+
+static inline const uint8_t *
+skip_number(const uint8_t *at)
+{
+    at += *at == '-';
+    at = *at == '0' ? at + 1 : skip_digits(at);
+    if (at && *at == '.')
+        at = skip_digits(at + 1);
+    if (at && (*at == 'e' || *at == 'E'))
+        at = skip_digits(at + 1 + (at[1] == '+' || at[1] == '-'));
+    return at;
+}
+
+static inline const uint8_t *
+skip_literal(const uint8_t *at, const char *literal)
+{
+    while (*literal)
+        if (*at++ != *literal++)
+            return NULL;
+    return at;
+}
+
+static const uint8_t *skip_items(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search);
+
+ALWAYS_INLINE const uint8_t *
+skip_value(const uint8_t *at, const uint8_t *end, unsigned depth)
+{
+    if (*at == '"')
+        return skip_string(at, end);
+    if (*at == '{' || *at == '[')
+        return skip_items(at, end, depth + 1, NULL);
+    if (*at <= '9')
+        return skip_number(at);
+    return skip_literal(at, *at == 't' ? "true" : *at == 'f' ? "false" : *at == 'n' ? "null" : "NaN");
+}
+
+/* Skip an object or a list. `search` is optional, and only for objects. The last of several equal keys wins. */
+static const uint8_t *
+skip_items(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search)
+{
+    const uint8_t close = *at == '{' ? '}' : ']', *exact = NULL, *nested = NULL;
+    if (depth > DEEPEST)
+        return NULL;
+    if (*(at = after_spaces(at + 1)) == close)
+        return at + 1;
+    for (;; at = after_spaces(at + 1)) {
+        const uint8_t *key = at + 1;
+        ptrdiff_t size = 0;
+        if (close == '}') {
+            /* A key with an escape could be another spelling of the name. */
+            if (*at != '"' || !(at = search ? skip_literal(find_special(key, end), "\"") : skip_string(at, end)))
+                return NULL;
+            size = at - 1 - key;
+            if (*(at = after_spaces(at)) != ':')
+                return NULL;
+            at = after_spaces(at + 1);
+        }
+        if (search && is_key(key, size, search->name, search->end)) {
+            exact = *at == '"' ? at : NULL;
+            at = exact || *at == 'n' || *at == 'N' ? skip_value(at, end, depth) : NULL;
+        } else if (search && search->dot && is_key(key, size, search->name, search->dot)) {
+            Search inner = search_for(search->dot + 1, search->end);
+            at = *at == '{' ? skip_items(at, end, depth + 1, &inner) : skip_value(at, end, depth);
+            nested = inner.found;
+        } else {
+            at = skip_value(at, end, depth);
+        }
+        if (!at || *(at = after_spaces(at)) != ',')
+            break;
+    }
+    if (search)
+        search->found = exact ? exact : nested;
+    return at && *at == close ? at + 1 : NULL;
+}
+
+/* Write the text of a valid string as UTF-8, and return the end of the output. */
+static inline uint8_t *
+copy_string(const uint8_t *at, const uint8_t *end, uint8_t *out)
+{
+    for (at++;;) {
+        const uint8_t *stop = find_special(at, end);
+        memcpy(out, at, (size_t)(stop - at));
+        out += stop - at;
+        if (*(at = stop) == '"')
+            return out;
+        int32_t code = read_escape(&at);
+        if (code >= 0xD800 && code <= 0xDFFF) {
+            const uint8_t *next = at;
+            int32_t low = code < 0xDC00 && *next == '\\' ? read_escape(&next) : 0;
+            bool is_pair = low >= 0xDC00 && low <= 0xDFFF;
+            code = is_pair ? 0x10000 + ((code - 0xD800) << 10) + (low - 0xDC00) : 0xFFFD;
+            at = is_pair ? next : at;
+        }
+        int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000); /* continuation bytes */
+        *out++ = (uint8_t)("\x00\xC0\xE0\xF0"[more] | code >> 6 * more);
+        while (more--)
+            *out++ = (uint8_t)(0x80 | (code >> 6 * more & 0x3F));
+    }
+}
+
+#endif
