@@ -23,12 +23,14 @@ from wc.counts import _kernel
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
 from wc.text.csv_header import COLUMN, Header
+from wc.text.csv_records import Extracted
 from wc.text.tokenizers import tokenizer, words
 from wc.text.tweets_csv import ColumnReader, Part
 from wc.text.utf8_stream import BadEncoding, decode_stream, valid_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong, is_too_long
 
 KERNEL = "c"
+valid_length = _kernel.valid_length
 
 #: Caches at most one empty table, so that its memory (up to 16 MiB) can be reused.
 _spare: list[_kernel.Table] = []
@@ -61,7 +63,7 @@ def count(
         table = _table()
     if kind.is_csv:
         reader = ColumnReader(kind.rules, column, part, partial(_count_column, table))
-        for values in reader.read(valid_stream(pieces, errors, _kernel.valid_length)):
+        for values in reader.read(valid_stream(pieces, errors, valid_length)):
             for value in values:
                 table.count(value.decode().split(" "))
     elif in_c := _IN_C.get(tokenizer_name.partition("-")[0]):
@@ -100,9 +102,14 @@ def _pack_composed(table: _kernel.Table, name: str) -> bytes:
 
 
 def _count_column(table: _kernel.Table, data: bytes, header: Header) -> tuple[int, int, int]:
-    layout = header.layout
-    dialect = layout.separator, layout.newline, layout.line_end == "\r\n", layout.padded
-    return table.count_column(data, dialect, header.column, len(header.names))
+    return table.count_column(data, header.layout.dialect, header.column, len(header.names))
+
+
+def extract(data: bytes, field: Header | str) -> Extracted:
+    """See wc.counts.kernel.Kernel."""
+    if isinstance(field, str):
+        return _kernel.extract_field(data, field.encode(errors="surrogatepass"))
+    return _kernel.extract_column(data, field.layout.dialect, field.column, len(field.names))
 
 
 def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None:

@@ -14,7 +14,8 @@ from typing import Protocol
 from wc.core.word_groups import Group
 from wc.counts import python_kernel
 from wc.counts.delta import DeltaError
-from wc.text.csv_header import COLUMN, BadRecord
+from wc.text.csv_header import COLUMN, BadRecord, Header
+from wc.text.csv_records import Extracted
 from wc.text.tweets_csv import Part
 from wc.text.utf8_stream import BadEncoding
 from wc.text.word_limit import WordTooLong
@@ -28,7 +29,9 @@ __all__ = [
     "WordTooLong",
     "count",
     "divide",
+    "extract",
     "new_tally",
+    "valid_length",
 ]
 
 
@@ -116,6 +119,16 @@ class Kernel(Protocol):
         invalid.
         """
 
+    def valid_length(self, data: bytes, /) -> int:
+        """Return the length of the longest prefix of `data` that is valid UTF-8."""
+
+    def extract(self, data: bytes, field: Header | str, /) -> Extracted:
+        """Extract a field from any number of valid records at the start of `data`, or from none.
+
+        `field` is the header for CSV, and the field's name for JSON Lines. This is only a fast
+        path, so the caller must read the remaining records.
+        """
+
     def count(
         self,
         pieces: Iterable[bytes],
@@ -152,3 +165,4 @@ def _load() -> Kernel:
 
 _kernel = _load()
 KERNEL, count, divide, new_tally = _kernel.KERNEL, _kernel.count, _kernel.divide, _kernel.Tally
+extract, valid_length = _kernel.extract, _kernel.valid_length

@@ -15,13 +15,20 @@ from operator import add
 from wc.core.word_groups import Group, grouped, tsv_rows
 from wc.counts import delta
 from wc.counts.composed import changed_words
-from wc.text import tokenizers
-from wc.text.csv_header import COLUMN
+from wc.text import tokenizers, utf8_stream
+from wc.text.csv_header import COLUMN, Header
+from wc.text.csv_records import Extracted
 from wc.text.tokenizers import Whitespace
 from wc.text.tweets_csv import ColumnReader, Part
 from wc.text.utf8_stream import encoded_stream, valid_stream
 
 KERNEL = "python"
+valid_length = utf8_stream.valid_length
+
+
+def extract(_data: bytes, _field: Header | str) -> Extracted:
+    """Leave every record to the caller. See wc.counts.kernel.Kernel."""
+    return b"", 0, (0, 0, 0)
 
 
 def count(

@@ -196,6 +196,7 @@ Table_count(TableObject *self, PyObject *args)
 
 #include "csv_type.h"
 #include "deltas_type.h"
+#include "fields_type.h"
 #include "ranking_type.h"
 
 static PyObject *
@@ -314,6 +315,8 @@ static PyType_Spec Table_spec = {
 static PyMethodDef kernel_functions[] = {
     {"check", check, METH_VARARGS, "Validate deltas for Table.add(). Raises BadDelta."},
     {"divide", divide, METH_VARARGS, "divide(delta, parts): Return one delta per hash range. Raises BadDelta."},
+    {"extract_column", extract_column, METH_VARARGS, "Return a CSV column's text. Takes count_column()'s arguments."},
+    {"extract_field", extract_field, METH_VARARGS, "extract_field(data, name): Return a JSON Lines field's text."},
     {"next_group", next_group, METH_O, "Return a ranking's next count (0 at the end) and some words that have it."},
     {"next_rows", next_rows, METH_O, "Return a ranking's next rows as TSV, or no bytes at the end."},
     {"valid_length", valid_length, METH_O, "Return the length of the longest prefix that is valid UTF-8."},
