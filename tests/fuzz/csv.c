@@ -68,7 +68,7 @@ parse(const uint8_t *text, size_t length, Dialect dialect, uint8_t *value, Answe
             state = START;
         } else if (!(byte == ' ' && state == START && field && dialect.padded)) {
             closed = state == AFTER_QUOTE || (state == BARE && closed);
-            if (closed && byte != ' ' && byte != '\r')
+            if (closed && byte != '\r' && (byte != ' ' || text[at - 1] == '\r'))
                 break;
             keep = true;
             state = BARE;

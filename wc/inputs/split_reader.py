@@ -31,6 +31,9 @@ PIECE_BYTES = 256 * 1024
 class InputChanged(OSError):
     """The file changed after the job was planned."""
 
+    #: How the message ends. It only applies to jobs on the hosts.
+    REMEDY = "Restore the file, or run `fab start-job --update` to count the new version."
+
 
 class BadInput(ValueError):
     """An input file is corrupt. If it has been modified, InputChanged is raised instead."""
@@ -249,7 +252,7 @@ def require_unchanged(
 def _changed(path: str, expected: str, actual: str) -> InputChanged:
     return InputChanged(
         f"{printable(path)} changed after the job was planned. Expected {expected}, but found "
-        f"{actual}. Restore the file, or run `fab start-job --update` to count the new version."
+        f"{actual}. {InputChanged.REMEDY}"
     )
 
 

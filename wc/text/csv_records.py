@@ -77,6 +77,10 @@ class Records:
         if record := self._record.match(rest):
             fields = len(self.header.layout.fields(record[1].decode(errors="replace")))
             problem = f"has {fields} fields, but the header has {len(self.header.names)}."
+            if len(self.header.names) == 1:
+                problem += (
+                    " For a TSV file with one column, add `sep=` and a tab as its first line."
+                )
             raise self.error(f"{problem} {OTHER_QUOTING}" if b'"' in record[1] else problem)
         if self._verbatim:
             return values, rest

@@ -138,7 +138,8 @@ def _text(value: object, name: str, number: int) -> str:
         raise _bad_line(
             number,
             f"has an object in {name!r}, with the keys {[*value]!r:.200}. Choose a field that "
-            "holds text with --column. Use dots for nested fields, as in meta.title.",
+            "holds text with --column. Use dots for nested fields, as in meta.title. Objects "
+            "inside a list cannot be selected, so flatten them first, for example with `jq`.",
         )
     return value if isinstance(value, str) else json.dumps(value)
 
