@@ -14,6 +14,7 @@ from dataclasses import replace
 from provision import rosters
 from provision.agent.inspection import Inspect
 from provision.agent.programs.isolation import WARNING
+from provision.build import bytecode
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -38,6 +39,8 @@ def run(
     inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, check: bool, diff: bool
 ) -> Result[Recap]:
     """Provision `hosts`, show the progress and return the recap."""
+    if not check:
+        bytecode.compile_checkout()
     names = [host.name for host in hosts]
     with Reporter(names, listener.out, by_step=not (check or diff)) as reporter:
         provision(inventory, list(hosts), Options(check=check, diff=diff), reporter)

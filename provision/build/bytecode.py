@@ -1,0 +1,27 @@
+"""Compile a source checkout to bytecode, as pip does for an installed package.
+
+Invoke stops Python from caching bytecode, so every `fab` command would otherwise compile all the
+modules that it imports.
+"""
+
+from __future__ import annotations
+
+import compileall
+import os
+
+from provision.build.cache import IN_CHECKOUT, PACKAGES
+from provision.user_files import acting_as_owner
+
+NAMES = ("cgroups", "faultline", "provision", "wc")
+
+
+def compile_checkout() -> None:
+    """Compile the modules that have changed, unless the checkout is read-only.
+
+    This may switch users, so call it before starting any threads.
+    """
+    if IN_CHECKOUT:
+        with acting_as_owner(PACKAGES):
+            if os.access(PACKAGES, os.W_OK, effective_ids=True):
+                for name in NAMES:
+                    compileall.compile_dir(PACKAGES / name, quiet=2)
