@@ -6,6 +6,7 @@ treats that like any other usage error: it suggests a fix, honors --json and exi
 
 from __future__ import annotations
 
+import atexit
 import gc
 import inspect
 import os
@@ -231,7 +232,8 @@ def _prepare() -> None:
     # If our caller ignored SIGCHLD, every subprocess would seem to exit with code 0.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGALRM, signal.SIGCHLD, signal.SIGTERM})
-    gc.freeze()  # skip Fabric's modules in later collections, especially the one at exit
+    gc.freeze()  # skip Fabric's modules in later collections
+    atexit.register(gc.freeze)  # and everything else in the collections at exit
     # Notebooks export a backend that matplotlib rejects in their subprocesses.
     os.environ.pop("MPLBACKEND", None)
 

@@ -56,6 +56,13 @@ UNKNOWN_WORD = re.compile(r"No idea what '(.*)' is!")
 WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
 
 
+class _CommandTask(Task[Any]):
+    """A task that never changes, so Invoke need not copy it when it loads the fabfile."""
+
+    def __deepcopy__(self, memo: object) -> _CommandTask:
+        return self
+
+
 def task_of(command: Command) -> Task[Any]:
     """Return a task that runs a command, prints its result, and exits with its code."""
     options = command.parameters
@@ -78,7 +85,7 @@ def task_of(command: Command) -> Task[Any]:
     typed = [Parameter(name, ANY, default=value) for name, value in defaults.items()]
     run.__signature__ = Signature([Parameter("c", ANY), *typed])  # type: ignore[attr-defined]
     run.__doc__ = with_program_name(command.doc)
-    return Task(
+    return _CommandTask(
         run,
         name=command.name,
         help={name: with_program_name(text) for name, text in help.items()},
