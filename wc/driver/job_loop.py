@@ -52,6 +52,8 @@ log = logging.getLogger(__name__)
 
 #: The interval between rounds. A round is an iteration that checks all replicas unconditionally.
 ROUND_SECONDS = 0.5
+#: The interval at which the local replica is checked between iterations, near the end of a job.
+GLANCE_SECONDS = 0.01
 
 
 class JobRun:
@@ -115,7 +117,27 @@ class JobRun:
             polled = time.monotonic() - begun - worked
             # Time spent on summing or compacting already gave the other drivers a turn to poll.
             pause = pacing.pause(polled, len(self.job.origins)) - worked
-            time.sleep(max(host_speed.scaled(self._interval.seconds), pause))
+            self._wait(max(host_speed.scaled(self._interval.seconds), pause))
+
+    def _wait(self, seconds: float) -> None:
+        """Wait for the next iteration, or until the job can probably finish.
+
+        Near the end of a job, this keeps checking the local replica, which is much cheaper than an
+        iteration.
+        """
+        deadline, pause = time.monotonic() + seconds, host_speed.scaled(GLANCE_SECONDS)
+        if self._interval.has_just_settled:  # the other replicas are about to settle too
+            deadline = min(deadline, time.monotonic() + pause)
+        elif self._interval.is_near_end and not self.job.spec.stream:
+            with suppress(Unavailable):  # the next iteration reports it
+                while time.monotonic() + pause < deadline:
+                    time.sleep(pause)
+                    asked = time.monotonic()
+                    if self.job.store.status(self.job.origins).settled:
+                        return
+                    took = time.monotonic() - asked
+                    pause = max(pause, pacing.pause(took, len(self.job.origins)))
+        time.sleep(max(0.0, deadline - time.monotonic()))
 
     def _turn(self) -> bool:
         """Run one iteration of the loop. Return True if the job has finished on this host."""

@@ -38,8 +38,8 @@ class JobRegistry:
         pipe = self._redis.pipeline(transaction=True)
         pipe.hset(keys.REGISTRY, spec.name, spec.to_json())
         pipe.sadd(keys.OPEN, spec.name)
-        self._wake(pipe, spec.name)
-        pipe.execute()
+        if any(pipe.execute()):  # every driver opens the job, but only the first brings news
+            self.wake(spec.name)
 
     def wake(self, job: str) -> None:
         """Notify idle workers that the job has splits available."""
