@@ -11,6 +11,7 @@ import pwd
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from typing import BinaryIO
 
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ShellResult
@@ -18,6 +19,10 @@ from provision.connect.local_connectors import LoopbackConnector
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.schema import Inventory
 from wc.cli import fork_client
+
+#: The commands that start and follow a job. They leave no state behind, so they can share a
+#: process. Most of them take less time than a fork.
+SHARING = ("plan", "prepare", "activate", "watch", "work")
 
 
 class NoServer(Exception):
@@ -89,11 +94,15 @@ def _started(
         raise NoServer from None
     line = [words[0], "--config", f"{folder}/etc/wc.json", *words[1:]]
     identity = fork_client.identity(user, f"{folder}/env")
-    server = fork_client.begin(line, [file.fileno() for file in files], identity)
-    if server is None:
+    begin = partial(fork_client.begin, line, [file.fileno() for file in files], identity)
+    shares = words[0] in SHARING
+    used = connector.take_idle() if shares else None
+    if (server := (used and begin(used)) or begin()) is None:
         raise NoServer
     with connector.connected(server):
         yield server
+        if shares:
+            connector.keep_idle(server)
 
 
 def _end(server: socket.socket) -> tuple[int, str]:

@@ -30,6 +30,13 @@ JOIN = (
 )
 
 
+class _IdleSocket(socket.socket):
+    """A socket that closes when it is dropped. A thread may keep one after its connector closes."""
+
+    def __del__(self) -> None:
+        self.close()
+
+
 class LoopbackConnector(Connector):
     """A connector for a host that runs as plain processes on a loopback address."""
 
@@ -40,6 +47,7 @@ class LoopbackConnector(Connector):
         super().__init__(host)
         self._running: set[subprocess.Popen[bytes]] = set()
         self._sockets: set[socket.socket] = set()
+        self._idle: list[socket.socket] = []
 
     def enter(self) -> list[str]:
         return []
@@ -101,7 +109,18 @@ class LoopbackConnector(Connector):
             self._sockets.discard(server)
             server.close()
 
+    def keep_idle(self, server: socket.socket) -> None:
+        """Keep a socket's connection open until it is taken or the connector is closed."""
+        self._idle.append(_IdleSocket(fileno=server.dup().detach()))
+
+    def take_idle(self) -> socket.socket | None:
+        """Return the connection that was kept most recently, if any."""
+        with suppress(IndexError):
+            return self._idle.pop()
+        return None
+
     def close(self) -> None:
+        self._idle.clear()
         for server in list(self._sockets):
             with suppress(OSError):
                 server.shutdown(socket.SHUT_RDWR)

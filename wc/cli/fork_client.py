@@ -48,21 +48,29 @@ def own_identity() -> bytes:
     return identity(os.getuid(), sys.prefix)
 
 
-def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.socket | None:
+def begin(
+    words: list[str], files: Sequence[int], identity: bytes, used: socket.socket | None = None
+) -> socket.socket | None:
     """Start `python -m wc WORDS` in the fork server, with ``files`` as stdin, stdout and stderr.
 
     Return a socket, or None if the server does not respond or does not match ``identity``. The
     socket receives the exit code as a single byte, or EOF if the command is killed. Closing the
     socket kills the command.
+
+    To save a fork, pass the socket of a command that has just finished as ``used``. The result is
+    then also None if that command's process has exited.
     """
     if "--config" not in words[:-1]:
         return None
     path = socket_path(words[words.index("--config") + 1])
     line = "\0".join(words).encode(errors="surrogateescape")
-    server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    server = used or socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     try:
         server.settimeout(host_speed.timeout(GREETING_SECONDS))
-        server.connect(path)
+        if used:
+            server.send(b".", socket.MSG_NOSIGNAL)
+        else:
+            server.connect(path)
         if server.recv(LONGEST) != identity or len(line) >= LONGEST:
             server.close()
             return None

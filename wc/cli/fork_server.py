@@ -7,6 +7,7 @@ server's user and root can access the socket. If the server is down, commands ru
 from __future__ import annotations
 
 import ast
+import gc
 import os
 import signal
 import socket
@@ -23,6 +24,8 @@ from wc.jobs.spec import JobSpec
 
 #: Maximum number of pending connections.
 BACKLOG = 64
+#: How long a child waits for its client's next command.
+LINGER_SECONDS = 0.5
 #: A module that is slow to import, and that few requests need.
 NOT_PRELOADED = "wc.stream.watched_folder"
 
@@ -38,7 +41,8 @@ def serve(path: str) -> None:
         listener.listen(BACKLOG)
         print(f"{path}: ready", flush=True)
         clients = iter(lambda: listener.accept()[0], None)
-        forks.serve(listener, clients, _run, fork_client.own_identity(), signal.SIGKILL)
+        identity = fork_client.own_identity()
+        forks.serve(listener, clients, _run, identity, signal.SIGKILL, LINGER_SECONDS)
 
 
 def _preload() -> None:
@@ -59,6 +63,7 @@ def _preload() -> None:
 
 def _run(line: bytes) -> int:
     os.chdir("/")
+    gc.enable()  # the child's previous command may have disabled it
     return main.main(line.decode(errors="surrogateescape").split("\0"))
 
 

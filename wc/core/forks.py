@@ -11,7 +11,7 @@ import os
 import signal
 import socket
 import sys
-from _thread import start_new_thread
+from _thread import allocate_lock, start_new_thread
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -25,6 +25,7 @@ def serve(
     run: Callable[[bytes], int],
     greeting: bytes,
     stop: int,
+    linger_seconds: float = 0.0,
 ) -> None:
     """Fork a child for each client and call ``run(request)`` in it.
 
@@ -32,6 +33,9 @@ def serve(
     sends ``greeting``, receives the request along with stdin, stdout and stderr, and finally sends
     the exit code as a single byte. If the client disconnects early, the child receives the ``stop``
     signal.
+
+    If the client sends a byte within ``linger_seconds`` of the exit code, the child starts over
+    with the greeting. A client that receives no greeting knows that its request has not started.
     """
     signal.signal(signal.SIGCHLD, _reap)
     for client in clients:
@@ -40,7 +44,10 @@ def serve(
             if os.fork() == 0:
                 try:
                     listener.close()
-                    _child(client, run, greeting, stop)
+                    os.setsid()
+                    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                    while _answer(client, run, greeting, stop, linger_seconds):
+                        pass
                 finally:
                     os._exit(0)
 
@@ -56,20 +63,29 @@ def _reap(*_: object) -> None:
             pass
 
 
-def _child(client: socket.socket, run: Callable[[bytes], int], greeting: bytes, stop: int) -> None:
-    os.setsid()
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+def _answer(
+    client: socket.socket,
+    run: Callable[[bytes], int],
+    greeting: bytes,
+    stop: int,
+    linger_seconds: float,
+) -> bool:
+    """Answer one request. Return True if the client has another."""
     client.send(greeting)
     request, files, _, _ = socket.recv_fds(client, LONGEST, 3)
     if not request:
-        return  # the client disconnected or rejected the greeting
+        return False  # the client disconnected or rejected the greeting
     for descriptor, file in enumerate(files):
         os.dup2(file, descriptor)
         os.close(file)
+    asked_again = allocate_lock()
+    asked_again.acquire()
 
     def stop_with_client() -> None:
         with suppress(OSError):
-            client.recv(1)
+            if client.recv(1) and linger_seconds:
+                asked_again.release()
+                return
         os.kill(os.getpid(), stop)
 
     start_new_thread(stop_with_client, ())  # importing `threading` would slow down clients
@@ -81,4 +97,9 @@ def _child(client: socket.socket, run: Callable[[bytes], int], greeting: bytes, 
         code = error.code if isinstance(error.code, int) else 1
     except BaseException as error:
         sys.excepthook(type(error), error, error.__traceback__)
+    if linger_seconds:  # the client may be waiting for the end of the output
+        with open(os.devnull, "r+b", buffering=0) as null:
+            for descriptor in range(len(files)):
+                os.dup2(null.fileno(), descriptor)
     client.send(bytes([code]))
+    return asked_again.acquire(timeout=linger_seconds)

@@ -281,7 +281,7 @@ def _follow_origin(
     origins, ask_at = progress.origins, 0.0
     while not stop.is_set():
         try:
-            for update in cluster.follow(host, WatchJob(job=spec.name)):
+            for update in (updates := cluster.follow(host, WatchJob(job=spec.name))):
                 if update["phase"] == "deleted":
                     progress.deleted = True
                     return
@@ -290,6 +290,9 @@ def _follow_origin(
                 origins[host.name] = origins[host.name] | update
                 if "error" not in update:
                     origins[host.name].pop("error", None)
+                if update["phase"] == "done":
+                    with suppress(HostError):  # let the request end, so that its process is reused
+                        next(updates, None)
                 if update["phase"] == "done" or stop.is_set():
                     return
         except HostError as error:

@@ -10,9 +10,11 @@ import subprocess
 import sys
 import threading
 from contextlib import closing
+from functools import partial
 
 import pytest
 
+from provision.connect.unnamed_file import unnamed_file
 from tests.wc.support.cluster import REPOSITORY, Cluster, ForkServer, children, eventually
 from wc.cli import fork_client
 from wc.cli.main import main
@@ -117,6 +119,35 @@ def test_a_command_keeps_running_after_the_fork_server_stops(host, server):
         JobFolder(host / "jobs/server-stopped").write_outcome({"revision": 0})
         assert json.loads(client.stdout.readlines()[-1])["phase"] == "done"
     assert client.returncode == 0
+
+
+def test_a_process_answers_further_requests_until_it_exits(monkeypatch):
+    monkeypatch.setattr(fork_client, "GREETING_SECONDS", 600)
+    code = (
+        "import socket, sys; from wc.core import forks;"
+        " run = lambda request: print(sys.stdin.read()) or 0;"
+        " forks.serve(socket.socket(), [socket.socket(fileno=int(sys.argv[1]))], run, b'1', 9, 600)"
+    )
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:  # the server forks once and exits, so only its child can answer
+        command = [sys.executable, "-c", code, str(theirs.fileno())]
+        subprocess.run(command, cwd=REPOSITORY, pass_fds=[theirs.fileno()], check=True)
+
+    def answer(text, start):
+        reading, writing = os.pipe()
+        with open(reading, "rb") as output:
+            with open(writing, "wb"), unnamed_file(text) as source:
+                start([source.fileno(), writing, writing])
+            return output.read(), ours.recv(1)
+
+    again = partial(fork_client.begin, ["--config", "wc.json"], identity=b"1", used=ours)
+    with ours:
+        assert ours.recv(1) == b"1"
+        assert answer(b"one", partial(socket.send_fds, ours, [b"x"])) == (b"one\n", b"\0")
+        assert answer(b"two", again) == (b"two\n", b"\0")
+        ours.shutdown(socket.SHUT_WR)
+        assert ours.recv(1) == b""
+        assert again([]) is None
 
 
 @pytest.fixture
