@@ -85,7 +85,7 @@ def start_job(
             if not wait:
                 return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
             # Import the reporting modules in the background while the hosts are working.
-            for module in ("faultline.jobs.progress.run_recording", "rich.table"):
+            for module in ("faultline.jobs.progress.run_recording", "rich.table", "rich.console"):
                 Thread(target=import_module, args=(module,), daemon=True).start()
             progress, counts = _wait(cluster, job.spec, top, listener, is_new=not job.attached)
         except KeyboardInterrupt:
@@ -103,7 +103,7 @@ def start_job(
                 "recount from scratch."
             )
         data = recorded.ask(cluster, job.name, job.spec.created)
-        workers = worker_figures.of_run(cluster, job.name, data)
+        workers = worker_figures.of_run(data)
         for text in worker_figures.lines(workers, listener.out) + summary_lines(job.spec, progress):
             listener.say(text)
         results = cast(JobResult, {"complete": progress.complete, **figures(job.spec, progress)})

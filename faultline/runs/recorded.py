@@ -14,6 +14,7 @@ from faultline.runs.events import Event
 from faultline.runs.seconds import Row, left, rows_since
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.inventory.schema import Host
+from wc.requests.job_requests import ReadWork, WorkReply, recorded_files
 
 #: A host is skipped if it does not respond within this many seconds.
 ANSWER_SECONDS = 10.0
@@ -27,6 +28,7 @@ class _HostData:
     faults: list[dict[str, Any]]
     checkpoints: list[dict[str, Any]]
     repairs: Sequence[list[Any]] = ()
+    work: WorkReply | None = None
 
 
 @dataclass(frozen=True)
@@ -44,6 +46,11 @@ class RunData:
     def end(self) -> float:
         """The time of the last measurement on any host."""
         return max([self.start, *(float(rows[-1]["at"]) for rows in self.rows.values())])
+
+    @property
+    def work(self) -> dict[str, WorkReply]:
+        """What each host's workers have counted."""
+        return {name: data.work for name, data in self._host_data.items() if data.work}
 
     def faults(self, host: str, target: str) -> list[str]:
         """Describe the distinct faults that affected a process during the run."""
@@ -88,20 +95,22 @@ def _ask(cluster: JobHosts, host: Host, job: str, start: float) -> _HostData:
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)
     faults = history(connector, folder, start)
-    # These files are written by wc/replication/checkpoints.py, wc/jobs/repair_logs.py and
-    # wc/stream/recorder.py. Read them directly, because `python -m wc` would take ten times as long
-    # and the user is waiting.
-    read = f"cat .checkpoints.json; echo; cat {job}/repairs.jsonl; echo; cat {job}/samples.jsonl"
-    checkpoints, *lines = connector.run(
-        f"cd {folder}/jobs && {{ {read}; }} 2>/dev/null || :",
-        user=inventory.worker_user,
-        timeout=ANSWER_SECONDS,
-    ).stdout.split("\n")
+    reply = WorkReply(work={}, memory={}, recorded=None)
+    with suppress(HostError):
+        reply = cluster.call(host, ReadWork(job=job))
+    if (text := reply["recorded"]) is None:  # the host's word count is outdated or broken
+        read = "; echo; ".join(f"cat {name}" for name in recorded_files(job))
+        text = connector.run(
+            f"cd {folder}/jobs && {{ {read}; }} 2>/dev/null || :",
+            user=inventory.worker_user,
+            timeout=ANSWER_SECONDS,
+        ).stdout
+    checkpoints, *lines = text.split("\n")
     rows: list[Row] = []
     repairs: list[list[Any]] = []
     for line in lines:
         with suppress(ValueError):  # the last line of a file may be empty or incomplete
             (repairs if line.startswith("[") else rows).append(json.loads(line))
     with suppress(ValueError):  # the file may be missing or damaged by a power cut
-        return _HostData(rows, faults, json.loads(checkpoints), repairs)
-    return _HostData(rows, faults, [], repairs)
+        return _HostData(rows, faults, json.loads(checkpoints), repairs, reply)
+    return _HostData(rows, faults, [], repairs, reply)

@@ -18,6 +18,7 @@ from wc.requests.word_count_request import WordCountRequest
 ADDED_KEYS: dict[str, dict[str, Any]] = {
     "state": dict(blank_state()),
     "top": {"digest": None},
+    "work": {"recorded": None},
     "plan": {"findings": {}},
     "files": {"reads_utf16": False},
     "end-stream": {"had_ended": False},

@@ -94,14 +94,29 @@ class ReadState(WordCountRequest[HostState], command="state"):
 
 
 class WorkReply(TypedDict):
-    """Each worker's totals (see wc/core/work_log.py), and each running worker's memory in bytes."""
+    """What a host has measured during a job.
+
+    - ``work``: each worker's totals (see wc/core/work_log.py).
+    - ``memory``: each running worker's memory in bytes.
+    - ``recorded``: the files in ``recorded_files``, joined with newlines. Old hosts send None.
+    """
 
     work: dict[str, Any]
     memory: dict[str, int]
+    recorded: str | None
+
+
+def recorded_files(job: str) -> list[str]:
+    """Return the files with a job's checkpoints, repairs and samples, within the jobs directory.
+
+    They are written by wc/replication/checkpoints.py, wc/jobs/repair_logs.py and
+    wc/stream/recorder.py.
+    """
+    return [".checkpoints.json", f"{job}/repairs.jsonl", f"{job}/samples.jsonl"]
 
 
 class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
-    """Report how much of a job each worker on this host has counted."""
+    """Report how much of a job each worker on this host has counted, and the job's samples."""
 
     job: Job
 
@@ -110,7 +125,13 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
 
         live = worker_files.live_workers(host.config.jobs)
         memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
-        return {"work": work_log.of_job(host.config.jobs, self.job), "memory": memory}
+        recorded = ""
+        for name in recorded_files(self.job):
+            with suppress(OSError):
+                recorded += (host.config.jobs / name).read_text(errors="replace")
+            recorded += "\n"
+        work = work_log.of_job(host.config.jobs, self.job)
+        return {"work": work, "memory": memory, "recorded": recorded}
 
 
 class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):

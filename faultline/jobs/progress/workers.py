@@ -9,11 +9,8 @@ from statistics import median
 from typing import NamedTuple, TextIO, TypedDict
 
 from faultline.runs.recorded import RunData
-from faultline.wc_client.job_hosts import JobHosts
-from provision.connect.hosts import split_results
 from provision.reporting.formats import columns, format_size
 from wc.core.replies import Snapshot
-from wc.requests.job_requests import ReadWork
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
@@ -74,12 +71,10 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
     return workers
 
 
-def of_run(cluster: JobHosts, job: str, run: RunData) -> list[Worker]:
+def of_run(run: RunData) -> list[Worker]:
     """Return worker statistics for a finished job from all reachable hosts."""
-    hosts = [host for host in cluster.inventory.hosts if host.name not in run.missing]
-    answers, _ = split_results(cluster.call_each(hosts, ReadWork(job=job)))
     workers = []
-    for host, answer in answers.items():
+    for host, answer in run.work.items():
         work, memory = answer["work"], answer["memory"]
         for name in sorted(work | memory, key=lambda name: (len(name), name)):
             log = [Batch(*work[name])] if name in work else []
