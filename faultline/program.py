@@ -234,6 +234,7 @@ def _prepare() -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGALRM, signal.SIGCHLD, signal.SIGTERM})
     gc.freeze()  # skip Fabric's modules in later collections
     atexit.register(gc.freeze)  # and everything else in the collections at exit
+    gc.set_threshold(20_000)  # imports create many objects, but hardly any garbage
     # Notebooks export a backend that matplotlib rejects in their subprocesses.
     os.environ.pop("MPLBACKEND", None)
 

@@ -126,6 +126,8 @@ class RunFolders:
 
     def __init__(self, path: Path) -> None:
         self.path = path
+        #: Recording a run lists the runs four times, so they are cached by name and file version.
+        self._loaded: dict[str, tuple[tuple[int, ...], Run | None]] = {}
 
     @contextmanager
     def as_owner(self) -> Iterator[None]:
@@ -143,8 +145,18 @@ class RunFolders:
             paths = [path for path in self.path.glob("*") if not path.is_symlink()]
             # Another process's temporary link can disappear and reappear while we look at it.
             paths = [path for path in paths if not path.name.startswith(f".{LATEST}.")]
-            runs = [run for path in paths if (run := Run.load(path))]
+            runs = [run for path in paths if (run := self._load(path))]
         return sorted(runs, key=lambda run: float(run.facts["start"]), reverse=True)
+
+    def _load(self, path: Path) -> Run | None:
+        try:
+            status = os.stat(f"{path}/{RUN}")
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        version = status.st_ino, status.st_ctime_ns, status.st_size
+        if path.name not in self._loaded or self._loaded[path.name][0] != version:
+            self._loaded[path.name] = version, Run.load(path)
+        return self._loaded[path.name][1]
 
     def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
         """Return the cluster's latest run whose job name satisfies the predicate ``jobs``."""

@@ -68,3 +68,12 @@ def test_the_stall_timer_restarts_when_it_expires_or_the_watched_value_changes()
     seen = [timer.expired(value, now) for value, now in (("a", 0), ("a", 0.9), ("b", 1.1))]
     assert seen == [False, False, False]
     assert [timer.expired("b", now) for now in (2.0, 2.1, 3.0, 3.2)] == [False, True, False, True]
+
+
+def test_the_end_is_near_at_the_start_of_a_job_and_when_few_splits_are_left() -> None:
+    interval, seen = PollInterval(0.0), []
+    for applied, now in ((0, 0.1), (0, 1.0), (50, 5.0), (99, 10.0), (100, 10.1), (100, 10.2)):
+        interval.update(status(applied, 100), 0.0, now)
+        seen.append((interval.is_near_end, interval.has_just_settled))
+    near, settled, neither = (True, False), (False, True), (False, False)
+    assert seen == [near, neither, neither, near, settled, neither]
