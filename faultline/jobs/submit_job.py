@@ -47,6 +47,9 @@ MIB = 1 << 20
 #: worker about SPLITS_PER_WORKER splits.
 SMALLEST_SPLIT, LARGEST_SPLIT = MIB // 4, 16 * MIB
 SPLITS_PER_WORKER = 4
+#: Splits of at least this size are doubled, because a word that occurs in both halves is then
+#: stored, replicated and added up only once.
+DOUBLED_SPLIT = 12 * MIB
 #: Workers claim small splits in batches. These are the target size of a batch in bytes, and its
 #: maximum numbers of splits and files.
 BATCH_BYTES, BATCH_SPLITS, BATCH_FILES = MIB, 256, 4096
@@ -209,6 +212,8 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
     if not isinstance(split, int):
         even = math.ceil(total / (len(workers) * SPLITS_PER_WORKER))
         split = max(SMALLEST_SPLIT, min(LARGEST_SPLIT, even))
+        if split >= DOUBLED_SPLIT and not (request.tasks or request.stream):
+            split *= 2
     encodings = {row[COMPRESSION] for share in shares.values() for row in share} - {"none", "gzip"}
     has_deltas = request["commit"] == "delta"
     mean = total // max(1, len(sizes))

@@ -56,6 +56,18 @@ def test_a_batch_holds_fewer_splits_if_each_split_contains_many_files(
     assert submit_job.specify(inventory, request, shares).batch == batch
 
 
+@pytest.mark.parametrize(("input_mib", "split_mib"), [(16, 2), (96, 24), (1024, 32)])
+def test_a_large_input_gets_fewer_and_larger_splits(input_mib: int, split_mib: int) -> None:
+    inventory: Any = SimpleNamespace(
+        workers=SimpleNamespace(per_host=2),
+        hosts=[SimpleNamespace(name="h1")],
+        cluster=SimpleNamespace(connection="ssh"),
+    )
+    shares = {"h1": [["/in/file", input_mib << 20, 1, "none", False]]}
+    spec = submit_job.specify(inventory, JobRequest("/in/*", "job", {}), shares)
+    assert spec.split_bytes == split_mib << 20
+
+
 def test_a_job_is_not_submitted_if_it_may_already_exist_on_an_unreachable_host(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
