@@ -48,6 +48,8 @@ POLL_SECONDS, AUDIT_SECONDS = 0.5, 1.0
 AUDIT_JOBS = 20
 #: The fraction of CPU time that scans and audits may each use. Both get slower as jobs accumulate.
 CPU_FRACTION = 0.02
+#: Hosts take turns to compact deltas of at least this many bytes, and wait at most this long.
+TURN_BYTES, TURN_SECONDS = 32 << 20, 30.0
 
 
 @dataclass
@@ -287,18 +289,29 @@ class Driver:
             else:
                 shared = SharedCompaction(*arguments)
                 shared.keep()
-                folded = shared.fold()
+                folded = shared.fold() if self._is_turn_to_compact(job, ended) else None
         except (OSError, sqlite3.Error, DeltaError, BaseTooLarge, BaseChanged) as error:
             if not isinstance(error, BaseChanged):
                 log.error("%s: compaction failed: %s", folder.path, error)
             ended.since = time.monotonic()  # retry later
             return
         if folded is None:
-            return  # a replica is unreachable, or the keeper is not ready
+            return  # a replica is unreachable, the keeper is not ready, or it is not our turn
         # The next audit tries again if a replica has lost dots, or another driver is late.
         ended.compacted = all(job.store.dot_sets(o).through >= seq for o, seq in foldable.items())
         if folded:
             log.info("%s: compacted %s", folder.name, plural(folded, "split"))
+
+    def _is_turn_to_compact(self, job: JobContext, ended: EndedJob) -> bool:
+        """Return False while a host that comes earlier in the job has a lot left to compact.
+
+        Compaction needs more memory before it frees any, so the hosts take turns. The wait is
+        limited, because the other host may be unable to compact.
+        """
+        earlier = job.origins[: job.origins.index(job.host)]
+        waited = time.monotonic() - ended.since - self.config.compact_after_seconds
+        sizes = job.store.delta_bytes(earlier).values()
+        return waited > TURN_SECONDS or all(size < TURN_BYTES for size in sizes)
 
 
 def _next_time(begun: float, seconds: float) -> float:

@@ -125,7 +125,7 @@ class SharedCompaction:
             base = self._advance(through, excluded, digest)
             if folded < (least or 0):
                 return None
-            self._install(base, stale)
+            self._install(base, stale, is_last=least is None)
             hold_points.at("before-trim")
         for replica in self._replicas.all:
             store = replica.job(self._job)
@@ -157,8 +157,10 @@ class SharedCompaction:
         self._next = base
         return base
 
-    def _install(self, base: _NextBase, names: list[str]) -> None:
+    def _install(self, base: _NextBase, names: list[str], *, is_last: bool) -> None:
         """Write the compacted counts to the named replicas.
+
+        If ``is_last`` is true, the sum is freed first, to leave memory for the replicas' copies.
 
         Raises BaseChanged if any replica has different counts for the same splits.
         """
@@ -173,6 +175,9 @@ class SharedCompaction:
         if set(known.values()) != {base.digest}:
             raise BaseChanged  # leave disputed dots uncompacted so they can be recounted
         packed = base.pack()
+        if is_last:
+            self.release()
+            base.discard_sum()
         hold_points.at("before-rebase")
         try:
             for name in names:  # one at a time, because each install can block Redis for a second
@@ -337,6 +342,10 @@ class _NextBase:
                 "value. The splits will be kept separately, which uses more memory."
             )
         return packed
+
+    def discard_sum(self) -> None:
+        """Free the combined counts. Afterwards, only the attributes may be used."""
+        del self._tally
 
 
 def _archive_covered(store: ResultStore, origin: str, through: int, archive: Archive) -> None:
