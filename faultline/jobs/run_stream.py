@@ -98,7 +98,7 @@ def stream(
         notes |= input_notes.report_records(spec.reading, noticed, listener)
         data = recorded.ask(cluster, spec.name, spec.created)
         figures = stream_results.figures(spec, progress, data)
-        workers = worker_figures.of_run(cluster, spec.name, data)
+        workers = worker_figures.of_run(data)
         summary = stream_results.lines(spec.name, figures, progress)
         for line in worker_figures.lines(workers) + summary:
             listener.say(line)

@@ -256,7 +256,7 @@ def _report_and_record(
 ) -> None:
     """Summarize the job's tasks and record the run. Raises IncompleteJobError if tasks failed."""
     data = recorded.ask(cluster, job.name, job.spec.created)
-    table = workers.lines(workers.of_run(cluster, job.name, data), listener.out)
+    table = workers.lines(workers.of_run(data), listener.out)
     for line in table + summary_lines(job.spec, progress):
         listener.say(line)
     results = {"complete": progress.complete, **figures(job.spec, progress)}
