@@ -20,7 +20,6 @@ from wc import requests
 from wc.cli import fork_client, main
 from wc.core import forks, host_program
 from wc.core.config import Config
-from wc.jobs.spec import JobSpec
 
 #: Maximum number of pending connections.
 BACKLOG = 64
@@ -57,8 +56,7 @@ def _preload() -> None:
     "".encode("idna")  # the first connection to Redis would load this codec
     # The parser is cached, and argparse compiles its regular expressions on first use.
     main.parser().parse_args(["top", "--config", "wc.json", "--repair"])
-    for kind in (Config, JobSpec):
-        msgspec.json.Decoder(kind)  # msgspec keeps its analysis of each type
+    msgspec.json.Decoder(Config)  # msgspec keeps its analysis of each type
 
 
 def _run(line: bytes) -> int:

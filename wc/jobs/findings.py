@@ -6,6 +6,8 @@ from typing import TypedDict
 
 import msgspec
 
+from wc.core.decoding import decodable
+
 
 class SkippedRows(TypedDict):
     """How many rows of a CSV file are ignored, above the header and at the end."""
@@ -14,6 +16,7 @@ class SkippedRows(TypedDict):
     empty_rows: int
 
 
+@decodable
 class Findings(msgspec.Struct):
     """Facts that hosts collect while they check files, and send to the controller.
 
@@ -63,6 +66,7 @@ class Findings(msgspec.Struct):
         self.keys |= other.keys
 
 
+@decodable
 class RecordNotes(msgspec.Struct, omit_defaults=True):
     """What was noticed while counting the records of one or more splits.
 

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from wc.core.decoding import decodable
 from wc.jobs import old_formats
 from wc.jobs.job_options import COMMITS, JOB_OPTIONS, Reading
 from wc.jobs.manifests.schedule import Schedule
@@ -56,6 +57,7 @@ class Stream(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return replace(self, schedule=replace(self.schedule, **changes))
 
 
+@decodable
 @dataclass(frozen=True)
 class JobSpec:
     """A job's options. Invalid values raise SpecError.

@@ -28,6 +28,7 @@ from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
 from wc.core.config import Config
+from wc.core.decoding import decodable
 from wc.core.flow import host_speed, pacing
 
 log = logging.getLogger(__name__)
@@ -53,6 +54,7 @@ TIME_FRACTION = 0.03
 BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
 
 
+@decodable
 class Checkpoint(msgspec.Struct, frozen=True):
     """The result of one checkpoint.
 

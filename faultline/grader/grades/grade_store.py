@@ -21,6 +21,7 @@ from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.sandbox_messages import LABS, WORDS, Outcome
 from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import UsageError
+from wc.core.decoding import decodable
 
 RUNS = "runs.jsonl"
 #: The names of the grade table and the feedback directory within the output directory.
@@ -74,6 +75,7 @@ def grader_version() -> str:
     return hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest()[:16]
 
 
+@decodable
 @dataclass(frozen=True)
 class GradedRun:
     """One run of a submission, with its verdict.

@@ -14,10 +14,13 @@ from itertools import count
 
 import msgspec
 
+from wc.core.decoding import decodable
+
 #: The length of a tick in seconds.
 TICK = 0.02
 
 
+@decodable
 class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The timing of a stream's inputs across all hosts.
 
