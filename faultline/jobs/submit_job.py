@@ -60,7 +60,7 @@ STREAM_SPLITS = 8
 COMPRESSED_BYTES = 64 * MIB
 #: On one machine, deltas stay uncompressed until the input size times the number of replicas
 #: reaches this many bytes, or this share of the free memory. Deltas are about 1/4 of the input.
-LOCAL_BYTES, LOCAL_MEMORY_SHARE = 3072 * MIB, 0.25
+LOCAL_BYTES, LOCAL_MEMORY_SHARE = 2048 * MIB, 0.25
 #: The delay before a stream starts sending, in seconds: a fixed amount plus an amount per input.
 START_DELAY, START_DELAY_PER_INPUT = 2.0, 20e-6
 
