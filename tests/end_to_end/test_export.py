@@ -8,6 +8,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from faultline.wc_client import local_fork_server
 from tests.end_to_end.support import running_commands, shares_one_host, wait_for_job
 from wc.requests.word_requests import StreamTop, StreamTsv
 
@@ -41,6 +42,15 @@ def test_an_export_works_even_if_the_host_cannot_format_tsv(one_host, tmp_path, 
         return [*StreamTop.command_line(request)[0], "--unknown"], None
 
     monkeypatch.setattr(StreamTsv, "command_line", with_unknown_option)
+    one_host.call(*EXPORT, f"{tmp_path}/words.tsv")
+    assert (tmp_path / "words.tsv").read_text().splitlines() == LINES
+
+
+def test_an_export_works_without_a_fork_server(one_host, tmp_path, monkeypatch):
+    def no_server(*_):
+        raise local_fork_server.NoServer
+
+    monkeypatch.setattr(local_fork_server, "stream", no_server)
     one_host.call(*EXPORT, f"{tmp_path}/words.tsv")
     assert (tmp_path / "words.tsv").read_text().splitlines() == LINES
 

@@ -96,14 +96,16 @@ def test_a_truncated_word_list_is_an_error_even_if_the_host_command_succeeds(
         ask_top(hosts, "job", 0, hosts.inventory.hosts)
 
 
+@pytest.mark.parametrize("raw", [False, True])
 @pytest.mark.parametrize("lost", range(3))
-def test_a_tsv_stream_is_an_error_if_any_of_its_lines_is_missing(hosts, monkeypatch, lost):
+def test_a_tsv_stream_is_an_error_if_any_of_its_lines_is_missing(hosts, monkeypatch, lost, raw):
     def receive():
         with tsv_stream(hosts, hosts.inventory.hosts[0], StreamTsv(tsv=True)) as stream:
             return list(stream.parts)
 
     chunks = ["é\t2\n".encode(), b"a\t1\n"]
-    lines = list(map(json.dumps, tsv_chunks.encode(iter(chunks))))
+    messages = tsv_chunks.encode(iter(chunks), raw=raw)
+    lines = [one if isinstance(one, bytes) else json.dumps(one) for one in messages]
     monkeypatch.setattr(local_fork_server, "stream", lambda *_: [HEADER, *lines])
     assert receive() == chunks
     del lines[lost]

@@ -1,6 +1,7 @@
-"""Send a long TSV file from a host to the controller, as a series of JSON objects.
+"""Send a long TSV file from a host to the controller.
 
-The rows are compressed, which takes less time than escaping and parsing them as JSON strings.
+The rows travel in JSON objects. They are compressed, which takes less time than escaping and
+parsing them as strings. A host on the controller's machine can send them as raw bytes instead.
 """
 
 import sys
@@ -28,26 +29,33 @@ class TsvChunk(TypedDict):
     zstd: str
 
 
-def encode(chunks: Iterator[bytes]) -> Iterator[TsvChunk]:
+def encode(chunks: Iterator[bytes], *, raw: bool = False) -> Iterator[TsvChunk | bytes]:
     """Encode chunks that are not empty. A second thread produces each one ahead of time."""
     offset = 0
     with ThreadPoolExecutor(1) as pool:
         following = pool.submit(next, chunks, b"")
         while chunk := following.result():
             following = pool.submit(next, chunks, b"")
-            yield TsvChunk(offset=offset, zstd=b64encode(zstd.compress(chunk, LEVEL)).decode())
+            if raw:
+                yield chunk
+            else:
+                yield TsvChunk(offset=offset, zstd=b64encode(zstd.compress(chunk, LEVEL)).decode())
             offset += len(chunk)
     yield TsvChunk(offset=offset, zstd="")
 
 
-def decode(messages: Iterable[TsvChunk]) -> Iterator[bytes]:
+def decode(messages: Iterable[TsvChunk | bytes]) -> Iterator[bytes]:
     """Yield the original chunks. Raises EOFError at the end if any are missing."""
     received, is_complete = 0, False
     for message in messages:
-        is_complete = message["offset"] == received and not message["zstd"]
-        if message["zstd"]:
+        if isinstance(message, bytes):
+            chunk = message
+        elif message["zstd"]:
             chunk = zstd.decompress(b64decode(message["zstd"]))
-            received += len(chunk)
-            yield chunk
+        else:
+            is_complete = message["offset"] == received
+            continue
+        received += len(chunk)
+        yield chunk
     if not is_complete:
         raise EOFError

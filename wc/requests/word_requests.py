@@ -64,12 +64,13 @@ class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
             yield WordGroup(count=count, words=words)
 
 
-class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk"]], command="top"):
+class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk | bytes"]], command="top"):
     """Like StreamTop, but format the words on the host, which is much faster."""
 
     tsv: Annotated[Literal[True], "Print a header, and then one line per compressed chunk of TSV."]
+    raw: Annotated[bool, "With --tsv, write each chunk uncompressed, after its size."] = False
 
-    def run(self, host: "LocalHost") -> Iterator["TopHeader | TsvChunk"]:
+    def run(self, host: "LocalHost") -> Iterator["TopHeader | TsvChunk | bytes"]:
         from wc.core import tsv_chunks
         from wc.queries.word_counts import top_tsv
 
@@ -78,7 +79,7 @@ class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk"]], command="top"):
         state, rows, chunks = top_tsv(store, spec, self.limit)
         header: TopHeader = {**state, "host": host.replica.name, "rows": rows}
         yield header | {"repair": repair} if repair else header
-        yield from tsv_chunks.encode(chunks)
+        yield from tsv_chunks.encode(chunks, raw=self.raw)
 
 
 class CountWords(WordCountRequest[Words], command="count"):
