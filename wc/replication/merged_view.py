@@ -118,7 +118,7 @@ class Fold(Generic[T]):
     @contextmanager
     def _batching(self) -> Iterator[None]:
         self._batch.clear()  # discard leftovers from a failed refresh
-        # Large batches are added in a second thread while the next batch is fetched and checked.
+        # Large batches are added in a second thread while the next batch is fetched.
         self._adding = BackgroundCall("sum")
         with closing(self._adding):
             yield
@@ -153,7 +153,7 @@ class Fold(Generic[T]):
             folded += len(deltas)
             batch_bytes = sum(len(delta) for _, _, delta in self._batch)
             if batch_bytes >= BATCH_BYTES or len(self._batch) >= BATCH_DOTS:
-                self._adding.run(self._prepare(self._batch))
+                self._start_adding(self._batch)
                 self._batch = []
         for deltas in batches(list(bitmap.members(retracted)), partial(store.contents, origin)):
             self._adding.wait()
@@ -162,6 +162,15 @@ class Fold(Generic[T]):
                 bitmap.add(subtracted, seq)
                 folded += 1
         return folded == bitmap.count(fresh) + bitmap.count(retracted)
+
+    def _start_adding(self, batch: list[tuple[str, int, bytes]]) -> None:
+        """Add a batch in the second thread. Whichever thread is free checks the batch first."""
+
+        def check_and_add() -> None:
+            add = self._prepare(batch)
+            add()
+
+        self._adding.run(self._prepare(batch) if self._adding.is_running() else check_and_add)
 
     def _add_batch(self) -> None:
         add = self._prepare(self._batch)
