@@ -17,14 +17,14 @@ typedef struct {
     size_t slot;
 } Ranked;
 
-/* A run of unsorted words. Those that tie on their current keys have the same first `offset` bytes. */
+/* A run of unsorted words. Words that tie on their current keys have the same first `offset` bytes. */
 typedef struct {
     Ranked *end;
     size_t offset;
 } Span;
 
 /* The words before `next` have been read, and those before `sorted` are in their final places. The rest are
- * divided into a stack of spans, none of them empty, with the first on top. */
+ * divided into nonempty spans, which form a stack with the first span on top. */
 typedef struct {
     Block block;
     Ranked *next, *sorted;
@@ -33,8 +33,8 @@ typedef struct {
     uint64_t random;
 } Ranking;
 
-/* Return a key with up to `most` (at most 7) of a word's bytes, from `offset` on. Its low byte is their number,
- * which tells a NUL from the end of the word. */
+/* Return a key with up to `most` (at most 7) of a word's bytes, from `offset` on. The low byte holds the number
+ * of bytes, which distinguishes a NUL from the end of the word. */
 static inline uint64_t
 key_of(const Table *table, const Entry *entry, size_t offset, size_t most)
 {
@@ -163,7 +163,7 @@ lowest_count(const Table *table, size_t most)
     return class < 8 ? class : (uint64_t)(8 + class % 8) << (class / 8 - 1);
 }
 
-/* Counts below this share the first key with six bytes of the word, which saves a cache miss per word. */
+/* A count below this is packed into one key with the word's first six bytes, which saves a cache miss. */
 #define RARE 255u
 
 /* Start reading the top `most` words. The caller frees `ranking->block`. */

@@ -76,7 +76,7 @@ typedef struct {
     uint64_t total, most, longest, bytes;
 } Sums;
 
-/* A column's sum, whether that has overflowed, whether any number is 0, and the bitwise OR of its numbers. */
+/* A column's sum, whether the sum overflowed, whether any number is 0, and the bitwise OR of its numbers. */
 typedef struct {
     uint64_t sum, bits;
     bool over, none;
@@ -108,7 +108,7 @@ sum_of(const uint8_t *at, uint64_t many, unsigned width)
     }
 }
 
-/* Sum up the columns. Returns an error message, or NULL. */
+/* Sum the columns. Returns an error message, or NULL. */
 static inline const char *
 sum_columns(const Delta *delta, Sums *sums)
 {

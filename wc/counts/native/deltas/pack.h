@@ -2,7 +2,7 @@
  *
  * The table is already in delta order except within each cluster of occupied slots, so sorting its words
  * takes linear time. A mixed table (slots.h) needs a full sort, and so does a table for one part, because
- * nothing prevents it from holding the words of several.
+ * nothing prevents it from holding words from other parts.
  */
 #ifndef FAULTLINE_PACK_H
 #define FAULTLINE_PACK_H
