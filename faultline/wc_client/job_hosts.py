@@ -87,23 +87,31 @@ class JobHosts(Hosts):
         return reply
 
     def follow(
-        self, host: Host, request: WordCountRequest[Iterator[T]]
+        self,
+        host: Host,
+        request: WordCountRequest[Iterator[T]],
+        local: WordCountRequest[Iterator[T]] | None = None,
     ) -> Generator[T, None, None]:
         """Yield each part of a reply as it arrives. Closing the generator ends the request.
 
+        ``local`` is sent instead of ``request`` to a local fork server, which can reply with bytes.
         Raises HostError if the host is unreachable or the request fails.
         """
-        connector, (words, _) = self.connector(host), request.command_line()
+        connector = self.connector(host)
 
-        def lines() -> Iterator[str]:
+        def lines() -> Iterator[str | bytes]:
             try:
+                words, _ = (local or request).command_line()
                 yield from local_fork_server.stream(self.inventory, connector, words)
             except NoServer:
+                words, _ = request.command_line()
                 yield from connector.stream(self._command(host, *words))
 
         try:
             for line in (output := lines()):
-                if line.startswith("{"):
+                if isinstance(line, bytes):
+                    yield cast(T, line)
+                elif line.startswith("{"):
                     try:
                         yield old_hosts.upgrade(request.command, json.loads(line))
                     except json.JSONDecodeError:

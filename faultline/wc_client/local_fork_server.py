@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -23,6 +24,8 @@ from wc.cli import fork_client
 #: The commands that start and follow a job. They leave no state behind, so they can share a
 #: process. Most of them take less time than a fork.
 SHARING = ("plan", "prepare", "activate", "watch", "work")
+#: The line that announces a block of bytes (see wc/requests/word_count_request.py).
+BLOCK = re.compile(rb"\0(\d+)\n")
 
 
 class NoServer(Exception):
@@ -53,22 +56,25 @@ def run(
         return ShellResult(words[0], code, _text(output), _text(errors) + reason)
 
 
-def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iterator[str]:
-    """Yield a command's output line by line. Closing the generator kills the command.
+def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iterator[str | bytes]:
+    """Yield a command's lines and blocks of bytes. Closing the generator kills the command.
 
     Raises NoServer if no compatible fork server is available, CommandFailed if the exit code is
     nonzero, or ConnectionFailed if the connection is lost.
     """
     reading, writing = os.pipe()
     with ExitStack() as stack:
-        lines = stack.enter_context(open(reading, encoding="utf-8", errors="replace"))
+        lines = stack.enter_context(open(reading, "rb"))
         with open(writing, "wb") as output, unnamed_file() as source:
             begun = _started(inventory, connector, words, source, output, output)
             server = stack.enter_context(begun)
         last = ""
         for line in lines:
-            last = line.rstrip("\n")
-            yield last
+            if not (size := BLOCK.fullmatch(line)):
+                last = line.decode("utf-8", "replace").rstrip("\n")
+                yield last
+            elif len(block := lines.read(int(size[1]))) == int(size[1]):  # unless the command died
+                yield block
         code, reason = _end(server)
         if code != 0:
             result = ShellResult(words[0], code, "", reason or last)

@@ -39,7 +39,11 @@ def main(argv: list[str] | None = None) -> int:
         hold_points.enable(host.config.jobs)
         reply = _request(COMMANDS[options.pop("command")], options).run(host)
         for line in reply if isinstance(reply, Iterator) else [reply]:
-            print(json.dumps(line), flush=True)
+            if isinstance(line, bytes):  # see wc/requests/word_count_request.py
+                sys.stdout.buffer.writelines([b"\0%d\n" % len(line), line])
+                sys.stdout.flush()
+            else:
+                print(json.dumps(line), flush=True)
     except (WordCountError, ValueError, OSError) as error:
         message = str(error)
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):

@@ -7,7 +7,8 @@ A request travels as a `python -m wc` command line, which every version of fault
 A field annotated with help text becomes an option, and a field annotated with a `Stdin` member is
 sent on standard input. Fields that have their default value are left out, so adding a field does
 not affect hosts that have not been upgraded. The reply is printed as JSON. If `run` returns an
-iterator, each item is printed on a separate line.
+iterator, each item is printed on a separate line. An item of type `bytes` is written unchanged,
+after a line that holds a NUL and its size. Only a local fork server's client can read such items.
 """
 
 from __future__ import annotations

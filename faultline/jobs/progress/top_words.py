@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import marshal
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import chain, repeat
 from typing import Any, Generic, NamedTuple, TypeVar, cast
@@ -88,7 +88,7 @@ def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[W
             reason = f"Expected {stream.rows:,} words, but received {received:,}. Try again."
             raise HostError(host.name, reason)
 
-    with _lines(cluster, host, request) as stream:
+    with _lines(host, cluster.follow(host, request)) as stream:
         yield WordStream(stream.header, stream.rows, groups())
 
 
@@ -103,15 +103,13 @@ def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[Wo
         except EOFError:
             raise HostError(host.name, "Some of the words did not arrive. Try again.") from None
 
-    with _lines(cluster, host, request) as stream:
+    with _lines(host, cluster.follow(host, request, request.replace(raw=True))) as stream:
         yield WordStream(stream.header, stream.rows, chunks())
 
 
 @contextmanager
-def _lines(
-    cluster: JobHosts, host: Host, request: StreamTop | StreamTsv
-) -> Iterator[WordStream[Any]]:
-    with closing(cluster.follow(host, request)) as lines:
+def _lines(host: Host, lines: Generator[Any, None, None]) -> Iterator[WordStream[Any]]:
+    with closing(lines):
         if (header := next(lines, None)) is None:
             raise HostError(host.name, "The command ended without a response. Try again.")
         rows = cast(dict[str, int], header).pop("rows")

@@ -21,6 +21,10 @@ class BackgroundCall:
         self.wait()
         self._last = self._pool.submit(work)
 
+    def is_running(self) -> bool:
+        """Return True if the current call has not finished yet."""
+        return self._last is not None and not self._last.done()
+
     def wait(self) -> None:
         """Wait for the current call to finish."""
         last, self._last = self._last, None

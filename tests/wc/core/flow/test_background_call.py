@@ -28,11 +28,13 @@ def test_background_calls_run_one_at_a_time(
 
     background.run(first)
     assert done == []
+    assert background.is_running()
 
     threading.Timer(0.05, may_end.set).start()
     background.run(lambda: done.append("second"))
     background.wait()
     assert done == ["first", "second"]
+    assert not background.is_running()
 
 
 def test_an_exception_from_a_background_call_is_raised_only_once(
