@@ -17,7 +17,7 @@ from wc.jobs.job_options import Reading
 MAX_LISTED = 5
 #: The warning about an odd quote, by the --quoting that would probably suit the file.
 ODD_QUOTES = {
-    "none": "seems to have a stray quote, which can merge rows or drop quotes. If the file's "
+    "none": "seems to have a stray quote, which can merge fields or rows. If the file's "
     "fields are not quoted, count it with --quoting none.",
     "backslash": "seems to escape a quote with a backslash, which can garble words or merge rows. "
     "If so, count the file with --quoting backslash.",

@@ -40,12 +40,14 @@ parse(const uint8_t *text, size_t length, Dialect dialect, uint8_t *value, Answe
 {
     enum { START, BARE, QUOTED, AFTER_QUOTE } state = START;
     Consumed consumed = {0};
-    size_t start = 0, field = 0, size = 0, lines = 0;
+    size_t start = 0, field = 0, size = 0, lines = 0, boundaries = 0;
     bool closed = false; /* the field's closing quote has been read */
     for (size_t at = 0; at < length && field < dialect.width; at++) {
         uint8_t byte = text[at];
         bool keep = false;
         lines += byte == dialect.newline;
+        bool is_prose = at + 1 < length && text[at + 1] == ' ' && !dialect.padded && byte != '\t';
+        boundaries += byte == dialect.separator && !is_prose;
         if (state == QUOTED) {
             keep = byte != '"';
             state = keep ? QUOTED : AFTER_QUOTE;
@@ -58,13 +60,16 @@ parse(const uint8_t *text, size_t length, Dialect dialect, uint8_t *value, Answe
         } else if (byte == dialect.newline) {
             for (size_t i = at; dialect.crlf && field == dialect.column && i > start && text[i - 1] == '\r'; i--)
                 size--;
+            if (boundaries > field && field + 1 < dialect.width)
+                break;
+            bool is_suspect = boundaries > field && memchr(text + start, dialect.newline, at - start);
             if (!is_blank_line(text + start, at - start, dialect)) {
                 append_words(answer, value, size);
-                consumed = (Consumed){at + 1, consumed.records + 1, lines};
+                consumed = (Consumed){at + 1, consumed.records + 1, lines, consumed.suspects + is_suspect};
             }
             value += size;
             start = at + 1;
-            field = size = 0;
+            field = size = boundaries = 0;
             state = START;
         } else if (!(byte == ' ' && state == START && field && dialect.padded)) {
             closed = state == AFTER_QUOTE || (state == BARE && closed);
@@ -98,10 +103,12 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         end = step && end < length ? end : length;
         uint8_t *chunk = copy_of(text + total.bytes, end - total.bytes);
         EXPECT(count_column(&table, dialect, chunk, end - total.bytes, &some) == OK);
-        total = (Consumed){total.bytes + some.bytes, total.records + some.records, total.lines + some.lines};
+        total = (Consumed){total.bytes + some.bytes, total.records + some.records, total.lines + some.lines,
+                           total.suspects + some.suspects};
         free(chunk);
     }
     EXPECT(total.bytes == expected.bytes && total.records == expected.records && total.lines == expected.lines);
+    EXPECT(total.suspects == expected.suspects);
     check_table(&table, &answer, 3);
     free_table(&table);
     free(answer.words);

@@ -132,10 +132,10 @@ class FieldReader(Iterator[bytes]):
 
     def _extract(self, data: bytes, field: Header | str) -> Consumed:
         """Let the kernel read as many records as it can, and keep their text for `_as_lines`."""
-        text, missing, (size, records, lines) = kernel.extract(data, field)
+        text, missing, consumed = kernel.extract(data, field)
         self._extracted.append(text)
-        self._notes.add(RecordNotes(records=records, missing=missing))
-        return size, records, lines
+        self._notes.add(RecordNotes(records=consumed[1], missing=missing))
+        return consumed
 
     def _as_lines(self, values: list[bytes], missing: int) -> bytes:
         """Return the text that the kernel has extracted, followed by the values that it left."""

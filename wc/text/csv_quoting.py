@@ -1,4 +1,4 @@
-r"""Read CSV files whose quotes do not follow the standard, and notice such files.
+r"""Read CSV files whose quotes do not follow the standard.
 
 With --quoting none, quotes are ordinary text. With --quoting backslash, \" is a quote and \\ is a
 backslash. Either way, the quotes that are text are masked with bytes that never occur in UTF-8.
@@ -8,11 +8,7 @@ need no other rules. The values are unmasked afterwards.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
-from functools import cache
-
-from wc.text.csv_header import Layout
 
 _QUOTE, _BACKSLASH, _ESCAPE = b"\xff", b"\xfe", b"\xfd"
 
@@ -39,36 +35,9 @@ def unmask(data: bytes, quote: bytes = b'"') -> bytes:
     return data.replace(_ESCAPE, b"").replace(_BACKSLASH, b"\\").replace(_QUOTE, quote)
 
 
-def has_escaped_quote(data: bytes) -> bool:
-    # Backslashes are rare, and searching for a single byte is 20 times as fast as for two.
-    at = -1
-    while (at := data.find(b"\\", at + 1)) >= 0:
-        if data.startswith(b'"', at + 1):
-            return True
-    return False
+def unmask_text(text: str, escape: str = "") -> str:
+    """Like `unmask`, for text that was decoded with surrogateescape.
 
-
-def find_odd_quote(records: bytes, layout: Layout) -> tuple[int, str] | None:
-    r"""Find the first field in some complete records that a standard CSV writer would not produce.
-
-    Returns its offset and the --quoting that probably suits the file. The signs are text after a
-    closing quote, \" in an unquoted field, and a quoted field that holds lines with tabs in a TSV
-    file, which happens when two stray quotes pair up.
+    Each escaping backslash is written as ``escape``.
     """
-    odd = _odd_field(layout).match(records) if b'"' in records else None
-    if not (odd and odd[1]):
-        return None
-    return odd.start(1), "backslash" if b'\\"' in odd[1] else "none"
-
-
-@cache
-def _odd_field(layout: Layout) -> re.Pattern[bytes]:
-    """Return a pattern that skips regular fields, and captures the next field."""
-    ends = re.escape(layout.separator) + layout.newline
-    padding = " *+" if layout.padded else ""
-    text = '(?:[^"]|"")*?'
-    rows = rf'(?!(?={text}{layout.newline}){text}[^"\s]\t)' if layout.separator == "\t" else ""
-    inside = '[^"]*+(?:""[^"]*+)*+"'
-    bare = rf'(?!")[^{ends}\\]*+(?>(?:\\(?!")[^{ends}\\]*+)*)'
-    regular = rf'(?:"{rows}{inside} *+\r*|{bare})(?:{ends[:-1]}{padding}|{layout.newline})'
-    return re.compile(rf'(?>(?:{regular})*)((?:"{inside})?[^{ends}]*+)'.encode())
+    return text.replace("\udcfd", escape).replace("\udcfe", "\\").replace("\udcff", '"')

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 
 from wc.text.csv_header import BadRecord, Header
-from wc.text.csv_quoting import find_odd_quote, has_escaped_quote
+from wc.text.odd_quotes import find_odd_quote, has_escaped_quote, needs_quotes
 from wc.text.word_limit import LONGEST_WORD
 
 #: The values that pandas reads as missing by default. This must match the C kernel.
@@ -13,8 +13,9 @@ MISSING = frozenset(
     b"<NA>,N/A,NA,NULL,NaN,None,n/a,nan,null".split(b",")
 )
 
-#: The number of bytes, records and lines that a fast path has read.
-Consumed = tuple[int, int, int]
+#: The number of bytes, records and lines that a fast path has read, and how many of those records
+#: may be rows that stray quotes have merged.
+Consumed = tuple[int, int, int, int]
 #: Counts or collects the values of any number of valid records at the start of the data. Python
 #: reads the rest and reports any error.
 FastPath = Callable[[bytes, Header], Consumed]
@@ -59,9 +60,9 @@ class Records:
         many fields or a word is too long.
         """
         if self._fast:
-            size, records, lines = self._fast(data, self.header)
-            # The fast path stops at text after a closing quote, but not at the other odd quotes.
-            may_be_merged = lines > records and self.header.layout.separator == "\t"
+            size, records, lines, suspects = self._fast(data, self.header)
+            # The fast path stops at all other odd quotes.
+            may_be_merged = suspects and not needs_quotes(data, self.header)
             if self._quotes == [] and (may_be_merged or has_escaped_quote(data)):
                 self._check_quotes(data[:size])
             self._number += records
@@ -91,7 +92,7 @@ class Records:
         return bad_record(self._number, self._line, problem)
 
     def _check_quotes(self, records: bytes) -> None:
-        if self._quotes == [] and (odd := find_odd_quote(records, self.header.layout)):
+        if self._quotes == [] and (odd := find_odd_quote(records, self.header)):
             offset, quoting = odd
             self._quotes.append((self._line + records.count(self._newline, 0, offset), quoting))
 

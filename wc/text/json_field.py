@@ -62,7 +62,7 @@ def read_field(
         begun.append(piece)
         if end := piece.rfind(b"\n") + 1:
             data, size = b"".join(begun), len(piece) - end
-            start, _, taken = fast(data, name) if fast else (0, 0, 0)
+            start, _, taken, _ = fast(data, name) if fast else (0, 0, 0, 0)
             lines = BytesIO(data[start:]).readlines()  # faster than `split`
             begun = [lines.pop()] if size else []
             yield _read_all(lines, name, number + taken)

@@ -40,7 +40,7 @@ class Part(NamedTuple):
     - ``header``: the file's header, or None if the input is a whole file after all.
     - ``last``: True if nothing but empty rows follows these records in the file.
     - ``quotes``: an empty list that receives the line of the first odd quote and the --quoting to
-      suggest (wc/text/csv_quoting.py), or None to skip that check.
+      suggest (wc/text/odd_quotes.py), or None to skip that check.
     """
 
     header: Header | None

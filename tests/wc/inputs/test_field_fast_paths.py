@@ -49,7 +49,7 @@ def test_python_reads_the_same_values_from_the_json_lines_that_c_accepts(compile
     rng, found = random.Random(1), 0
     for _ in range(20_000):
         data, name = json_line(rng).encode(), rng.choice(NAMES)
-        text, missing, (size, records, lines) = compiled.extract(data, name)
+        text, missing, (size, records, lines, _) = compiled.extract(data, name)
         values = [value for chunk in json_field.read_field([data[:size]], name) for value in chunk]
         assert text.decode() == "".join(f"{value or ''}\n" for value in values), (data, name)
         assert (missing, records) == (values.count(None), len(values)), (data, name)
@@ -60,7 +60,7 @@ def test_python_reads_the_same_values_from_the_json_lines_that_c_accepts(compile
 
 def test_deep_nesting_is_left_to_python(compiled):
     line = b'{"b": %b%b}\n' % (b"[" * 1_000_000, b"]" * 1_000_000)
-    assert compiled.extract(line, "a") == (b"", 0, (0, 0, 0))
+    assert compiled.extract(line, "a") == (b"", 0, (0, 0, 0, 0))
 
 
 def json_file(rng):

@@ -11,10 +11,11 @@ import subprocess
 import sys
 from collections import Counter
 from itertools import count as numbers
+from itertools import product
 
 import pytest
 
-from wc.counts import delta
+from wc.counts import delta, kernel, python_kernel
 from wc.inputs import split_counts
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import BadInput
@@ -187,6 +188,7 @@ def test_the_length_of_a_json_line_is_limited(save, monkeypatch):
         ("\t", '2\t"we shall see\n3\tthird\n4\tso called "plan\n', "none"),
         (",", '2,"we shall see\n3,third\n4,so called "plan\n', "none"),
         ("\t", '2\t"we shall see\n3\tit is 6"\n', "none"),
+        (",", '2,"we shall see\n3,it is 6"\n', "none"),
         ("\t", '2\t"we ""shall\n3\tit is 6"\n', "none"),
         ("\t", '"two\nlines"\tok\n', None),
         (",", '2,"Hello" she said\n', "none"),
@@ -201,6 +203,55 @@ def test_the_first_odd_quote_is_reported(save, separator, rows, quoting, reading
     path = save(start + rows + start + rows)
     expected = {str(path): (301, quoting)} if quoting else {}
     assert count(path, reading, size)[1].quotes == expected
+
+
+@pytest.fixture(params=["default", "python"])
+def either_kernel(request, monkeypatch):
+    if request.param == "python":
+        monkeypatch.setattr(kernel, "count", python_kernel.count)
+        monkeypatch.setattr(kernel, "extract", python_kernel.extract)
+
+
+@pytest.mark.usefixtures("either_kernel")
+@pytest.mark.parametrize(("separator", "newline"), [("\t", "\n"), (",", "\r\n"), (", ", "\r")])
+@pytest.mark.parametrize(
+    "rows",
+    [
+        '2|"Heroes|12"|good record',
+        '2|"|"|ditto marks',
+        '2|"Heroes|1|a\n3|Nails|12"|b',
+        '2|"Heroes|1|a\n3|Nails 12"|1|b',
+        '2|Heroes|1|"a\n\n3|Short\n4|Nails||12"',
+        '"x|Heroes|1|a\ny"|Nails|1|b',
+    ],
+)
+def test_stray_quotes_that_form_a_valid_field_are_reported(save, rows, separator, newline):
+    text = "id|title|size|text\n" + '1|"Fine"|1|tea\n' * 9 + rows + "\n5|Last|1|tea"
+    path = save(text.replace("|", separator).replace("\n", newline))
+    for reading, column, size in product([FIELD, TWEETS], ["id", "title", "text"], [50, 1 << 20]):
+        notes = count(path, reading._replace(column=column), size)[1]
+        assert notes.quotes == {str(path): (11, "none")}
+    assert not count(path, FIELD._replace(quoting="none"))[1].quotes
+
+
+@pytest.mark.usefixtures("either_kernel")
+@pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
+@pytest.mark.parametrize(
+    "content",
+    [
+        'user,text\nann,"Hello\nThanks, bye"\n',
+        'user,text\nann,"Hello\nThanks,bye"\n',
+        'id,text\n1,"Hello\nThanks,bye"\n',
+        'id,text\n1,"It costs\n1,000 euros"\n2,"Well, well"\n',
+        'id,text,replies\n1,"Two\nlines","2,3"\n',
+        'id,text,optional\n1,"Hello, world"\n2,"Two\nlines"\n',
+        'id\ttext\tsize\n1\t"Two\nlines\twith a tab"\t3\n',
+        'name\ttext\nf\t"def f():\n\treturn"\n',
+        'text\n"Two\nlines"\n"a,b\nc"\n',
+    ],
+)
+def test_correct_quotes_are_not_reported(save, content, reading):
+    assert not count(save(content), reading)[1].quotes
 
 
 @pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])

@@ -33,8 +33,8 @@ Table_count_column(TableObject *self, PyObject *args)
     self->busy = false;
     if (failed_with(failure))
         return NULL;
-    return Py_BuildValue("nnn", (Py_ssize_t)consumed.bytes, (Py_ssize_t)consumed.records,
-                         (Py_ssize_t)consumed.lines);
+    return Py_BuildValue("nnnn", (Py_ssize_t)consumed.bytes, (Py_ssize_t)consumed.records,
+                         (Py_ssize_t)consumed.lines, (Py_ssize_t)consumed.suspects);
 }
 
 static PyObject *

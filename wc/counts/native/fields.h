@@ -12,6 +12,7 @@
 typedef struct {
     uint8_t *out;                          /* where the next value goes */
     size_t bytes, records, lines, missing; /* consumed so far; `missing` counts the records without a value */
+    size_t suspects;                       /* see Parser */
 } Extracted;
 
 static inline Extracted
@@ -25,7 +26,8 @@ extract_csv(Dialect dialect, const uint8_t *data, size_t length, uint8_t *text)
             return done;
         size_t missing = done.missing + (parser.out == done.out);
         *parser.out++ = '\n';
-        done = (Extracted){parser.out, (size_t)(parser.at - data), done.records + 1, parser.lines, missing};
+        done = (Extracted){parser.out, (size_t)(parser.at - data), done.records + 1, parser.lines, missing,
+                           parser.suspects};
     }
 }
 

@@ -19,8 +19,8 @@ extracted(PyObject *data, const Dialect *dialect, const Search *search)
     Py_END_ALLOW_THREADS
     PyObject *values = PyBytes_FromStringAndSize((const char *)text, done.out - text);
     free(text);
-    return Py_BuildValue("Nn(nnn)", values, (Py_ssize_t)done.missing, (Py_ssize_t)done.bytes,
-                         (Py_ssize_t)done.records, (Py_ssize_t)done.lines);
+    return Py_BuildValue("Nn(nnnn)", values, (Py_ssize_t)done.missing, (Py_ssize_t)done.bytes,
+                         (Py_ssize_t)done.records, (Py_ssize_t)done.lines, (Py_ssize_t)done.suspects);
 }
 
 static PyObject *

@@ -13,7 +13,7 @@
 #define COLLECTED (4 * WINDOW) /* bytes of values to collect before counting their words */
 
 typedef struct {
-    size_t bytes, records, lines;
+    size_t bytes, records, lines, suspects;
 } Consumed;
 
 /* True if pandas reads this value as missing. The list must match wc/text/csv_records.py. */
@@ -85,7 +85,7 @@ count_column(Table *table, Dialect dialect, const uint8_t *data, size_t length, 
         skip_blank_lines(&parser, &dialect);
         if (!read_record(&parser, &dialect) || (size_t)(parser.out - value) > LONGEST_WORD)
             break;
-        *consumed = (Consumed){(size_t)(parser.at - data), consumed->records + 1, parser.lines};
+        *consumed = (Consumed){(size_t)(parser.at - data), consumed->records + 1, parser.lines, parser.suspects};
         size_t size = (size_t)(parser.out - value);
         if (is_missing(value, size)) {
             size = strlen("nan");

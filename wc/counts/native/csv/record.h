@@ -16,6 +16,7 @@ typedef struct {
     const uint8_t *at, *end; /* the unread input */
     uint8_t *out;            /* where the next byte of the value goes */
     size_t lines;            /* newlines read so far */
+    size_t suspects;         /* records that may be rows that stray quotes have merged */
 } Parser;
 
 /* Return a pointer to the first byte that equals `one` or `other`, or `end` if there is none. */
@@ -85,14 +86,36 @@ read_field(Parser *parser, const Dialect *dialect, bool wanted)
     return true;
 }
 
-/* Read a record and write its value. Returns false if it is incomplete or has too many fields. */
+/* True if a complete record would seem to have more than `fields` fields if its quotes were text. A comma that a
+ * space follows is taken to be prose. This must match wc/text/odd_quotes.py. */
+static bool
+hides_fields(const uint8_t *at, const uint8_t *end, Dialect dialect, size_t fields)
+{
+    if (!memchr(at, '"', (size_t)(end - at)))
+        return false;
+    size_t boundaries = 0;
+    for (; (at = memchr(at, dialect.separator, (size_t)(end - at))); at++)
+        boundaries += at[1] != ' ' || dialect.padded || dialect.separator == '\t';
+    return boundaries >= fields;
+}
+
+/* Read a record and write its value. Returns false if it is incomplete or has too many fields, or if quotes seem
+ * to have left it with too few, which Python warns about. */
 ALWAYS_INLINE bool
 read_record(Parser *parser, const Dialect *dialect)
 {
+    const uint8_t *start = parser->at;
+    size_t lines = parser->lines;
     for (size_t field = 0; field < dialect->width; field++) {
         if (!(field == dialect->column ? read_field(parser, dialect, true) : read_field(parser, dialect, false)))
             return false;
         if (parser->at[-1] == dialect->newline) {
+            bool is_short = field + 1 < dialect->width;
+            if ((is_short || parser->lines > lines) && hides_fields(start, parser->at, *dialect, field + 1)) {
+                if (is_short)
+                    return false;
+                parser->suspects++;
+            }
             parser->lines++;
             return true;
         }

@@ -1,0 +1,123 @@
+"""Notice stray and backslash-escaped quotes in a CSV file, so that the user can choose --quoting.
+
+Two stray quotes can form a valid quoted field, which hides the separators between them. That is
+suspected if the record then has too few fields, or if its lines look like records themselves.
+Correctly quoted text can show the second sign by chance, so it is ignored if any of the lines that
+are being examined would be invalid with --quoting none.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from typing import NamedTuple
+
+from wc.text.csv_header import Header, Layout
+
+
+def has_escaped_quote(data: bytes) -> bool:
+    # Backslashes are rare, and searching for a single byte is 20 times as fast as for two.
+    at = -1
+    while (at := data.find(b"\\", at + 1)) >= 0:
+        if data.startswith(b'"', at + 1):
+            return True
+    return False
+
+
+def find_odd_quote(records: bytes, header: Header) -> tuple[int, str] | None:
+    r"""Find the first sign in some complete records that their quotes do not follow the standard.
+
+    Returns its offset and the --quoting that probably suits the file. The signs are text after a
+    closing quote, \" in an unquoted field, and fields or rows that two stray quotes have merged.
+    """
+    if b'"' not in records:
+        return None
+    layout, width = header.layout, len(header.names)
+    patterns, end = _patterns(layout, width), 0
+    is_quoted = cache(lambda: needs_quotes(records, header))
+    while record := patterns.suspect.match(records, end):
+        (start, end), text = record.span(1), record[1]
+        if (odd := patterns.odd_field.match(text)) and odd[1]:
+            return start + odd.start(1), _remedy(odd[1])
+        fields = len(layout.fields(text.decode("latin-1")))
+        if len(patterns.boundary.findall(text)) >= fields and (
+            fields < width or (_looks_like_rows(text, layout, width) and not is_quoted())
+        ):
+            return start, _remedy(text)
+    return None
+
+
+def needs_quotes(records: bytes, header: Header) -> bool:
+    """Return True if a line would have too many fields with --quoting none."""
+    separator, newline = re.escape(header.layout.separator), header.layout.newline
+    line = rf"(?:\A|{newline})(?:[^{separator}{newline}]*+{separator}){{{len(header.names)}}}"
+    return bool(re.search(line.encode(), records))
+
+
+def _remedy(text: bytes) -> str:
+    return "backslash" if b'\\"' in text else "none"
+
+
+def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
+    """Return True if most of a record's lines would pass for records if quotes were text.
+
+    Such a line has a field for every column, and starts like the first line. This rules out
+    indented lines, and prose in a column of IDs.
+    """
+    patterns, separator = _patterns(layout, width), layout.separator.encode()
+    if patterns.deliberate.search(record):
+        return False
+    lines = [line for line in record.split(layout.newline.encode()) if line.strip()]
+    keys = [line.partition(separator)[0].strip() for line in lines]
+    expected = rb"\d" if keys[0].isdigit() else rb"." if keys[0] else b""
+    rows = sum(
+        len(patterns.boundary.findall(line)) == width - 1 and bool(re.search(expected, key))
+        for line, key in zip(lines, keys, strict=True)
+    )
+    # Text often has a comma without a space, so two lines with one comma each prove little.
+    is_weak = width == 2 and separator != b"\t" and not keys[0].isdigit()
+    return rows > max(2 if is_weak else 1, len(lines) / 2)
+
+
+class _Patterns(NamedTuple):
+    """The regular expressions for finding odd quotes.
+
+    - ``boundary``: a separator that seems to end a field, unlike a comma that a space follows. This
+      must match wc/counts/native/csv/record.h.
+    - ``suspect``: skips the records that are clearly regular, and captures the next one.
+    - ``odd_field``: skips the fields that a CSV writer could produce, and captures the next one.
+    - ``deliberate``: quotes that show the work of a CSV writer, as in `""a""` or `"a","b"`.
+    """
+
+    boundary: re.Pattern[bytes]
+    suspect: re.Pattern[bytes]
+    odd_field: re.Pattern[bytes]
+    deliberate: re.Pattern[bytes]
+
+
+@cache
+def _patterns(layout: Layout, width: int) -> _Patterns:
+    separator, newline = re.escape(layout.separator), layout.newline
+    ends, gap = separator + newline, separator + (" *+" if layout.padded else "")
+    in_prose = "(?!)" if layout.padded or layout.separator == "\t" else f"{separator} "
+    returns = "" if newline == "\r" else r"\r*+"
+    bare = rf'(?!")[^{ends}\\]*+(?>(?:\\(?!")[^{ends}\\]*+)*)'
+
+    def quoted(without: str = "", unless: str = "(?!)") -> str:
+        return f'"[^"{without}]*+(?>(?:(?:""|{unless})[^"{without}]*+)*)"'
+
+    field, on_one_line, undivided = (
+        f"(?:{text} *+{returns}|{bare})"
+        for text in (quoted(), quoted(newline), quoted(separator, in_prose))
+    )
+    regular = (
+        f"(?:{on_one_line}{gap}){{{width - 1}}}{on_one_line}{newline}"
+        f"|(?:{undivided}{gap})*{undivided}{newline}"
+    )
+    sources = (
+        f"(?!{in_prose}){separator}",
+        f"(?>(?:{regular})*){layout.record.pattern}",
+        f"(?>(?:{field}(?:{gap}|{newline}))*)((?:{quoted()})?[^{ends}]*+)",
+        f'""[^"{ends}]++""|"{gap}"',
+    )
+    return _Patterns(*(re.compile(source.encode()) for source in sources))
