@@ -16,7 +16,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 KERNEL = HERE.parent.parent / "wc" / "counts" / "native"
 DICTIONARY = HERE / "words.dict"
-TARGETS = ("count", "csv", "delta")
+TARGETS = ("count", "csv", "delta", "json")
 PACKAGES = "clang libclang-rt-dev"
 COMPILE_SECONDS = 300
 FLAGS = (
@@ -83,6 +83,8 @@ BUGS = {
     ),
     # This bug reads past a quote at the end of a chunk.
     "quote": Bug("csv", "csv/record.h", "parser->end - stop < 2", "parser->end - stop < 1"),
+    # This bug accepts a letter after F in an escape.
+    "escape": Bug("json", "json_line.h", "letter > 5", "letter > 6"),
 }
 
 

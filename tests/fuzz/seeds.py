@@ -75,6 +75,17 @@ def _records() -> list[bytes]:
     ]
 
 
+def _json_lines() -> list[bytes]:
+    lines = rb"""{"id": -12.50e+3, "a": "\"\\\/\b\f\n\r\t \u00e9\u20AF \ud83d\uDE00 \udfff\ud83d\n"}
+ {"m": {"a": "%b", "m": {"a": "deep"}}, "m.a": null, "a": {"": "x"}}
+
+{"a": "old", "b": [0, 1E9, true, false, [], {"\u0061": {}}], "a": NaN, "m.a": "exact", "m": 1}
+{"\u0061": "escaped"}
+{"b": %b}
+{"a": "cut"""
+    return [bytes([name]) + lines % (WORDS.encode(), b"[" * 40 + b"]" * 40) for name in range(4)]
+
+
 def _deltas() -> list[bytes]:
     # If the first byte is 0, the rest of the input is a packed delta. Otherwise, the harness builds
     # a delta from the input and then corrupts it.
@@ -82,4 +93,9 @@ def _deltas() -> list[bytes]:
     return raw + [b"\1\20\0\0" + text for text in TEXTS] + [b"\3\60\0\0" + text for text in TEXTS]
 
 
-_SEEDS: dict[str, Callable[[], list[bytes]]] = {"count": _texts, "csv": _records, "delta": _deltas}
+_SEEDS: dict[str, Callable[[], list[bytes]]] = {
+    "count": _texts,
+    "csv": _records,
+    "delta": _deltas,
+    "json": _json_lines,
+}
