@@ -34,7 +34,6 @@ from provision.reporting.result import Listener, Result
 from wc.core.errors import AppError, CannotRunJob
 from wc.core.files.user_paths import absolute
 from wc.inputs.expand import InputError, expand_all
-from wc.inputs.split_reader import InputChanged
 from wc.jobs.findings import Findings, RecordNotes
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.mapreduce.base_job import WARNING_PREFIX, Counters
@@ -94,8 +93,7 @@ def count_on_engine(
     except (CannotRunJob, InputError, OSError) as error:
         raise UsageError(str(error)) from None
     except AppError as error:
-        reason = str(error).replace(InputChanged.REMEDY, "Run the command again.")
-        raise TaskFailed(f"The job failed, and wrote no output. {reason}") from None
+        raise TaskFailed(f"The job failed, and wrote no output. {error}") from None
     except KeyboardInterrupt:
         raise Interrupted("The job was interrupted. Run the command again to start over.") from None
     words, rate = plural(answer["distinct"], "distinct word"), answer["bytes"] / answer["seconds"]

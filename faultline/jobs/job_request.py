@@ -107,20 +107,6 @@ class JobRequest:
         return Reading(rule, errors, codec, self["column"], by_field, self["quoting"])
 
 
-def reading_of(options: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Reading:
-    """Return how to read files, given the options as they were typed. This needs no inventory.
-
-    Only the READING_OPTIONS are used. ``defaults`` has values for those that were not given. Raises
-    UsageError if an option is invalid or conflicts with another.
-    """
-    typed = {name: options.get(name) for name in READING_OPTIONS}
-    for name in ("tokenizer", "encoding_errors"):  # an empty value selects the default
-        typed[name] = typed[name] or (defaults or {}).get(name)
-    reading = JobRequest("", "", parse_options(JOB_OPTIONS, typed)).reading
-    _require_valid(reading, is_new=True)
-    return reading
-
-
 def _require_valid(reading: Reading, *, is_new: bool) -> None:
     if not reading.column.strip():
         raise UsageError(f"--column must be the name of a column, got {reading.column!r}.")

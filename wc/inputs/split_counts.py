@@ -47,7 +47,7 @@ class Pieces(Protocol):
 
 
 def count(split: Split, reading: Reading) -> tuple[bytes, RecordNotes]:
-    """Return a split's encoded counts, and what was noticed about its records.
+    """Return a split's encoded counts and what was noticed about its records, for an engine.
 
     Raises BadInput, with a complete message for the user, if retrying cannot help. Any other error
     is propagated.
@@ -58,6 +58,8 @@ def count(split: Split, reading: Reading) -> tuple[bytes, RecordNotes]:
         delta = kernel.count(pieces, reading.tokenizer, reading.errors, reading.column, part)
         return delta, notes_of(pieces)
     except FINAL as error:
+        if isinstance(error, InputChanged):
+            error.remedy = "Run the command again."  # An engine's job cannot be updated.
         raise BadInput(describe(error, pieces)[1]) from error
     finally:
         pieces.close()

@@ -29,10 +29,12 @@ PIECE_BYTES = 256 * 1024
 
 
 class InputChanged(OSError):
-    """The file changed after the job was planned."""
+    """The file changed after the job was planned. The default remedy is for jobs on the hosts."""
 
-    #: How the message ends. It only applies to jobs on the hosts.
-    REMEDY = "Restore the file, or run `fab start-job --update` to count the new version."
+    remedy = "Restore the file, or run `fab start-job --update` to count the new version."
+
+    def __str__(self) -> str:
+        return f"{super().__str__()} {self.remedy}"
 
 
 class BadInput(ValueError):
@@ -252,7 +254,7 @@ def require_unchanged(
 def _changed(path: str, expected: str, actual: str) -> InputChanged:
     return InputChanged(
         f"{printable(path)} changed after the job was planned. Expected {expected}, but found "
-        f"{actual}. {InputChanged.REMEDY}"
+        f"{actual}."
     )
 
 

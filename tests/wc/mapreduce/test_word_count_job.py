@@ -4,6 +4,7 @@ import pytest
 
 from tests.wc.mapreduce.word_counts import counts_in, write_books
 from wc.inputs.expand import expand
+from wc.inputs.split_reader import BadInput
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce import word_count_job
@@ -70,3 +71,13 @@ def test_a_reduce_task_in_a_pool_is_sent_the_splits_once_it_needs_them(tmp_path)
         list(engine.run(job, "map", list(splits)[1:]))
         assert len(list(engine.run(job, "reduce", range(2)))) == 2
     assert counts_in(job.output) == expected
+
+
+def test_the_remedy_for_a_changed_file_suits_an_engine(tmp_path):
+    write_books(tmp_path / "in")
+    splits = map_tasks(expand(f"{tmp_path}/in/*", READING), READING)
+    job = WordCountJob(splits, 1, tmp_path / "job", READING)
+    job.make_folder()
+    (tmp_path / "in/1.txt").write_text("shorter")
+    with pytest.raises(BadInput, match=r"1.txt changed .*\)\. Run the command again\.$"):
+        job.map("0")
