@@ -59,24 +59,24 @@ def _remedy(text: bytes) -> str:
 
 
 def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
-    """Return True if most of a record's lines would pass for records if quotes were text.
-
-    Such a line has a field for every column, and starts like the first line. This rules out
-    indented lines, and prose in a column of IDs.
-    """
+    """Return True if most of a record's lines would pass for records if quotes were text."""
     patterns, separator = _patterns(layout, width), layout.separator.encode()
     if patterns.deliberate.search(record):
         return False
     lines = [line for line in record.split(layout.newline.encode()) if line.strip()]
-    keys = [line.partition(separator)[0].strip() for line in lines]
-    expected = rb"\d" if keys[0].isdigit() else rb"." if keys[0] else b""
-    rows = sum(
-        len(patterns.boundary.findall(line)) == width - 1 and bool(re.search(expected, key))
-        for line, key in zip(lines, keys, strict=True)
-    )
-    # Text often has a comma without a space, so two lines with one comma each prove little.
-    is_weak = width == 2 and separator != b"\t" and not keys[0].isdigit()
-    return rows > max(2 if is_weak else 1, len(lines) / 2)
+    first_key = lines[0].partition(separator)[0].strip()
+    has_ids = first_key.isdigit()
+
+    def is_row(line: bytes) -> bool:
+        if len(patterns.boundary.findall(line)) != width - 1:
+            return False
+        if key := line.partition(separator)[0].strip():
+            return not has_ids or bool(re.search(rb"\d", key))
+        return not first_key or separator in line[1:].lstrip()  # It may just be indented.
+
+    # Text can have a comma without a space, so two lines with one comma each prove little.
+    is_weak = width == 2 and separator != b"\t" and not has_ids
+    return sum(map(is_row, lines)) > max(2 if is_weak else 1, len(lines) / 2)
 
 
 class _Patterns(NamedTuple):
