@@ -127,6 +127,11 @@ def _hint(findings: Findings) -> str:
             f"{printable(findings.json)} looks like JSON, but is counted as plain text, including "
             "its keys and escapes. To count only one field of JSON Lines, use --column NAME."
         )
+    if findings.other_table:
+        return (
+            f"{printable(findings.other_table)} looks like a CSV file, but is counted as plain "
+            "text. To count only one of its columns, use --column NAME."
+        )
     if findings.keys and not findings.has_field:
         path, keys = min(findings.keys.items())
         return (

@@ -20,12 +20,18 @@ from wc.text.tweets_csv import ColumnReader
 
 #: Enough to find a header below title rows, in any encoding.
 HEADER_BYTES = 4 * csv_titles.SEARCHED + MARK_BYTES
-#: To keep planning fast, only the first files are searched for a `text` column, followed by the
-#: same number of files that are named like CSV files.
+#: To keep planning fast, only the first files are checked for CSV and JSON, followed by the
+#: same number of files that are named like such files.
 SEARCHED_FILES = 50
 #: Reaching the end of a compressed file takes as long as counting it, so planning decompresses only
 #: this many bytes in all to look for empty rows.
 UNPACKED_BYTES = 32 << 20
+#: How many records must match the header of a file that has neither a `text` column nor a name like
+#: a CSV file's, before it is taken for one.
+REGULAR_RECORDS = 3
+
+#: A plausible name for a column: a few words that do not start with a digit.
+_NAME = re.compile(r"[^\W\d][\w.()/%#?:-]*+(?: [\w.()/%#?:-]++){0,3}")
 
 
 def refusal(
@@ -51,7 +57,7 @@ def refusal(
             content = source.read(HEADER_BYTES)
         text, is_whole = _text(content, codec, reading.quoting), len(content) < HEADER_BYTES
         header = _header(text, reading.column, is_whole)
-    end = begin = text.encode()
+    end = begin = text.encode(errors="surrogateescape")
     if not is_whole:
         end = b"" if kind in DECOMPRESSORS else _end(path, codec)
     if header and len(content) > HEAD_BYTES and not header.titles:
@@ -80,11 +86,11 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
     ``begin`` and ``end`` are the file's first and last bytes, in UTF-8. If ``end`` is None,
     ``begin`` is the whole file.
     """
-    text = begin.decode(errors="ignore").removeprefix("\ufeff")
+    text = begin.decode(errors="surrogateescape").removeprefix("\ufeff")
     rules = max(2, reading.csv_rules)
     reader = ColumnReader(rules, reading.column)
     try:
-        reader.feed(text.encode())
+        reader.feed(text.encode(errors="surrogateescape"))
         if end is None:
             reader.finish()
             text, end = text + "\n", begin
@@ -123,7 +129,7 @@ def _extra_rows(header: Header, column: str, rest: str, end: bytes) -> str:
 
 
 def look_for_table(path: str, content: bytes, codec: str, findings: Findings) -> None:
-    """Record the file in ``findings`` if it is the first with JSON, or CSV with a `text` column."""
+    """Record the file in ``findings`` if it is the first that seems to be JSON or CSV."""
     is_named = ".csv" in path or ".tsv" in path
     limit = SEARCHED_FILES * (2 if is_named or "json" in path else 1)
     if findings.table or findings.json or findings.searched >= limit:
@@ -132,24 +138,49 @@ def look_for_table(path: str, content: bytes, codec: str, findings: Findings) ->
     text = _text(content, codec)
     if is_json_lines(text.lstrip().removeprefix("[")):
         findings.json = path
-        return
+    elif _has_text_column(text, is_named):
+        findings.table = path
+    elif not findings.other_table and _is_table(text, is_named):
+        findings.other_table = path
+
+
+def _has_text_column(text: str, is_named: bool) -> bool:
     lines = text.lower().splitlines()[: csv_titles.MOST_TITLES + 1 if is_named else 1]
     if not any(COLUMN in names_in(line) for line in lines):
-        return
-    if (header := _header(text, COLUMN, is_whole=True)) and len(header.names) > 1:
-        record = header.layout.record.match(text + header.layout.line_end, header.size)
-        is_regular = record and len(header.layout.fields(record[1])) == len(header.names)
-        # Prose has a space after each comma.
-        if is_named or (is_regular and not header.layout.padded):
-            findings.table = path
+        return False
+    if not (header := _header(text, COLUMN, is_whole=True)) or len(header.names) < 2:
+        return False
+    return is_named or _regular_records(text, header, 1)
+
+
+def _is_table(text: str, is_named: bool) -> bool:
+    """Return True if the first line looks like a header, and the file's name or records agree."""
+    first, *others = names_in(re.split("[\r\n]", text, maxsplit=1)[0])
+    # pandas leaves the name of its index column empty.
+    if not others or not all(map(_NAME.fullmatch, [first or "index", *others])):
+        return False
+    if not (header := _header(text, others[-1], is_whole=True)) or len(header.names) < 2:
+        return False
+    return is_named or _regular_records(text, header, REGULAR_RECORDS)
+
+
+def _regular_records(text: str, header: Header, number: int) -> bool:
+    """Return True if the first ``number`` records have a field for every column."""
+    layout, end = header.layout, header.size
+    for _ in range(number):
+        record = layout.record.match(text + layout.line_end, end)
+        if not record or len(layout.fields(record[1])) != len(header.names):
+            return False
+        end = record.end()
+    return not layout.padded  # Prose has a space after each comma.
 
 
 def _text(content: bytes, codec: str, quoting: str = "standard") -> str:
-    """Decode part of a file. Quotes that are text become apostrophes, to make it standard CSV."""
+    """Decode part of a file. Quotes that are text are masked, as they are for the workers."""
     text = content.decode(codec or "utf-8", "replace").removeprefix("\ufeff")
     if quoting == "standard":
         return text
-    return csv_quoting.unmask(csv_quoting.mask(text.encode(), quoting), b"'").decode()
+    return csv_quoting.mask(text.encode(), quoting).decode(errors="surrogateescape")
 
 
 def _header(text: str, column: str, is_whole: bool) -> Header | None:

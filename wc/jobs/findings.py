@@ -22,7 +22,7 @@ class Findings(msgspec.Struct):
 
     - ``skipped``: the ignored rows of each CSV file that has any.
     - ``table``: a CSV file with a `text` column that is being counted as plain text, or "".
-    - ``searched``: how many files have been checked for such a column.
+    - ``searched``: how many files have been checked for CSV and JSON.
     - ``utf16``: whether any file is UTF-16 or UTF-32.
     - ``unclear``: for each CSV file in which two rows could be the header, their line numbers.
     - ``unchecked``: compressed CSV files that were too large to search for empty rows at the end.
@@ -30,6 +30,7 @@ class Findings(msgspec.Struct):
     - ``json``: a JSON file that is being counted as plain text, or "".
     - ``has_field``: whether any record at the start of a JSON Lines file has the chosen field.
     - ``keys``: until such a record is found, the keys of the first record in each of those files.
+    - ``other_table``: like ``table``, but for a CSV file without a `text` column.
     """
 
     skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
@@ -42,15 +43,19 @@ class Findings(msgspec.Struct):
     json: str = ""
     has_field: bool = False
     keys: dict[str, list[str]] = msgspec.field(default_factory=dict)
+    other_table: str = ""
 
     def about(self, paths: set[str]) -> Findings:
         """Return the findings that concern the given files."""
         skipped = {path: rows for path, rows in self.skipped.items() if path in paths}
         unclear = {path: lines for path, lines in self.unclear.items() if path in paths}
-        table = self.table if self.table in paths else ""
-        json = self.json if self.json in paths else ""
         return Findings(
-            skipped, table, unclear=unclear, unchecked=self.unchecked & paths, json=json
+            skipped,
+            table=self.table if self.table in paths else "",
+            unclear=unclear,
+            unchecked=self.unchecked & paths,
+            json=self.json if self.json in paths else "",
+            other_table=self.other_table if self.other_table in paths else "",
         )
 
     def merge(self, sent: object) -> None:
@@ -64,6 +69,7 @@ class Findings(msgspec.Struct):
         self.json = self.json or other.json
         self.has_field |= other.has_field
         self.keys |= other.keys
+        self.other_table = self.other_table or other.other_table
 
 
 @decodable

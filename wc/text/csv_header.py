@@ -16,6 +16,8 @@ import re
 from functools import cache
 from typing import NamedTuple
 
+from wc.text.csv_quoting import unmask_text
+
 COLUMN = "text"
 SEPARATORS = ",;\t|"
 #: Maps each line ending to a pattern for it and a pattern for an unquoted field. The "" entry
@@ -185,7 +187,7 @@ def _read_line(text: str, start: int, separator: str, padded: bool = False) -> H
     if line is None:
         return None
     content = line[1].rstrip("\r\n")
-    names = any_end.fields(content + "\n")
+    names = [*map(unmask_text, any_end.fields(content + "\n"))]
     if not padded and names[1:] and all(name.startswith(" ") for name in names[1:]):
         return _read_line(text, start, separator, padded=True)
     end = line[1][len(content) :]
@@ -204,9 +206,14 @@ def no_column(text: str, start: int, column: str, note: str = "") -> str:
             "array of objects, convert it to JSON Lines with `jq -c '.[]' FILE > FILE.jsonl`."
         )
     return (
-        f"Line {number} ({line!r:.200}) has no column named {column!r}. Choose the column to "
+        f"Line {number} ({shown(line)}) has no column named {column!r}. Choose the column to "
         f"count with --column.{note}"
     )
+
+
+def shown(line: str) -> str:
+    """Quote a line for an error message, as it is written in the file."""
+    return repr(unmask_text(line, escape="\\"))[:200]
 
 
 def _lines(text: str) -> list[str]:

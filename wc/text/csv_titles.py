@@ -164,9 +164,10 @@ def _check_titles(text: str, header: Header, rows: list[re.Match[str]], column: 
         below and len(below[0]) != len(header.names)
     ):
         raise BadRecord(
-            f"The first row ({rows[0][1].rstrip()!r:.200}) has no column named {column!r}. Line "
-            f"{header.line(text)} contains that name, but could be a title or a record. If it is "
-            "the header, delete the lines above it. Otherwise, choose a column with --column."
+            f"The first row ({csv_header.shown(rows[0][1].rstrip())}) has no column named "
+            f"{column!r}. Line {header.line(text)} contains that name, but could be a title or a "
+            "record. If it is the header, delete the lines above it. Otherwise, choose a column "
+            "with --column."
         )
 
 

@@ -154,7 +154,10 @@ def _value(fields: list[str], column: int, width: int) -> str:
         raise ValueError(
             f"The record {fields!r:.200} has {len(fields)} fields, but the header has only {width}."
         )
-    text = fields[column] if column < len(fields) else ""
+    return _unmasked(fields[column]) if column < len(fields) else ""
+
+
+def _unmasked(text: str) -> str:
     for mask, original in _MASKS.items():
         text = text.replace(mask, original)
     return text
@@ -200,6 +203,7 @@ def _as_header(begin: str, start: int, separators: str, column: str) -> _Dialect
         padded = len(names) > 1 and all(name[:1] == " " for name in names[1:])
         if padded:
             names[1:] = next(csv.reader(lines(), delimiter=separator, skipinitialspace=True))[1:]
+        names = [*map(_unmasked, names)]
         line_end = "\r\n" if last.endswith("\r\n") else "\r" if last.endswith("\r") else "\n"
         if column in names:
             return _Dialect(separator, line_end, padded, start, names.index(column))

@@ -12,9 +12,8 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
     If ``has_titles`` is set, an object that is followed by something else is a CSV file's title.
     """
     lines = re.split("[\r\n]", begin.lstrip("\ufeff \t\r\n")[:4096])
-    first, *others = [line for line in (one.strip("\ufeff \t\v\f") for one in lines) if line] or [
-        ""
-    ]
+    stripped = (line.strip("\ufeff \t\v\f") for line in lines)
+    first, *others = [line for line in stripped if line] or [""]
     if has_titles and "}" in first and others and not others[0].startswith("{"):
         return False
     return re.sub(r"[ \t]", "", "".join([first, *others[:1]]))[:2] in ('{"', "{}")

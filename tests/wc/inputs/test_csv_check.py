@@ -74,6 +74,28 @@ def test_a_csv_file_with_a_text_column_is_detected(
     assert bool(findings.table) == is_table
 
 
+@pytest.mark.parametrize(
+    ("name", "content", "is_table"),
+    [
+        ("a.csv", "id,body\n1,hello\n", True),
+        ("a.csv", ',"Review Text"\r\n0,hello\r\n', True),
+        ("a", "id\tbody\n" + "1\thello, world\n" * 3, True),
+        ("a", "id,body\n1,hello\nand so on\nand on\n", False),
+        ("a.csv", "1,hello\n2,world\n", False),
+        ("a.csv", "hello\nworld\n", False),
+        ("a.txt", "Roses are red,\n" * 9, False),
+        ("a.txt", "Row, row, row\n" * 9, False),
+        ("a.c", "start();\n" * 9, False),
+    ],
+)
+def test_a_csv_file_without_a_text_column_gets_a_hint(
+    tmp_path: Path, name: str, content: str, is_table: bool
+) -> None:
+    (tmp_path / name).write_text(content)
+    expand(str(tmp_path / name), Reading(), findings := Findings())
+    assert ("--column NAME" in input_notes.report(findings, Listener()).get("hint", "")) == is_table
+
+
 def test_a_csv_file_is_detected_even_if_many_other_files_precede_it(tmp_path: Path) -> None:
     for number in range(200):
         (tmp_path / f"{number}.txt").write_text("words")

@@ -7,6 +7,7 @@ import gzip
 import io
 import json
 import random
+import re
 import subprocess
 import sys
 from collections import Counter
@@ -222,6 +223,7 @@ def either_kernel(request, monkeypatch):
         '2|"Heroes|1|a\n3|Nails|12"|b',
         '2|"Heroes|1|a\n3|Nails 12"|1|b',
         '2|Heroes|1|"a\n\n3|Short\n4|Nails||12"',
+        '2|Heroes|1|"a\n|No ID|1|12"',
         '"x|Heroes|1|a\ny"|Nails|1|b',
     ],
 )
@@ -271,6 +273,15 @@ def test_quoting_reads_what_the_csv_module_writes(save, reading, quoting, alphab
         space = " " if reading.is_csv else None
         assert found[0] == Counter(word for _, text in rows for word in text.split(space))
         assert not found[1].quotes
+
+
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize(("quoting", "header"), [("none", "it's,6\""), ("backslash", "it's,6\\\"")])
+def test_quotes_in_a_header_are_read_and_shown_as_they_are_written(save, quoting, header, size):
+    path, reading = save(f"{header}\n1,nail\n"), FIELD._replace(quoting=quoting)
+    assert count(path, reading._replace(column='6"'), size)[0] == {"nail": 1}
+    with pytest.raises(InputError, match=re.escape(repr(header))):
+        count(path, reading, size)
 
 
 @pytest.mark.parametrize(
