@@ -23,7 +23,7 @@ from wc.counts import _kernel
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
 from wc.text.csv_header import COLUMN, Header
-from wc.text.csv_records import Extracted
+from wc.text.csv_records import Consumed, Extracted
 from wc.text.tokenizers import tokenizer, words
 from wc.text.tweets_csv import ColumnReader, Part
 from wc.text.utf8_stream import BadEncoding, decode_stream, valid_stream
@@ -101,7 +101,7 @@ def _pack_composed(table: _kernel.Table, name: str) -> bytes:
     return table.pack()
 
 
-def _count_column(table: _kernel.Table, data: bytes, header: Header) -> tuple[int, int, int]:
+def _count_column(table: _kernel.Table, data: bytes, header: Header) -> Consumed:
     return table.count_column(data, header.layout.dialect, header.column, len(header.names))
 
 

@@ -28,7 +28,7 @@ valid_length = utf8_stream.valid_length
 
 def extract(_data: bytes, _field: Header | str) -> Extracted:
     """Leave every record to the caller. See wc.counts.kernel.Kernel."""
-    return b"", 0, (0, 0, 0)
+    return b"", 0, (0, 0, 0, 0)
 
 
 def count(

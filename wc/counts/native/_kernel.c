@@ -273,7 +273,7 @@ static PyMethodDef Table_methods[] = {
      "count(words, times=1): Add `times` to the count of each word in a list."},
     {"count_column", (PyCFunction)Table_count_column, METH_VARARGS,
      "count_column(data, (separator, newline, crlf, padded), column, width): Count the words in the valid CSV "
-     "records at the start of `data`. Returns the number of bytes, records and lines consumed."},
+     "records at the start of `data`. Returns the number of bytes, records, lines and suspect records consumed."},
     {"add", (PyCFunction)Table_add, METH_O, "Add the deltas that check() returned."},
     {"subtract", (PyCFunction)Table_subtract, METH_O,
      "Subtract a delta. Raises BadDelta, or ValueError if a count would become negative."},
