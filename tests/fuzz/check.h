@@ -7,6 +7,7 @@
 #include "deltas/pack.h"
 #include "ranking.h"
 #include "scan/text.h"
+#include "resp.h"
 #include "tsv.h"
 #include "oracle.h"
 
@@ -80,6 +81,20 @@ check_row(const Table *table, const Entry *entry, const Counted *word)
     free(row);
 }
 
+/* Check an entry's arguments for ZADD, in a buffer of exactly the promised size. */
+static inline void
+check_pair(const Table *table, const Entry *entry, const Counted *word)
+{
+    uint8_t *pair = exactly(PAIR_BYTES(word->length)), *end = write_pair(pair, table, entry);
+    char count[24], head[64];
+    int digits = snprintf(count, sizeof count, "%llu", (unsigned long long)word->count);
+    size_t size = (size_t)snprintf(head, sizeof head, "$%d\r\n%s\r\n$%zu\r\n", digits, count, word->length);
+    EXPECT((size_t)(end - pair) == size + word->length + 2 && memcmp(pair, head, size) == 0);
+    EXPECT(!word->length || memcmp(pair + size, word->bytes, word->length) == 0);
+    EXPECT(memcmp(end - 2, "\r\n", 2) == 0);
+    free(pair);
+}
+
 /* Check the `most` most frequent words, or all of them if `most` is 0. */
 static inline void
 check_top(const Table *table, const Answer *answer, size_t most)
@@ -98,6 +113,7 @@ check_top(const Table *table, const Answer *answer, size_t most)
         Counted found = {word_of(table, entry), length_of(entry), entry->count};
         EXPECT(by_count(&found, &words[i]) == 0);
         check_row(table, entry, &words[i]);
+        check_pair(table, entry, &words[i]);
     }
     EXPECT(!peek_word(table, &ranking));
     free_block(ranking.block);

@@ -86,6 +86,12 @@ def count(
     return packed
 
 
+def release_memory() -> None:
+    """See wc.counts.kernel.Kernel."""
+    _spare.clear()
+    _kernel.trim_heap()
+
+
 def _pack_composed(table: _kernel.Table, name: str) -> bytes:
     """Normalize the words in `table` and return the packed counts.
 
@@ -208,6 +214,9 @@ class Tally:
 
     def tsv(self, k: int) -> Iterator[bytes]:
         return iter(partial(_kernel.next_rows, self._ranking(k)), b"")
+
+    def resp(self, k: int, size: int) -> Iterator[tuple[int, bytes]]:
+        return iter(partial(_kernel.next_pairs, self._ranking(k), size), (0, b""))
 
     def _ranking(self, k: int) -> object:
         if k < 0:

@@ -31,6 +31,7 @@ __all__ = [
     "divide",
     "extract",
     "new_tally",
+    "release_memory",
     "valid_length",
 ]
 
@@ -76,6 +77,13 @@ class Tally(Protocol):
         Kernels may end their chunks at different rows. Do not modify the tally while iterating.
         """
 
+    def resp(self, k: int, size: int, /) -> Iterable[tuple[int, bytes]]:
+        """Yield the same words as `top`, as arguments for ZADD in the Redis protocol (RESP).
+
+        Each item is a number of words, at most `size`, and their encoded (count, word) pairs. Do
+        not modify the tally while iterating.
+        """
+
     def first(self, k: int, /) -> "Tally":
         """Return a new tally with the k most frequent words, or all words if k is 0."""
 
@@ -118,6 +126,9 @@ class Kernel(Protocol):
         A word belongs to part `word_hash(word) * parts >> 32`. Raises DeltaError if the delta is
         invalid.
         """
+
+    def release_memory(self) -> None:
+        """Give the memory that is kept for the next split back to the operating system."""
 
     def valid_length(self, data: bytes, /) -> int:
         """Return the length of the longest prefix of `data` that is valid UTF-8."""
@@ -166,3 +177,4 @@ def _load() -> Kernel:
 _kernel = _load()
 KERNEL, count, divide, new_tally = _kernel.KERNEL, _kernel.count, _kernel.divide, _kernel.Tally
 extract, valid_length = _kernel.extract, _kernel.valid_length
+release_memory = _kernel.release_memory

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import chain, pairwise, repeat
+from itertools import chain, islice, pairwise, repeat, starmap
 from operator import add
 
 from wc.core.word_groups import Group, grouped, tsv_rows
@@ -133,6 +133,10 @@ class Tally:
     def tsv(self, k: int) -> Iterator[bytes]:
         return (tsv_rows(*group).encode() for group in self.groups(k))
 
+    def resp(self, k: int, size: int) -> Iterator[tuple[int, bytes]]:
+        pairs = starmap(resp_pair, self._ranking(k))
+        return ((len(some), b"".join(some)) for some in iter(lambda: [*islice(pairs, size)], []))
+
     def _ranking(self, k: int) -> list[tuple[int, bytes]]:
         if k < 0:
             raise ValueError(f"The number of top words cannot be negative, got {k}.")
@@ -153,3 +157,12 @@ class Tally:
 
     def pack(self) -> bytes:
         return delta.pack_encoded(list(self._counts), list(self._counts.values()))
+
+
+def resp_pair(times: int, word: bytes) -> bytes:
+    """Encode a count and a word as two of the Redis protocol's bulk strings."""
+    return b"$%d\r\n%d\r\n$%d\r\n%b\r\n" % (len(str(times)), times, len(word), word)
+
+
+def release_memory() -> None:
+    """Do nothing, because this kernel keeps no memory between calls."""

@@ -27,6 +27,7 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.config import Config
+from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
@@ -166,6 +167,7 @@ class Driver:
             self.stop.wait(AUDIT_SECONDS)
         finally:
             self._running.pop(run.job.name, None)
+            kernel.release_memory()
 
     def _is_publishing(self) -> bool:
         return any(run.publisher.is_publishing for _, run in list(self._running.values()))
@@ -300,6 +302,7 @@ class Driver:
         # The next audit tries again if a replica has lost dots, or another driver is late.
         ended.compacted = all(job.store.dot_sets(o).through >= seq for o, seq in foldable.items())
         if folded:
+            kernel.release_memory()
             log.info("%s: compacted %s", folder.name, plural(folded, "split"))
 
     def _is_turn_to_compact(self, job: JobContext, ended: EndedJob) -> bool:

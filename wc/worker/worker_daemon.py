@@ -17,6 +17,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import worker_files
 from wc.core.config import Config
 from wc.core.flow import host_speed, pacing
+from wc.counts import kernel
 from wc.jobs.spec import JobSpec
 from wc.worker.crash_points import CrashPoints
 from wc.worker.step import Stepper
@@ -57,12 +58,14 @@ class Worker:
 
         If ``job`` is given, return as soon as that job has no splits left.
         """
+        has_counted = False
         while not self.stopping:
             jobs = [spec for spec in self._open_jobs() if job in (None, spec.name)]
             jobs = [spec for spec in jobs if self.accepts_job(spec)]
             begun = time.monotonic()
             progress = [self._stepper.step(spec) for spec in jobs]  # one batch per job
             if any(progress):
+                has_counted = True
                 continue
             workers = self._per_host * len(self._replicas.all)
             took = time.monotonic() - begun
@@ -70,6 +73,9 @@ class Worker:
             self._stepper.wait()
             if job is not None and (not jobs or self._settled(jobs[0])):
                 break
+            if has_counted and not any(spec.stream for spec in jobs):
+                has_counted = False
+                kernel.release_memory()
             self._idle(pause if jobs else IDLE_SECONDS)
             if not any(spec.stream for spec in jobs):  # streams wake workers too often for this
                 self._jobs_expire_at = 0.0

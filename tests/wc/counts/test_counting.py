@@ -4,6 +4,7 @@ import tracemalloc
 from collections import Counter
 from itertools import repeat
 
+import hiredis
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -234,3 +235,16 @@ def test_a_tally_formats_its_top_words_as_tsv(k):
     tally.add(delta.pack(counts))
     expected = "".join(tsv_rows(number, [word]) for word, number in tally.top(k))
     assert b"".join(tally.tsv(k)) == expected.encode()
+
+
+@pytest.mark.parametrize(("k", "sizes"), [(0, [3, 3, 1]), (3, [3]), (4, [3, 1])])
+def test_a_tally_encodes_its_top_words_as_arguments_for_zadd(k, sizes):
+    words = ["", "é\r\n$1\0", "a" * 9, "b" * 10, "c" * 100_000, "d", "e"]
+    tally = counting.new_tally()
+    assert not list(tally.resp(k, 3))
+    tally.add(delta.pack({word: 10 ** (3 * n) for n, word in enumerate(words)}))
+
+    numbers, pairs = zip(*tally.resp(k, 3), strict=True)
+    arguments = tuple(item for word, count in tally.top(k) for item in (count, word))
+    assert list(numbers) == sizes
+    assert b"*%d\r\n" % len(arguments) + b"".join(pairs) == hiredis.pack_command(arguments)

@@ -338,3 +338,28 @@ def test_an_environment_variable_selects_the_python_kernel() -> None:
     command = [sys.executable, "-c", "from wc.counts import kernel; print(kernel.KERNEL)"]
     environment = os.environ | {"FAULTLINE_KERNEL": "python"}
     assert subprocess.check_output(command, env=environment, text=True) == "python\n"
+
+
+RELEASE = """
+import psutil
+from wc.counts import c_kernel
+
+def resident():
+    return psutil.Process().memory_info().rss
+
+pieces = (b" ".join(b"%030d" % (i * 1000 + n) for n in range(1000)) + b" " for i in range(150))
+before = resident()
+c_kernel.count(pieces, "whitespace")
+kept = resident() - before
+c_kernel.release_memory()
+print(kept, resident() - before)
+"""
+
+
+@pytest.mark.usefixtures("compiled")
+def test_releasing_memory_returns_it_to_the_operating_system() -> None:
+    # Workers run with these settings (supervisor/programs.conf.j2).
+    env = os.environ | {"MALLOC_MMAP_THRESHOLD_": "16777216", "MALLOC_TRIM_THRESHOLD_": "67108864"}
+    output = subprocess.check_output([sys.executable, "-c", RELEASE], env=env)
+    kept, left = map(int, output.split())
+    assert left < kept / 4

@@ -7,14 +7,14 @@ is written in small batches to avoid blocking other clients.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice, repeat
+from itertools import islice
 from typing import Any
 
 import redis
 
 from wc.backends.backend_types import Extent
 from wc.backends.redis.keys import JobKeys
-from wc.core.word_groups import Group
+from wc.backends.redis.packer import Encoded
 from wc.counts.kernel import Tally
 
 #: Members per ZADD. This takes Redis under 1 ms, or under 5 ms just after a large hash table has
@@ -47,7 +47,7 @@ class Publication:
 
         def replace(client: redis.Redis) -> None:
             client.unlink(temporary)
-            _fill(client, temporary, tally.groups(words))
+            _fill(client, temporary, tally, words)
             pipe: Any = client.pipeline(transaction=True)
             if words:
                 pipe.rename(temporary, self.keys.counts)
@@ -126,12 +126,11 @@ class Publication:
             start += len(rows)
 
 
-def _fill(client: redis.Redis, key: str, groups: Iterable[Group]) -> None:
+def _fill(client: redis.Redis, key: str, tally: Tally, limit: int) -> None:
     """Add words in descending order, which Redis inserts three times as fast as unsorted words."""
-    pairs = chain.from_iterable(zip(repeat(b"%d" % count), words) for count, words in groups)
-    arguments = chain.from_iterable(pairs)
-    while trip := list(islice(arguments, 2 * TRIP)):
+    slices = iter(tally.resp(limit, SLICE))
+    while trip := list(islice(slices, TRIP // SLICE)):
         pipe: Any = client.pipeline(transaction=False)
-        for start in range(0, len(trip), 2 * SLICE):
-            pipe.execute_command("ZADD", key, *trip[start : start + 2 * SLICE])
+        for words, pairs in trip:
+            pipe.execute_command("ZADD", key, Encoded(2 * words, pairs))
         pipe.execute()

@@ -19,15 +19,12 @@ import re
 import socket
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-import hiredis
 import redis
 from redis.backoff import NoBackoff
 from redis.client import Pipeline
-from redis.connection import HiredisRespSerializer
 from redis.retry import Retry
 
 from wc.backends import breaker
@@ -38,6 +35,7 @@ from wc.backends.redis import functions
 from wc.backends.redis.cuts import StallingConnection
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
+from wc.backends.redis.packer import Packer
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.sum_offer import SumOffer
 from wc.backends.redis.tls_connection import Connection
@@ -65,8 +63,6 @@ POLL_SECONDS = 0.1
 REFUSAL_SECONDS = 3.0
 #: A replica that rejects a write again within this many seconds has not recovered in between.
 RELAPSE_SECONDS = 5.0
-#: Arguments of LARGE_BYTES or more are sent in chunks. The socket timeout applies per chunk.
-LARGE_BYTES, PIECE_BYTES = 1 << 16, 4 << 20
 
 #: Exceptions that mean the server did not respond. Any other RedisError is a response.
 _NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
@@ -85,6 +81,7 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
         "username": user,
         "password": password,
         "protocol": 2,
+        "command_packer": Packer(),
         # Looking up and sending redis-py's version would dominate connection time.
         "driver_info": None,
         "socket_connect_timeout": CONNECT_SECONDS * host_speed.timeout_scale(),
@@ -116,9 +113,7 @@ def server(
         connection_options |= {"connection_class": Connection, "tls": tls}
         if cuts:
             connection_options |= {"connection_class": StallingConnection, "cuts": cuts}
-        return redis.ConnectionPool(
-            host=address.host, port=address.port, command_packer=Packer(), **connection_options
-        )
+        return redis.ConnectionPool(host=address.host, port=address.port, **connection_options)
 
     return Replica(address.name, user, pool)
 
@@ -383,23 +378,3 @@ class GuardedRedis(redis.Redis):
         )
         pipeline.guard = self.guard
         return pipeline
-
-
-class Packer(HiredisRespSerializer):
-    """A faster version of redis-py's command serializer.
-
-    A command can have up to 500 arguments, and checking each one is slow. They are therefore passed
-    straight to hiredis, and checked only if that fails. A large final argument, such as packed word
-    counts, is sent without being copied.
-    """
-
-    def pack(self, *args: Any) -> list[Any]:
-        with suppress(TypeError):
-            if isinstance(value := args[-1], bytes) and len(value) >= LARGE_BYTES:
-                head = b"".join(self.pack(*args[:-1], b"")).removesuffix(b"0\r\n\r\n")
-                starts = range(0, len(value), PIECE_BYTES)
-                pieces = (memoryview(value)[start : start + PIECE_BYTES] for start in starts)
-                return [b"%b%d\r\n" % (head, len(value)), *pieces, b"\r\n"]
-            if " " not in args[0]:  # leave two-word commands to redis-py
-                return [hiredis.pack_command(args)]
-        return super().pack(*args)  # type: ignore[no-any-return]

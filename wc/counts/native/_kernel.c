@@ -12,6 +12,9 @@
 /* Avoid the Py_RETURN_ macros and # formats, which break on older Pythons when built with newer headers.
  * The 3.12 macros omit a reference that 3.11 needs, and 3.13 ignores PY_SSIZE_T_CLEAN. */
 #include <Python.h>
+#if defined(__GLIBC__)
+#include <malloc.h>
+#endif
 
 #include "deltas/divide.h"
 #include "deltas/fold.h"
@@ -312,13 +315,24 @@ static PyType_Spec Table_spec = {
     .slots = Table_slots,
 };
 
+static PyObject *
+trim_heap(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(ignored))
+{
+#if defined(__GLIBC__)
+    (void)malloc_trim(0);
+#endif
+    return Py_NewRef(Py_None);
+}
+
 static PyMethodDef kernel_functions[] = {
     {"check", check, METH_VARARGS, "Validate deltas for Table.add(). Raises BadDelta."},
     {"divide", divide, METH_VARARGS, "divide(delta, parts): Return one delta per hash range. Raises BadDelta."},
     {"extract_column", extract_column, METH_VARARGS, "Return a CSV column's text. Takes count_column()'s arguments."},
     {"extract_field", extract_field, METH_VARARGS, "extract_field(data, name): Return a JSON Lines field's text."},
     {"next_group", next_group, METH_O, "Return a ranking's next count (0 at the end) and some words that have it."},
+    {"next_pairs", next_pairs, METH_VARARGS, "next_pairs(ranking, most): Encode the next words for ZADD."},
     {"next_rows", next_rows, METH_O, "Return a ranking's next rows as TSV, or no bytes at the end."},
+    {"trim_heap", trim_heap, METH_NOARGS, "Return the C library's unused memory to the operating system."},
     {"valid_length", valid_length, METH_O, "Return the length of the longest prefix that is valid UTF-8."},
     {NULL, NULL, 0, NULL},
 };

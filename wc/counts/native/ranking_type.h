@@ -1,6 +1,7 @@
 /* The functions that list a table's words in order without creating all of their Python objects at once.
  * This file is part of _kernel.c. */
 #include "ranking.h"
+#include "resp.h"
 #include "tsv.h"
 
 /* A group ends once its words, with one separator each, take up this many bytes. */
@@ -31,7 +32,7 @@ free_capsule(PyObject *capsule)
     free_reader(PyCapsule_GetPointer(capsule, CAPSULE));
 }
 
-/* rank(most): return a ranking of the top `most` words, for next_group() and next_rows(). */
+/* rank(most): return a ranking of the top `most` words, for the functions below. */
 static PyObject *
 Table_rank(TableObject *self, PyObject *argument)
 {
@@ -115,4 +116,28 @@ next_rows(PyObject *Py_UNUSED(module), PyObject *capsule)
     PyObject *rows = failed_with(failure) ? NULL : PyBytes_FromStringAndSize((char *)text, (Py_ssize_t)size);
     free(text);
     return rows;
+}
+
+static PyObject *
+next_pairs(PyObject *Py_UNUSED(module), PyObject *args)
+{
+    PyObject *capsule;
+    Py_ssize_t most, pairs = 0;
+    Reader *reader = PyArg_ParseTuple(args, "On", &capsule, &most) ? resume(capsule) : NULL;
+    if (!reader)
+        return NULL;
+    const Table *table = &reader->owner->table;
+    uint8_t *text = NULL;
+    size_t size = 0, room = 0;
+    int failure = OK;
+    for (const Entry *entry; pairs < most && (entry = peek_word(table, &reader->ranking)); pairs++) {
+        if ((failure = reserve(&text, &room, size + PAIR_BYTES(length_of(entry)), GROUP_BYTES)))
+            break;
+        size = (size_t)(write_pair(text + size, table, entry) - text);
+        skip_word(&reader->ranking);
+    }
+    reader->owner->busy = false;
+    PyObject *encoded = failed_with(failure) ? NULL : PyBytes_FromStringAndSize((char *)text, (Py_ssize_t)size);
+    free(text);
+    return encoded ? Py_BuildValue("nN", pairs, encoded) : NULL;
 }

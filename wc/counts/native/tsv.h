@@ -7,7 +7,7 @@
 /* The most bytes that write_row() may touch: a quoted word, a tab, 20 digits, a newline and padding. */
 #define ROW_BYTES(length) (2 * (size_t)(length) + 24 + READABLE)
 
-/* True if a word of a table must be quoted. This reads up to 15 bytes past its end. */
+/* True if a word in a table must be quoted. This reads up to 15 bytes past its end. */
 static inline bool
 needs_quotes(const uint8_t *word, size_t length)
 {
@@ -18,6 +18,18 @@ needs_quotes(const uint8_t *word, size_t length)
             return true;
     }
     return length == 0;
+}
+
+/* Write a number in decimal, and return its end. */
+static inline uint8_t *
+write_number(uint8_t *to, uint64_t number)
+{
+    uint8_t *end = to + 1;
+    for (uint64_t left = number; left >= 10; left /= 10)
+        end++;
+    for (uint8_t *digit = end; digit > to; number /= 10)
+        *--digit = (uint8_t)('0' + number % 10);
+    return end;
 }
 
 /* Write an entry's row, and return its end. */
@@ -41,11 +53,7 @@ write_row(uint8_t *to, const Table *table, const Entry *entry)
         to += length;
     }
     *to++ = '\t';
-    for (uint64_t left = entry->count; left; left /= 10)
-        to++;
-    uint8_t *digit = to;
-    for (uint64_t left = entry->count; left; left /= 10)
-        *--digit = (uint8_t)('0' + left % 10);
+    to = write_number(to, entry->count);
     *to++ = '\n';
     return to;
 }
