@@ -257,7 +257,7 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
 
 
 def _is_worth_compressing(inventory: Inventory, input_bytes: int) -> bool:
-    """Return True if a job needs to save memory or bandwidth, at the cost of 10% of its speed."""
+    """Return True if a job needs to save memory or bandwidth, even though it will be slower."""
     if input_bytes < COMPRESSED_BYTES:
         return False
     if inventory.cluster.connection == "ssh" or isinstance(inventory.redis.max_memory, int):

@@ -131,7 +131,8 @@ class Publisher:
         if not self.update_sum():  # adds the dots applied since the last update
             return None
         self.counted_at = time.time()
-        if self._job.store.status(self._job.origins).digest == status.digest:  # the view matches it
+        is_current = self._job.store.status(self._job.origins).digest == status.digest
+        if is_current and self.leadership.is_large():
             with self.leadership.summing():
                 return self.leadership.offer(status.digest, self.view.tally, self._job.spec.publish)
         return Sum(self.view.tally, len(self.view.tally))
@@ -166,8 +167,13 @@ class SumLeadership:
 
         Raises Unavailable if the replica does not respond.
         """
-        if self.is_leader():
-            return False
+        return not self.is_leader() and self.is_large()
+
+    def is_large(self) -> bool:
+        """Return True if sharing the job's sum is faster than computing it on every host.
+
+        Raises Unavailable if the replica does not respond.
+        """
         store = self._job.store
         size = sum(store.delta_bytes(self._ranked).values())
         return (

@@ -18,7 +18,7 @@ from wc.jobs import tombstones
 from wc.jobs.job_folder import JobFolder
 
 #: How often to read the progress and to check whether the job has finished, in seconds.
-POLL_SECONDS, END_SECONDS = 0.2, 0.02
+POLL_SECONDS, END_SECONDS = 0.2, 0.01
 #: Progress files older than this are ignored. It is also the grace period for a new job.
 FRESH_SECONDS = 1.5
 

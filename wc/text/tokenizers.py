@@ -167,8 +167,8 @@ class _MarkedLetters(Whitespace[str]):
     of a word.
     """
 
-    # Matches ASCII letters and any non-ASCII character.
-    _candidates = re.compile(r"[A-Za-z\x80-\U0010ffff]+")
+    # Matches ASCII letters and any non-ASCII character. The negated form compiles much faster.
+    _candidates = re.compile(r"[^\0-@\[-`{-\x7f]+")
 
     def feed(self, text: str) -> list[str]:
         if not text:

@@ -32,14 +32,13 @@ class JobRegistry:
         self._redis: Any = client
 
     def open(self, spec: JobSpec) -> None:
-        """Register a job as open and wake idle workers, unless the job has been deleted."""
+        """Register a job as open, unless the job has been deleted."""
         if self._redis.hexists(keys.DELETED, spec.name):
             return
         pipe = self._redis.pipeline(transaction=True)
         pipe.hset(keys.REGISTRY, spec.name, spec.to_json())
         pipe.sadd(keys.OPEN, spec.name)
-        if any(pipe.execute()):  # every driver opens the job, but only the first brings news
-            self.wake(spec.name)
+        pipe.execute()
 
     def wake(self, job: str) -> None:
         """Notify idle workers that the job has splits available."""

@@ -14,7 +14,7 @@ REGISTRY = "wc:jobs"
 OPEN = "wc:open"
 #: hash: name of a deleted job -> its origins (JSON)
 DELETED = "wc:deleted"
-#: stream: receives an entry whenever a job opens, which wakes idle workers
+#: stream: receives an entry whenever splits are queued, which wakes idle workers
 WAKE = "wc:wake"
 #: hash: HOST -> background repair statistics (JSON), stored only on that host's replica
 REPAIR = "wc:repair"

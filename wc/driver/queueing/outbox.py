@@ -82,9 +82,21 @@ class Outbox:
                 return False
             queued += len(splits)
             self._queue.enqueue(self.origin, splits)
-            self._job.own.registry.wake(self._job.name)
+            self._wake_workers(queued)
             hold_points.at("after-enqueue")
         return True
+
+    def _wake_workers(self, queued: int) -> None:
+        """Wake this host's workers, and also the other hosts' workers if they may be needed.
+
+        A needless search for work would delay a small job. Workers that are not woken still find
+        the job within a second.
+        """
+        job = self._job
+        job.own.registry.wake(job.name)
+        if job.spec.shared and (job.spec.workers or queued > job.config.workers_per_host):
+            others = [replica for replica in job.replicas.available() if replica is not job.own]
+            job.replicas.ask_all(lambda replica: replica.registry.wake(job.name), others)
 
     def backlog(self) -> int:
         """Return the number of splits that are queued but not yet finished."""
