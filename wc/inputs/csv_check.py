@@ -26,8 +26,8 @@ SEARCHED_FILES = 50
 #: Reaching the end of a compressed file takes as long as counting it, so planning decompresses only
 #: this many bytes in all to look for empty rows.
 UNPACKED_BYTES = 32 << 20
-#: How many records must match the header of a file that has neither a `text` column nor a name like
-#: a CSV file's, before it is taken for one.
+#: A file with no `text` column or CSV extension counts as CSV if this many records match its
+#: header.
 REGULAR_RECORDS = 3
 
 #: A plausible name for a column: a few words that do not start with a digit.

@@ -47,7 +47,7 @@ class Pieces(Protocol):
 
 
 def count(split: Split, reading: Reading) -> tuple[bytes, RecordNotes]:
-    """Return a split's encoded counts and what was noticed about its records, for an engine.
+    """Count a split for an engine. Return its encoded counts and the notes about its records.
 
     Raises BadInput, with a complete message for the user, if retrying cannot help. Any other error
     is propagated.

@@ -62,8 +62,9 @@ class Records:
         if self._fast:
             size, records, lines, suspects = self._fast(data, self.header)
             # The fast path stops at all other odd quotes.
-            may_be_merged = suspects and not needs_quotes(data, self.header)
-            if self._quotes == [] and (may_be_merged or has_escaped_quote(data)):
+            if self._quotes == [] and (
+                (suspects and not needs_quotes(data, self.header)) or has_escaped_quote(data)
+            ):
                 self._check_quotes(data[:size])
             self._number += records
             self._line += lines

@@ -82,11 +82,11 @@ def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
 class _Patterns(NamedTuple):
     """The regular expressions for finding odd quotes.
 
-    - ``boundary``: a separator that seems to end a field, unlike a comma that a space follows. This
+    - ``boundary``: a separator that seems to end a field, unlike a comma followed by a space. This
       must match wc/counts/native/csv/record.h.
     - ``suspect``: skips the records that are clearly regular, and captures the next one.
     - ``odd_field``: skips the fields that a CSV writer could produce, and captures the next one.
-    - ``deliberate``: quotes that show the work of a CSV writer, as in `""a""` or `"a","b"`.
+    - ``deliberate``: quotes that only a CSV writer would produce, as in `""a""` or `"a","b"`.
     """
 
     boundary: re.Pattern[bytes]

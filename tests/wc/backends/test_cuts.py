@@ -21,7 +21,7 @@ def test_a_call_stalls_until_it_times_out_or_the_partition_heals(
 ) -> None:
     port = one_host.nodes[0].port
     options = replica.options("admin", one_host.passwords["admin"], 60) | {"port": port}
-    direct = redis.Redis("127.0.0.1", **options)
+    direct = redis.Redis.from_pool(redis.ConnectionPool(host="127.0.0.1", **options))
     connection = StallingConnection(cuts=tmp_path, host="127.0.0.1", **options)
     cut = tmp_path / f"127.0.0.1:{port}_{direction}_partition-1"
 

@@ -16,6 +16,15 @@ def test_other_hosts_are_woken_only_if_a_queue_has_more_splits_than_workers(step
     assert [host for host in ("h1", "h2", "h3") if stepped.client(host).exists(WAKE)] == woken
 
 
+def test_requeuing_a_lost_split_wakes_the_workers(stepped):
+    job, client = submit_job(stepped), stepped.client("h1")
+    job.enqueue()
+    client.delete(job.keys.tasks("h1"), WAKE)
+    stepped.driver("h1").turn()
+    assert job.queued("h1") == 1
+    assert client.exists(WAKE)
+
+
 def test_workers_and_drivers_release_their_memory_when_they_run_out_of_work(stepped, monkeypatch):
     job, counted = submit_job(stepped, files=6), []
     monkeypatch.setattr(kernel, "release_memory", lambda: counted.append(job.applied("h1")))

@@ -319,7 +319,9 @@ static PyObject *
 trim_heap(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(ignored))
 {
 #if defined(__GLIBC__)
+    Py_BEGIN_ALLOW_THREADS
     (void)malloc_trim(0);
+    Py_END_ALLOW_THREADS
 #endif
     return Py_NewRef(Py_None);
 }

@@ -114,6 +114,7 @@ class Outbox:
         seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
         splits, _ = next(_batches((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
         if added := self._queue.requeue(self.origin, splits):
+            self._wake_workers(added)
             log.warning(
                 "%s: requeued %s from %s", self._job.name, plural(added, "lost split"), self.origin
             )

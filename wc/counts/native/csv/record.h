@@ -86,8 +86,8 @@ read_field(Parser *parser, const Dialect *dialect, bool wanted)
     return true;
 }
 
-/* True if a complete record would seem to have more than `fields` fields if its quotes were text. A comma that a
- * space follows is taken to be prose. This must match wc/text/odd_quotes.py. */
+/* True if a complete record would seem to have more than `fields` fields if its quotes were text. A comma followed
+ * by a space is taken to be prose. This must match wc/text/odd_quotes.py. */
 static bool
 hides_fields(const uint8_t *at, const uint8_t *end, Dialect dialect, size_t fields)
 {
