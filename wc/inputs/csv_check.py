@@ -20,8 +20,8 @@ from wc.text.tweets_csv import ColumnReader
 
 #: Enough to find a header below title rows, in any encoding.
 HEADER_BYTES = 4 * csv_titles.SEARCHED + MARK_BYTES
-#: To keep planning fast, only the first files are checked for CSV and JSON, followed by the
-#: same number of files that are named like such files.
+#: To keep planning fast, only this many files are checked for CSV and JSON, plus as many again
+#: whose names suggest one of those formats.
 SEARCHED_FILES = 50
 #: Reaching the end of a compressed file takes as long as counting it, so planning decompresses only
 #: this many bytes in all to look for empty rows.
