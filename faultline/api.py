@@ -106,7 +106,7 @@ class Cluster(CoreCluster, StudyCommands):
         includes the client's traceback.
         """
         __tracebackhide__ = True
-        from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
+        from faultline.testing.clients.block import ClientPlan, clients  # noqa: PLC0415 - slow
 
         inventory = self._inventory
         if not capabilities(inventory).is_local:
@@ -126,7 +126,7 @@ class Cluster(CoreCluster, StudyCommands):
             for host in chosen
             for number in range(1, per_host + 1)
         }
-        return clients(self, inventory, function, places, no_answer, rate, timeout)
+        return clients(self, inventory, ClientPlan(function, places, no_answer, rate, timeout))
 
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:

@@ -19,6 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
@@ -76,65 +77,78 @@ def cluster_environment(cluster: CoreCluster) -> Environment:
     return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
 
 
+@dataclass(frozen=True)
+class ClientPlan:
+    """The arguments of `Cluster.clients`, validated. ``places`` maps clients to hosts."""
+
+    function: Callable[..., object]
+    places: Mapping[str, str]
+    no_answer: NoAnswer
+    rate: float
+    timeout: float
+
+
 @contextmanager
-def clients(
-    cluster: CoreCluster,
-    inventory: Inventory,
-    function: Callable[..., object],
-    places: Mapping[str, str],
-    no_answer: NoAnswer,
-    rate: float,
-    timeout: float,
-) -> Iterator[Clients]:
-    """Run clients during a `with` block and save the run. ``places`` maps clients to hosts."""
+def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Iterator[Clients]:
+    """Run clients during a `with` block, and save the run."""
     __tracebackhide__ = True
-    history = Clients(ForkingCluster(inventory.path), places, no_answer)
-    work, modules = _pickled(function, no_answer), Modules(function)
-    running: list[Client] = []
+    history = Clients(ForkingCluster(inventory.path), plan.places, plan.no_answer)
     with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
         try:
-            with ExitStack() as ends:
-                faults = ends.enter_context(closing(ClientFaults(cluster, inventory, places)))
-                stages = ends.enter_context(closing(Stages(running, faults, timeout)))
-                services: Functions = {"snapshot": modules.snapshot, "pause": faults.pause}
-                shared = client_process.Shared(
-                    work=work,
-                    rate=rate,
-                    journal=history._journal.descriptor,
-                    zero=history._zero,
-                    folder=os.getcwd(),
-                    path=sys.path,
-                    modules=modules.files,
-                    copied=modules.copied,
-                    channel=ends.enter_context(serving(services)),
-                    stages=stages.readers,
-                )
-                for name, host in places.items():
-                    running.append(client := Client(name, Path(folder), history._end_running))
-                    ends.callback(client.end)
-                    client.start(_enter(inventory, host), faults.targets[name], shared)
-                stages.begin()
-                with warning_of_changes(function):
-                    yield history
-                stages.finish()
-        except Exception as error:
-            for client in running:
-                if not isinstance(error, ClientError) and (failure := client.failure()):
-                    error.add_note(failure)
-            raise
+            with run_clients(cluster, inventory, plan, history, Path(folder)):
+                yield history
         finally:
             if not isinstance(sys.exception(), KeyboardInterrupt):
-                history.run = _save_run(
-                    cluster, inventory, history, _run_name(function), Path(folder)
-                )
+                name = run_name(plan.function)
+                history.run = _save_run(cluster, inventory, history, name, Path(folder))
             if history.run and Environment.current:
                 Environment.current.runs.append(history.run)
     recorded = {one.process.partition("/")[0] for one in read(history.lines())}
-    if idle := [name for name in places if name not in recorded]:
+    if idle := [name for name in plan.places if name not in recorded]:
         raise Error(
             f"No operations were recorded by {', '.join(idle)}."
             " Use the `hosts` argument to choose which hosts run clients."
         )
+
+
+@contextmanager
+def run_clients(
+    cluster: CoreCluster, inventory: Inventory, plan: ClientPlan, history: Clients, logs: Path
+) -> Iterator[Sequence[Client]]:
+    """Run clients during a `with` block. They write their output to the directory ``logs``."""
+    __tracebackhide__ = True
+    work, modules = _pickled(plan.function, plan.no_answer), Modules(plan.function)
+    running: list[Client] = []
+    try:
+        with ExitStack() as ends:
+            faults = ends.enter_context(closing(ClientFaults(cluster, inventory, plan.places)))
+            stages = ends.enter_context(closing(Stages(running, faults, plan.timeout)))
+            services: Functions = {"snapshot": modules.snapshot, "pause": faults.pause}
+            shared = client_process.Shared(
+                work=work,
+                rate=plan.rate,
+                journal=history._journal.descriptor,
+                zero=history._zero,
+                folder=os.getcwd(),
+                path=sys.path,
+                modules=modules.files,
+                copied=modules.copied,
+                channel=ends.enter_context(serving(services)),
+                stages=stages.readers,
+            )
+            for name, host in plan.places.items():
+                running.append(client := Client(name, logs, history._end_running))
+                ends.callback(client.end)
+                client.start(_enter(inventory, host), faults.targets[name], shared)
+            stages.begin()
+            with warning_of_changes(plan.function):
+                yield running
+            stages.finish()
+    except Exception as error:
+        for client in running:
+            if not isinstance(error, ClientError) and (failure := client.failure()):
+                error.add_note(failure)
+        raise
 
 
 def _enter(inventory: Inventory, name: str) -> list[str]:
@@ -178,14 +192,7 @@ def _save_run(
     """
     if not history.save(file := folder / f"{name}.jsonl").stat().st_size:
         return None
-    for host in inventory.hosts:
-        for program in inventory.programs_of(host):
-            try:
-                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
-                lines = log["lines"]
-            except Error as error:
-                lines = [f"Could not read the log. {error}"]
-            Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
+    copy_logs(cluster, inventory, folder)
     try:
         run = cluster.record_history(file, logs=folder)["run"]
         return Path(cluster.timeline(run=run)["html"]).parent
@@ -194,7 +201,19 @@ def _save_run(
         return None
 
 
-def _run_name(function: object) -> str:
+def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path) -> None:
+    """Copy the end of each program's log to a directory."""
+    for host in inventory.hosts:
+        for program in inventory.programs_of(host):
+            try:
+                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
+                lines = log["lines"]
+            except Error as error:
+                lines = [f"Could not read the log. {error}"]
+            Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
+
+
+def run_name(function: object) -> str:
     """Name a run after the current test and its parameters, or else after the client function."""
     test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
     if not test:
