@@ -109,6 +109,11 @@ class Shape(TypedDict, total=False):
         Value("GROUPS", several=True, joint=","),
         "Split the hosts into groups that cannot reach each other, such as 'h1|h2,h3'.",
     ]
+    between: Annotated[
+        Nested,
+        Value("HOST:HOST", several=True, joint=":"),
+        "Cut the link between two hosts in both directions, such as h1:h2 or h1:h2,h1:h3.",
+    ]
     one_way: Annotated[
         Links, "Block one direction only. For example, h1:h2 drops packets from h1 to h2."
     ]
@@ -123,6 +128,9 @@ class Shape(TypedDict, total=False):
     ]
     random: Annotated[bool, "Block a random set of one-way links."]
     seed: Seed
+    reset: Annotated[
+        bool, "Refuse new connections and reset established ones instead of dropping packets."
+    ]
     loss: Annotated[Percent, "Drop only this percentage of packets."]
     rate: Annotated[Text, "Limit traffic to this rate (such as 1mbit) instead of blocking it."]
     delay: Annotated[
@@ -318,7 +326,7 @@ class FaultCommands(Commands):
         dry_run: DryRun = False,
         **shape: Unpack[Shape],
     ) -> "Result[Partitioned]":
-        """Block or slow down network links and measure the effect.
+        """Block, reset or slow down network links and measure the effect.
 
         Several partitions can be active at once. Each one lasts until --for expires or you run `fab
         heal`.

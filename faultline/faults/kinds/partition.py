@@ -1,4 +1,4 @@
-"""`fab partition`: drop or slow down the traffic between hosts.
+"""`fab partition`: drop, reject or slow down the traffic between hosts.
 
 A partition is applied either on all affected hosts or on none. Each host enforces the deadline
 independently.

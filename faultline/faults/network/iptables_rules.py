@@ -1,6 +1,8 @@
 """Work out the iptables rules and queues that each host needs for a partition.
 
 - Packets are dropped on the receiver, so the sender sees no error, just as with a broken cable.
+- With --reset, each end rejects its own TCP packets as well as its peer's, so that both programs
+  get a reset. Other protocols are rejected on the receiver. Resets and ICMP errors always pass.
 - Rate limits and netem delays are applied on the sender.
 - NFQUEUE delays are applied on the receiver, because packets held on the way out would count
   against the sender's socket buffer and throttle TCP.
@@ -15,12 +17,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, product
 
 from faultline.faults.kind import FaultPlan
 from faultline.faults.network import stalls
 from faultline.faults.network.addresses import Coverage
-from faultline.faults.network.topology import Cuts
+from faultline.faults.network.topology import Cuts, both_ways
 from provision.agent.faults.iptables import Rule
 from provision.agent.faults.partition_faults import Hold, Partition
 from provision.agent.faults.tc import Queue
@@ -38,6 +40,15 @@ ESSENTIAL_ICMPV6 = (
     *(f"--icmpv6-type {number}" for number in (2, 133, 134, 135, 136)),
     "-d ff00::/8",
 )
+RESET = "-j REJECT --reject-with tcp-reset"
+#: What --reset lets through: the errors that it sends, and the SYNs that wake idle connections (see
+#: provision/agent/faults/idle_connections.py). Each entry is a hook, whether it is IPv6, and a match.
+RESET_EXEMPTIONS = (
+    *product(("INPUT", "OUTPUT"), (False, True), ["-p tcp --tcp-flags RST RST"]),
+    *product(["INPUT"], (False, True), ["-i lo -p tcp"]),
+    ("INPUT", False, "-p icmp --icmp-type destination-unreachable"),
+    ("INPUT", True, "-p ipv6-icmp --icmpv6-type destination-unreachable"),
+)
 
 
 @dataclass(frozen=True)
@@ -50,8 +61,9 @@ class PartitionSpec:
     - `loss`: the percentage of packets to drop, or None.
     - `rate`: a bandwidth limit in tc syntax, or "".
     - `delay` and `jitter`: the added latency, in seconds.
+    - `reset`: True if packets are answered with a TCP reset or an ICMP error.
 
-    If no loss, rate or delay is set, all affected packets are dropped.
+    If no loss, rate or delay is set, all affected packets are blocked.
     """
 
     cuts: Cuts
@@ -61,6 +73,7 @@ class PartitionSpec:
     delay: float = 0.0
     jitter: float = 0.0
     ports: tuple[int, ...] = ()
+    reset: bool = False
     by_nfqueue: bool = False
 
     @property
@@ -76,7 +89,7 @@ class PartitionSpec:
 def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
     """Return the hosts that need rules for a partition."""
     names = {host for host, _ in spec.links}
-    if spec.shaped or not capabilities(inventory).has_firewall:
+    if spec.shaped or spec.reset or not capabilities(inventory).has_firewall:
         names |= {sender for sender, _ in spec.cuts}
     if spec.dead or spec.loss is not None or spec.by_nfqueue:
         names |= {receiver for _, receiver in spec.cuts}
@@ -93,25 +106,23 @@ def plan(
     inventory = coverage.inventory
     if not capabilities(inventory).has_firewall:
         return stalls.plan(inventory, host, spec.cuts, spec.links, name)
+    if spec.reset:
+        return _plan_resets(coverage, host, spec)
     senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
     receivers = _hosts(inventory, (b for a, b in spec.cuts if a == host.name))
     replicas = _hosts(inventory, (b for a, b in spec.links if a == host.name))
     rules: list[Rule] = []
     texts: list[str] = []
     queues: list[Queue] = []
-    lost, matches, packets = _lost(spec.loss), _matches(spec.ports), _packets(spec.ports)
+    lost, matches = _lost(spec.loss), _matches(spec.ports)
+    packets = _on_ports("packets", spec.ports)
     if spec.dead or spec.loss is not None:
         if senders:
             drops = [f"{match} {lost} -j DROP" for match in matches]
             rules += _rules(coverage, host, senders, "filter", "INPUT", drops)
             texts.append(_text(spec, f"{packets} from {_names(senders)}"))
         if replicas:
-            user, port = inventory.worker_user, inventory.redis.port
-            match = f"-p tcp --dport {port} -m owner --uid-owner {user} {lost} -j DROP"
-            rules += [
-                Rule(table="filter", hook="OUTPUT", text=f"-d {peer.address} {match}")
-                for peer in replicas
-            ]
+            rules += _link_rules(inventory, replicas, f"{lost} -j DROP")
             texts.append(_text(spec, f"packets from workers to Redis on {_names(replicas)}"))
     if spec.shaped and receivers:
         delay = 0.0 if spec.by_nfqueue else spec.delay
@@ -146,6 +157,46 @@ def plan(
     return FaultPlan("; ".join(texts), fault)
 
 
+def _plan_resets(coverage: Coverage, host: Host, spec: PartitionSpec) -> FaultPlan:
+    """Return the plan for --reset. TCP is reset in both directions, even if a cut is one-way."""
+    inventory, ports = coverage.inventory, spec.ports
+    if peers := _hosts(inventory, (b for a, b in spec.links if a == host.name)):
+        text, addresses = "connections from workers to Redis on", [peer.address for peer in peers]
+        rules, ports = _link_rules(inventory, peers, RESET), (inventory.redis.port,)
+    else:
+        peers = _hosts(inventory, (a for a, b in both_ways(spec.cuts) if b == host.name))
+        senders = [peer for peer in peers if (peer.name, host.name) in spec.cuts]
+        matches = _matches(ports) if ports else ["-p tcp", "! -p tcp"]
+        tcp = [f"{match} {RESET}" for match in matches if match.startswith("-p tcp")]
+        rest = [f"{match} -j REJECT" for match in matches if not match.startswith("-p tcp")]
+        text, addresses = f"{_on_ports('connections', ports)} with", coverage.addresses(host, peers)
+        rules = [
+            Rule(table="filter", hook=hook, text=f"{match} -j RETURN", ipv6=ipv6)
+            for hook, ipv6, match in RESET_EXEMPTIONS
+            if any((":" in address) == ipv6 for address in addresses)
+        ]
+        rules += _rules(coverage, host, peers, "filter", "INPUT", tcp)
+        rules += _rules(coverage, host, senders, "filter", "INPUT", rest)
+        rules += _rules(coverage, host, peers, "filter", "OUTPUT", tcp)
+    fault = Partition(
+        cluster=inventory.cluster.name,
+        rules=rules,
+        ports=ports,
+        resets=addresses,
+        shared_chains=False,
+    )
+    return FaultPlan(f"resetting {text} {_names(peers)}", fault)
+
+
+def _link_rules(inventory: Inventory, replicas: list[Host], action: str) -> list[Rule]:
+    """Return rules that apply `action` to the packets that workers send to Redis on `replicas`."""
+    match = f"-p tcp --dport {inventory.redis.port} -m owner --uid-owner {inventory.worker_user}"
+    return [
+        Rule(table="filter", hook="OUTPUT", text=f"-d {peer.address} {match} {action}")
+        for peer in replicas
+    ]
+
+
 def _rules(
     coverage: Coverage, host: Host, peers: list[Host], table: str, hook: str, actions: list[str]
 ) -> list[Rule]:
@@ -171,10 +222,10 @@ def _rules(
     return rules
 
 
-def _packets(ports: tuple[int, ...]) -> str:
+def _on_ports(noun: str, ports: tuple[int, ...]) -> str:
     if not ports:
-        return "packets"
-    return f"packets on {'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, ports))}"
+        return noun
+    return f"{noun} on {'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, ports))}"
 
 
 def _matches(ports: tuple[int, ...]) -> list[str]:

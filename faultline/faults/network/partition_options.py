@@ -36,6 +36,8 @@ class PartitionOptions(NamedTuple):
     delay: QuantityOption = None
     jitter: QuantityOption = None
     port: ListOption = None
+    between: ListOption = None
+    reset: bool = False
 
 
 def refusal(inventory: Inventory) -> str:
@@ -59,7 +61,7 @@ def parse_partition(
     Return the partition, the options needed to reproduce it, and its random seed. By default, the
     last host is isolated. Raises UsageError if the options are invalid.
     """
-    packet_options = any(
+    packet_options = options.reset or any(
         v is not None for v in (options.loss, options.rate, options.delay, options.port)
     )
     reason = stalls.refusal(
@@ -70,6 +72,7 @@ def parse_partition(
     shapes: dict[str, ListOption] = {
         "--isolate": options.isolate,
         "--groups": options.groups,
+        "--between": options.between,
         "--one-way": options.one_way,
         "--links": options.links,
         "--ring": options.ring,
@@ -96,10 +99,12 @@ def parse_partition(
     option, items = option or "--isolate", listed(shapes.get(option, hosts[-1]), joint)
     if options.links:
         spec = _spec(options, frozenset(), _links(inventory, _pairs(option, items, hosts)))
+    elif options.between:
+        if len(items) == 2 and not any(":" in item for item in items):  # h1,h2 or ("h1", "h2")
+            items = [":".join(items)]
+        spec = _spec(options, topology.both_ways(_cuts(option, items, hosts)))
     elif options.one_way:
-        spec = _spec(options, _pairs(option, items, hosts))
-        if alone := next((a for a, b in spec.cuts if a == b), None):
-            raise UsageError(f"--one-way needs two different hosts, got {alone}:{alone}.")
+        spec = _spec(options, _cuts(option, items, hosts))
     elif options.groups:
         spec = _spec(options, _groups(items, hosts))
     else:
@@ -108,11 +113,18 @@ def parse_partition(
 
 
 def _spec(options: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> PartitionSpec:
-    """Build a PartitionSpec from the given links and the loss, rate, delay and port options."""
+    """Build a PartitionSpec from the given links and the options that say how to affect them."""
+    if options.reset and any(v is not None for v in (options.loss, options.rate, options.delay)):
+        raise UsageError(
+            "--reset cannot be used with --loss, --rate or --delay, because it leaves no traffic to"
+            " slow down. Choose one of them."
+        )
     if options.jitter is not None and options.delay is None:
         raise UsageError("--jitter requires --delay.")
     if links and (options.rate or options.delay is not None):
-        raise UsageError("--links can be combined with --loss, but not with --rate or --delay.")
+        raise UsageError(
+            "--links can be combined with --reset or with --loss, but not with --rate or --delay."
+        )
     if links and options.port is not None:
         raise UsageError("--links always applies to the Redis port and cannot be used with --port.")
     if options.rate is not None and not re.fullmatch(RATE, options.rate):
@@ -124,7 +136,7 @@ def _spec(options: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> P
     jitter = DELAY.optional("--jitter", options.jitter, 0.0)
     loss = LOSS.optional("--loss", options.loss, None)
     ports = tuple(sorted({PORT.option("--port", port) for port in listed(options.port)}))
-    return PartitionSpec(cuts, links, loss, options.rate or "", delay, jitter, ports)
+    return PartitionSpec(cuts, links, loss, options.rate or "", delay, jitter, ports, options.reset)
 
 
 def _names(option: str, names: list[str], hosts: list[str]) -> list[str]:
@@ -140,6 +152,13 @@ def _pairs(option: str, items: list[str], hosts: list[str]) -> Cuts:
             raise UsageError(f"{option} takes pairs of hosts such as h1:h2,h3:h1, got {item!r}.")
     pairs = [_names(option, listed(item, ":"), hosts) for item in items]
     return frozenset((a, b) for a, b in pairs)
+
+
+def _cuts(option: str, items: list[str], hosts: list[str]) -> Cuts:
+    cuts = _pairs(option, items, hosts)
+    if alone := next((a for a, b in cuts if a == b), None):
+        raise UsageError(f"{option} needs two different hosts, got {alone}:{alone}.")
+    return cuts
 
 
 def _links(inventory: Inventory, links: Cuts) -> Cuts:
@@ -166,7 +185,10 @@ def _groups(items: list[str], hosts: list[str]) -> Cuts:
     members = [_names("--groups", listed(group), hosts) for group in items]
     for host in hosts:
         if not any(host in group for group in members):
-            raise UsageError(f"{host} is missing from --groups. List every host, as in 'h1|h2,h3'.")
+            raise UsageError(
+                f"{host} is missing from --groups. List every host, as in 'h1|h2,h3', or use"
+                " --between h1:h2 to cut a single link."
+            )
     if not (cuts := topology.groups(hosts, members)):
         raise UsageError(
             "--groups would have no effect, because every pair of hosts shares a group."

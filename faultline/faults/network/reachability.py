@@ -3,6 +3,9 @@
 A connection succeeds only if packets flow in both directions. If a host refuses a connection on a
 port where Redis is not expected to be listening, the host still counts as reachable. A
 remote host without Redis may have that port firewalled, so its programs' ports are tried too.
+
+`partition --reset` looks exactly like a closed port, so a refusal does not count as an answer on
+the links that such a fault covers.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import re
 import time
 from collections.abc import Container, Sequence
 
+from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -23,6 +27,7 @@ ANSWER_SECONDS = 1.5
 PROOF_SECONDS = 6.0
 REDIS_DOWN = "Redis is not running (connection refused). Run `fab status` to see why."
 NO_ANSWER = "no answer (the link is blocked or very slow, or a firewall drops the port)"
+RESET = "a partition is refusing connections. Run `fab heal` to end it."
 
 #: One host's results. Maps each `column` name to the reason it is unreachable, or "" if reachable.
 Row = dict[str, str]
@@ -61,16 +66,25 @@ def column(inventory: Inventory, host: str, port: int) -> str:
     return host if port == inventory.redis.port else f"{host}:{port}"
 
 
-def of_probe(inventory: Inventory, answers: dict[str, str], ports: Sequence[int] = ()) -> Row:
-    """Convert a host's probe results into a row of the reachability matrix."""
+def of_probe(
+    inventory: Inventory,
+    answers: dict[str, str],
+    ports: Sequence[int] = (),
+    faults: Sequence[ActiveFault] = (),
+) -> Row:
+    """Convert a host's probe results and active faults into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
     found: Row = {}
     for target, answer in answers.items():
         address, _, port = target.rpartition(":")
         name = column(inventory, hosts[address].name, int(port) if ports else inventory.redis.port)
         has_redis = hosts[address] in inventory.redis_hosts and name == hosts[address].name
+        is_reset = answer == "ECONNREFUSED" and any(
+            address in one.get("resets", ()) and (not one["ports"] or int(port) in one["ports"])
+            for one in faults
+        )
         if found.get(name) != "":
-            found[name] = _reason(answer, has_redis)
+            found[name] = RESET if is_reset else _reason(answer, has_redis)
     return found
 
 
@@ -81,7 +95,9 @@ def matrix(
     inventory = hosts.inventory
 
     def row(host: Host) -> Row:
-        return of_probe(inventory, hosts.call(host, probe(inventory, host, seconds, ports)), ports)
+        answers = hosts.call(host, probe(inventory, host, seconds, ports))
+        faults = hosts.call(host, ListFaults()) if "ECONNREFUSED" in answers.values() else []
+        return of_probe(inventory, answers, ports, faults)
 
     return split_results(hosts.each(row))
 

@@ -20,14 +20,14 @@ NOTE = "These hosts have no firewall, so only faultline's own Redis clients are 
 def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: bool = False) -> str:
     """Return an error message if the partition needs a firewall and the hosts have none.
 
-    Set `packet_options` if the command uses --loss, --rate, --delay or --port. Set `only_links` if
-    it uses --links.
+    Set `packet_options` if the command uses --reset, --loss, --rate, --delay or --port. Set
+    `only_links` if it uses --links.
     """
     if capabilities(inventory).has_firewall:
         return ""
     mode = inventory.redis.replication
     if packet_options:
-        what = "apply --loss, --rate, --delay or --port"
+        what = "apply --reset, --loss, --rate, --delay or --port"
     elif inventory.programs and not only_links:
         what = f"partition your programs ({', '.join(one.name for one in inventory.programs)})"
     elif mode in ("wait", "raft"):

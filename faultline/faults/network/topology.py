@@ -43,6 +43,11 @@ def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
     )
 
 
+def both_ways(cuts: Cuts) -> Cuts:
+    """Add the opposite direction of each cut."""
+    return cuts | {(b, a) for a, b in cuts}
+
+
 def ring(hosts: Sequence[str]) -> Cuts:
     """Build Jepsen's "majorities ring", in which every host sees a different majority.
 

@@ -33,6 +33,7 @@ class ActiveFault(TypedDict):
     - `stale`: True if the fault is past its deadline or its timer has died.
     - `keeps_down`: the program that must stay stopped during the fault ("*" for all, "" for none).
     - `ports`: the affected ports, if the fault is a partition limited to specific ports.
+    - `resets`: the addresses with which the fault refuses connections. Older hosts omit this.
     """
 
     id: str
@@ -43,6 +44,7 @@ class ActiveFault(TypedDict):
     stale: bool
     keeps_down: str
     ports: list[int]
+    resets: NotRequired[list[str]]
 
 
 class Ending(TypedDict):
@@ -305,4 +307,5 @@ def _describe(folder: str, record: Record) -> ActiveFault:
         stale=not (record.seconds_left and Records(folder).timer(record.id)),
         keeps_down=lifecycle.kept_down_by(record),
         ports=record.effect["arguments"].get("ports", []),
+        resets=record.effect["arguments"].get("resets", []),
     )

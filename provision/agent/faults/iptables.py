@@ -136,11 +136,23 @@ def add(cluster: str, fault: str, rules: Sequence[Rule], until: float) -> None:
             if not ours.try_change(*create, expire):  # some kernels lack the time match
                 ours.change(*create)
         except OSError as error:
+            remedy = (
+                f"If nftables defines that chain in `table {ours.family} {ours.table}` with a"
+                " custom priority, rename the chain. Otherwise, run `fab doctor`."
+            )
+            if _lacks_reject(ours, appends):
+                module = "ip6t_REJECT" if ours.family == "ip6" else "ipt_REJECT"
+                remedy = f"--reset needs the REJECT target. Try `modprobe {module}` as root."
             raise type(error)(
-                f"Could not add {ours.program} rules to {ours.hook}. If nftables defines that chain"
-                f" in `table {ours.family} {ours.table}` with a custom priority, rename the chain."
-                f" Otherwise, run `fab doctor`. The error was: {' '.join(str(error).split())}"
+                f"Could not add {ours.program} rules to {ours.hook}. {remedy} The error was:"
+                f" {' '.join(str(error).split())}"
             ) from None
+
+
+def _lacks_reject(ours: Chain, appends: list[str]) -> bool:
+    """Return True if the rules need the REJECT target, and the kernel does not accept it."""
+    trial = f"-N {ours.name}", f"-A {ours.name} -j REJECT", f"-F {ours.name}", f"-X {ours.name}"
+    return any("-j REJECT" in line for line in appends) and not ours.try_change(*trial)
 
 
 def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:

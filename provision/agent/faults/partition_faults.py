@@ -8,7 +8,7 @@ from typing import ClassVar, TypedDict
 
 from cgroups import processes
 from provision.agent.fault_records import Record, Records
-from provision.agent.faults import iptables, nfqueue, tc
+from provision.agent.faults import idle_connections, iptables, nfqueue, tc
 from provision.agent.faults.fault import Fault
 from provision.agent.protocol import OUTDATED, Request, RequestError
 
@@ -30,11 +30,12 @@ class Hold(TypedDict):
 
 
 class Partition(Fault):
-    """A fault that drops or slows down network traffic.
+    """A fault that drops, rejects or slows down network traffic.
 
     By default, firewall rules drop the packets. To slow traffic down instead, set either `queues`
     (for tc) or `hold` (for NFQUEUE). If the fault only affects certain ports, `ports` tells `fab
-    heal` which ones to test.
+    heal` which ones to test. If the rules reset TCP connections, `resets` lists the addresses of
+    the peers.
 
     `shared_chains` must be set to False, which tells this format from the one in legacy.py.
     """
@@ -44,6 +45,7 @@ class Partition(Fault):
     ports: Sequence[int] = ()
     queues: Sequence[tc.Queue] = ()
     hold: Hold | None = None
+    resets: Sequence[str] = ()
     shared_chains: bool = True
 
     def prepare(self, folder: str) -> list[int] | None:
@@ -69,6 +71,8 @@ class Partition(Fault):
             tc.add(queue)
         rules = [_with_queue(rule, record) for rule in self.rules]
         iptables.add(self.cluster, record.id, rules, record.deadline + GRACE_SECONDS)
+        if self.resets:
+            idle_connections.wake(self.resets, self.ports)
 
     def heal(self, folder: str, record: Record) -> None:
         with ExitStack() as steps:  # runs every step, from last to first, even if one fails
