@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, overload
 
 from faultline.dispatch import command_process
 from faultline.dispatch.core_cluster import CoreCluster
@@ -24,10 +24,16 @@ from provision.reporting import output
 from provision.reporting.exit_codes import CommandError
 
 if TYPE_CHECKING:
+    from faultline.chaos.chaos_commands import Judgements
+    from faultline.chaos.search.chaos_verdict import ChaosVerdict
     from faultline.dispatch.connection import Connection
     from faultline.history.recording import NoAnswer
-    from faultline.testing.clients.block import Clients
+    from faultline.tasks.option_types import Duration
+    from faultline.testing.clients.block import ClientPlan, Clients
     from faultline.testing.clients.client_process import ClientHistory, Host
+
+#: The arguments of `Cluster.clients` that `Cluster.chaos` accepts too.
+CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout")
 
 
 class Cluster(CoreCluster, StudyCommands):
@@ -106,7 +112,22 @@ class Cluster(CoreCluster, StudyCommands):
         includes the client's traceback.
         """
         __tracebackhide__ = True
-        from faultline.testing.clients.block import ClientPlan, clients  # noqa: PLC0415 - slow
+        from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
+
+        plan = self._client_plan(function, hosts, per_host, rate, no_answer, timeout)
+        return clients(self, self._inventory, plan)
+
+    def _client_plan(
+        self,
+        function: Callable[[ClientHistory, Host], object],
+        hosts: ListOption = None,
+        per_host: int = 1,
+        rate: float = 50,
+        no_answer: NoAnswer = (),
+        timeout: float = 20,
+    ) -> ClientPlan:
+        __tracebackhide__ = True
+        from faultline.testing.clients.block import ClientPlan  # noqa: PLC0415 - slow
 
         inventory = self._inventory
         if not capabilities(inventory).is_local:
@@ -126,7 +147,66 @@ class Cluster(CoreCluster, StudyCommands):
             for host in chosen
             for number in range(1, per_host + 1)
         }
-        return clients(self, inventory, ClientPlan(function, places, no_answer, rate, timeout))
+        return ClientPlan(function, places, no_answer, rate, timeout)
+
+    @overload
+    def chaos(
+        self,
+        *,
+        clients: Callable[[ClientHistory, Host], object],
+        leader: Callable[[Host], object] | None = None,
+        shrink_for: Duration = None,
+        **options: Any,
+    ) -> ChaosVerdict: ...
+
+    @overload
+    def chaos(self, **options: Any) -> Judgements: ...
+
+    def chaos(
+        self,
+        *,
+        clients: Callable[[ClientHistory, Host], object] | None = None,
+        leader: Callable[[Host], object] | None = None,
+        shrink_for: Duration = None,
+        **options: Any,
+    ) -> ChaosVerdict | Judgements:
+        """Search for a bug with random faults. Without ``clients``, this is `fab chaos`.
+
+        With ``clients``, each run restarts your programs with empty directories, runs the clients
+        under random faults, heals the faults and checks the history. The first invalid run is
+        shrunk. The result is truthy only if every run was valid::
+
+            assert cluster.chaos(clients=client, runs=10, leader=find_leader)
+
+        - ``clients``: the client function. The other arguments of `clients` are accepted too.
+        - ``leader``: called as `leader(host)` inside each host. It returns the name or address of
+          the leader according to that host, or None. Most faults are then aimed at the leader.
+        - ``shrink_for``: the time limit for shrinking (default: 120 s, or 0 for a given schedule).
+        - ``schedule``: a list of (seconds, command) pairs to play instead of random faults.
+
+        The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a
+        run lasts 20 s and ``interval`` is 2.5 s.
+
+        Raises Error if an argument is invalid, if the programs do not start, or if a client fails.
+        """
+        __tracebackhide__ = True
+        for_clients = {name: options.pop(name) for name in CLIENT_OPTIONS if name in options}
+        if clients is None:
+            if leader or shrink_for is not None or for_clients:
+                name = "leader" if leader else next(iter(for_clients), "shrink_for")
+                raise Error(f"{name} requires a client function. Pass it as clients=FUNCTION.")
+            return super().chaos(**options)
+        from faultline.chaos.search.bug_search import search  # noqa: PLC0415 - slow
+
+        plan = self._client_plan(clients, **for_clients)
+        arguments = {"clients": clients, **({"leader": leader} if leader else {}), **for_clients}
+        try:
+            command = COMMANDS["chaos"]
+            return search(self._inventory, command, plan, leader, shrink_for, options, arguments)
+        except Error:
+            raise
+        except CommandError as error:
+            raise Error(str(error)) from None
 
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:

@@ -1,13 +1,11 @@
 """Commands built on top of other commands: experiments, chaos, grading and the dashboard."""
 
-import secrets
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
 from faultline.tasks.option_types import Duration, File, Names, Number, Text, Value, path_of
 from provision.inventory import units
-from provision.inventory.units import listed
 from provision.reporting.result import Result
 from wc.core.files import user_paths
 
@@ -110,7 +108,8 @@ class StudyCommands(Commands):
         ] = None,
         faults: Annotated[
             Names,
-            "Fault types to inject, such as kill-worker,partition or kill,pause (default: all).",
+            "Fault types to inject, such as kill-worker,partition or kill,pause (default: all"
+            " except delay, loss and reset).",
         ] = None,
         interval: Annotated[Duration, "Average time between faults (default: 5s)."] = None,
         intensity: Annotated[Number, "Number of faults to inject at a time (default: 1)."] = None,
@@ -127,31 +126,23 @@ class StudyCommands(Commands):
         """Inject random faults under load and verify every count.
 
         If the cluster runs your own programs, this also injects faults into them and checks that
-        they are ready again afterwards. It runs no clients for them, so it does not check their
-        data.
+        they are ready again afterwards. To check their data too, call chaos(clients=...) in a
+        pytest test.
 
         Example: fab chaos --duration 5m --seed 7 --faults kill-redis,partition
         """
         from faultline.chaos.chaos_commands import chaos
+        from faultline.chaos.chaos_options import ChaosOptions
 
         if schedule or replay:
             reason = "because the scenario determines the faults"
             self._warn_ignored(reason, seed=seed, interval=interval, intensity=intensity)
-        return chaos(
-            self._open(),
-            self._listener,
-            seconds=units.duration(1, 86400).optional("--duration", duration, None),
-            first=units.count().optional("--seed", seed, secrets.randbelow(10**6)),
-            workload=workload,
-            faults=listed(faults or None),
-            interval=units.duration(0.1, 3600).optional("--interval", interval, 5.0),
-            intensity=units.count(1, 8).optional("--intensity", intensity, 1),
-            times=units.count(1, 1000).option("--runs", runs),
-            schedule=path_of(schedule),
-            replay=path_of(replay),
-            inputs=path_of(input),
-            no_shrink=no_shrink,
-        )
+        inventory = self._open()
+        options = ChaosOptions.parse(
+            duration=duration, seed=seed, faults=faults, interval=interval, intensity=intensity,
+            runs=runs, schedule=schedule, replay=replay, no_shrink=no_shrink,
+        )  # fmt: skip
+        return chaos(inventory, self._listener, options, workload=workload, inputs=path_of(input))
 
     @command
     def check(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -10,6 +12,7 @@ from typing import TypedDict, cast
 
 from faultline.chaos import scenario
 from faultline.chaos.aftermath import reason
+from faultline.chaos.chaos_options import ChaosOptions
 from faultline.chaos.checkers import Judgement, judged, lines
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
 from faultline.chaos.scenario_runner import SCENARIO, trials
@@ -49,44 +52,28 @@ class Checked(Judgement):
 def chaos(
     inventory: Inventory,
     listener: Listener,
+    options: ChaosOptions,
     *,
-    seconds: float | None,
-    first: int,
     workload: TextOption,
-    faults: list[str],
-    interval: float,
-    intensity: int,
-    times: int,
-    schedule: TextOption,
-    replay: TextOption,
     inputs: TextOption,
-    no_shrink: bool,
 ) -> Result[Judgements]:
-    """Run a chaos test. ``times`` is the number of runs.
-
-    Unless ``schedule`` or ``replay`` provides a scenario, each run generates one at random. The
-    runs use consecutive seeds, starting at ``first``.
-    """
-    kinds = scenario.faults_of(inventory)
-    for kind, why in (refusals := scenario.refusals(inventory)).items():
-        if kind in faults:
-            raise UsageError(f"Cannot use --faults {kind}. {why}")
+    """Run a chaos test without clients of your own."""
+    faults, schedule, replay = options.faults, options.schedule, options.replay
+    scenario.require_faults(inventory, faults)
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     draw = partial(
         scenario.draw,
         inventory,
         one_of(*workloads).option("--workload", workload or workloads[0]),
-        [one_of(*kinds).option("--faults", kind) for kind in faults or kinds],
-        seconds=seconds or 60.0,
-        interval=interval,
-        intensity=intensity,
+        faults or [*scenario.faults_of(inventory)],
+        seconds=options.seconds or 60.0,
+        interval=options.interval or 5.0,
+        intensity=options.intensity,
     )
-    if schedule and replay:
-        raise UsageError("--schedule and --replay cannot be used together.")
-    written = _written(inventory, schedule, replay, workloads) if schedule or replay else None
+    written = load_written(inventory, options, workloads) if schedule or replay else None
     counts = (written.workload if written else workload or workloads[0]) != NONE
     if written:
-        _require_agreement(written, seconds, workload, faults)
+        _require_agreement(written, options.seconds, workload, faults)
     if inputs and not counts:
         raise UsageError(
             f"--input cannot be used with the workload {NONE!r}, which counts nothing."
@@ -95,16 +82,17 @@ def chaos(
         raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
     if written and (schedule or not capabilities(inventory).has_firewall):
         rehearse(str(inventory.path), written, schedule or str(replay))
-    for kind, why in () if written or faults else refusals.items():
+    for kind, why in () if written or faults else scenario.refusals(inventory).items():
         if KINDS[kind].program != HOST:  # disk faults are opt-in, so they need no warning
             listener.warn(f"Skipping {kind} faults. {why}")
     judgements = []
     with trials(inventory, listener, inputs) as runner:
-        for number in range(times):
+        for number in options.seeds:
+            seed = None if written else number
             with listener.activity(0) as show:
-                plan = written or draw(seed=first + number)
-                judgement = runner.play(plan, show, shrinks=not no_shrink)
-            judgements.append(judgement | {"seed": None if written else first + number})
+                plan = written or draw(seed=number)
+                judgement = runner.play(plan, show, shrinks=options.shrinks, seed=seed)
+            judgements.append(judgement | {"seed": seed})
             if listener.is_person:
                 listener.say("\n".join(lines(judgements[-1])))
     bad = [one for one in judgements if one["verdict"] != VALID]
@@ -120,6 +108,8 @@ def _require_agreement(
     """Raise UsageError if an option contradicts the scenario of --schedule or --replay."""
     names = {step.words[0] for step in written.steps if not step.is_end}
     used = {KINDS[name].drawn_as or name for name in names if name in KINDS}
+    if any(kind.drawn_as in faults for kind in scenario.LINK_FAULTS):
+        used.discard("partition")
     for option, differs, fact in (
         ("--duration", seconds not in (None, written.seconds), f"lasts {written.seconds:g} s"),
         ("--workload", workload and workload != written.workload, f"runs {written.workload!r}"),
@@ -151,15 +141,21 @@ def _latest(inventory: Inventory) -> Run:
     raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")
 
 
-def _written(
-    inventory: Inventory, schedule: TextOption, replay: TextOption, workloads: Sequence[str]
+def load_written(
+    inventory: Inventory, options: ChaosOptions, workloads: Sequence[str], *, clients: bool = False
 ) -> Scenario:
     """Load a built-in scenario, a scenario file or the scenario from an earlier run.
 
-    Raises UsageError or RunError if the scenario is missing or invalid.
+    Raises UsageError or RunError if the scenario is missing or invalid, or if it comes from a run
+    with clients and ``clients`` is not set.
     """
+    schedule, replay = options.schedule, options.replay
     if replay:
         run = find_run(replay, lambda: inventory)
+        if "test" in run.facts and not clients:
+            raise UsageError(
+                f"Cannot replay {run.name} without its clients. Use `{replay_command(run)}`."
+            )
         return scenario.load(_file(run, SCENARIO), replay, workloads)
     built_in = {path.stem: path for path in SCENARIOS.glob("*.toml")}
     path = built_in.get(str(schedule), Path(str(schedule)))
@@ -170,6 +166,13 @@ def _written(
             f"Cannot read the --schedule file {schedule}: {error.strerror}."
             f" Specify a file or a built-in scenario ({', '.join(sorted(built_in))})."
         ) from None
+
+
+def replay_command(run: Run) -> str:
+    """Return the command that replays a run with clients, or the call if it was not a test."""
+    if test := run.facts["test"]:
+        return shlex.join(["pytest", test, f"--faultline-replay={os.path.relpath(run.path)}"])
+    return f"cluster.chaos(clients=..., replay={str(run.path)!r})"
 
 
 def _file(run: Run, file: str) -> str:

@@ -51,8 +51,8 @@ class Nemesis:
     _armed: list[_Armed] = field(default_factory=list)
     _injected: dict[str, Operation] = field(default_factory=dict)  # by fault ID
 
-    def take(self, step: Step) -> None:
-        """Wait until a step is due, then run it."""
+    def take(self, step: Step) -> Operation:
+        """Wait until a step is due, run it, and return its record in the history."""
         is_over = self.over.wait(max(0.0, step.at - self.history.now()))
         kind = None if step.is_end else KINDS[step.words[0]]
         with ExitStack() as record:
@@ -61,7 +61,7 @@ class Nemesis:
             if is_over:
                 operation.value = {"forgets": [], "error": "the run ended before this step"}
                 operation.result = FAIL
-                return
+                return operation
             self.show(f"{self.history.now():.0f} s: {step.run}")
             earlier = self._firings(kind) if kind else {}
             hits = self._run(step, kind, operation)
@@ -69,6 +69,7 @@ class Nemesis:
             if kind and kind.firings and hits:
                 targets = {(hit["host"], hit["target"]) for hit in hits}
                 self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
+        return operation
 
     def finish(self) -> None:
         """Record which delayed faults, such as worker crashes, were actually triggered.

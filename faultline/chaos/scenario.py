@@ -20,15 +20,18 @@ import math
 import random
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import toml
 
 from faultline.faults.kind import ANY, HOST, LINKS, Kind
+from faultline.faults.network import stalls
 from faultline.faults.registry import COMMANDS, KINDS, ended_by
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
+from provision.inventory.units import duration, one_of
 from provision.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml
 
@@ -63,6 +66,14 @@ class Step:
         """True if the command heals faults."""
         return ended_by(self.words) is not None
 
+    @property
+    def until(self) -> float:
+        """The time at which the step is over. A kill gets a second, for the program to restart."""
+        words = [part for word in self.words for part in word.split("=", 1)]
+        if "--for" in words[:-1]:
+            return self.at + duration(0).option("--for", words[words.index("--for") + 1])
+        return self.at + (LONGEST if not self.is_end and KINDS[words[0]].lasts else 1)
+
 
 @dataclass(frozen=True)
 class Scenario:
@@ -70,30 +81,73 @@ class Scenario:
     seconds: float
     steps: tuple[Step, ...]
 
+    @classmethod
+    def of(cls, steps: Sequence[Step]) -> Scenario:
+        """Return a scenario without a workload, which ends when its last step is over."""
+        return cls(NONE, round(max(step.until for step in steps), 3), tuple(steps))
+
     def dump(self) -> str:
         steps = [{"at": step.at, "run": step.run} for step in self.steps]
         return toml.dumps({"workload": self.workload, "seconds": self.seconds, "steps": steps})
 
 
-def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
-    """Return the fault kinds available on a cluster, grouped by their `--faults` name."""
+def draw_links(effects: Sequence[str], rng: random.Random, inventory: Inventory) -> str:
+    """Return options for `partition` that apply one of ``effects`` to a random host's links."""
+    names = rng.sample([host.name for host in inventory.hosts], len(inventory.hosts))
+    pair, half = ":".join(names[:2]), len(names) // 2
+    shapes = [f"--isolate {names[0]}"] * 3 + [f"--between {pair}", f"--one-way {pair}"]
+    if half > 1:
+        shapes.append(f"--groups '{','.join(names[:half])}|{','.join(names[half:])}'")
+    return f"{rng.choice(shapes)} {rng.choice(effects)}".strip()
+
+
+def _link_fault(name: str, *effects: str) -> Kind:
+    def refusal(inventory: Inventory) -> str:
+        return stalls.refusal(inventory, packet_options=True) or PARTITION.refusal(inventory)
+
+    return replace(PARTITION, drawn_as=name, draw=partial(draw_links, effects), refusal=refusal)
+
+
+PARTITION = KINDS["partition"]
+#: Variants of a partition that have their own `--faults` names.
+LINK_FAULTS = (
+    _link_fault("delay", "--delay 50ms --jitter 40ms", "--delay 200ms", "--delay 600ms"),
+    _link_fault("loss", "--loss 10", "--loss 30", "--loss 60"),
+    _link_fault("reset", "--reset"),
+)
+
+
+def faults_of(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, list[Kind]]:
+    """Return the fault kinds available on a cluster, grouped by their `--faults` name.
+
+    LINK_FAULTS must be passed as ``more``, because they would change the scenarios of old seeds.
+    """
     has_target = {ANY: bool(inventory.programs), LINKS: True, HOST: True}
     by_name: dict[str, list[Kind]] = {}
-    for kind in (KINDS[name] for name in dict.fromkeys([*FIRST, *KINDS])):
+    for kind in (*(KINDS[name] for name in dict.fromkeys([*FIRST, *KINDS])), *more):
         can_hit = has_target.get(kind.program, inventory.cluster.counting)
         if kind.drawn_as and can_hit and not kind.refusal(inventory):
             by_name.setdefault(kind.drawn_as, []).append(kind)
     return by_name
 
 
-def refusals(inventory: Inventory) -> dict[str, str]:
+def refusals(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, str]:
     """Map each unavailable `--faults` value to the reason that it is unavailable."""
-    drawn = (kind for kind in KINDS.values() if kind.drawn_as)
+    drawn = (kind for kind in (*KINDS.values(), *more) if kind.drawn_as)
     return {kind.drawn_as: reason for kind in drawn if (reason := kind.refusal(inventory))}
 
 
-def _command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
-    """Generate a random command line for a kind of fault.
+def require_faults(inventory: Inventory, faults: Sequence[str]) -> None:
+    """Raise UsageError unless the cluster supports all of these `--faults` values."""
+    refused, known = refusals(inventory, LINK_FAULTS), faults_of(inventory, LINK_FAULTS)
+    for name in faults:
+        if name in refused:
+            raise UsageError(f"Cannot use --faults {name}. {refused[name]}")
+        one_of(*known).option("--faults", name)
+
+
+def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
+    """Generate a random command line for a kind of fault, without its duration.
 
     Faults that work on any process, such as `kill`, are aimed at the user's programs.
     """
@@ -106,8 +160,6 @@ def _command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
         words.append(f"--host {rng.choice(hosts.get(kind.program, inventory.hosts)).name}")
     if kind.program == "worker":
         words.append(f"--worker {rng.randrange(inventory.workers.per_host)}")
-    if kind.lasts:
-        words.append(f"--for {rng.randint(SHORTEST, LONGEST)}")
     return " ".join(filter(None, words))
 
 
@@ -128,7 +180,7 @@ def draw(
     given workload.
     """
     rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - not used for security
-    by_name = faults_of(inventory)
+    by_name = faults_of(inventory, LINK_FAULTS)
     # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
     reached = [name for name in faults if workload != NONE or not by_name[name][0].firings]
     if not faults:
@@ -142,7 +194,9 @@ def draw(
             kinds = by_name[rng.choice(reached)]
             # Choosing from a single item still advances the generator, which would break old seeds.
             kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
-            steps.append(Step(round(start, 1), _command(kind, rng, inventory)))
+            run = draw_command(kind, rng, inventory)
+            run += f" --for {rng.randint(SHORTEST, LONGEST)}" if kind.lasts else ""
+            steps.append(Step(round(start, 1), run))
     return Scenario(workload, seconds, tuple(steps))
 
 
@@ -165,7 +219,7 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
         raise UsageError(
             f"{name}: 'steps' must be an array of tables. Start each step with [[steps]]."
         )
-    steps = [_step(row, f"{name}, step {number}") for number, row in enumerate(rows, 1)]
+    steps = [parse_step(row, f"{name}, step {number}") for number, row in enumerate(rows, 1)]
     seconds = document.pop("seconds", None)
     if document:
         key = next(iter(document))
@@ -181,7 +235,7 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
     return Scenario(workload, seconds or last + LONGEST, tuple(steps))
 
 
-def _step(row: Any, name: str) -> Step:
+def parse_step(row: Any, name: str) -> Step:
     if not isinstance(row, dict) or row.keys() != {"at", "run"} or not isinstance(row["run"], str):
         raise UsageError(
             f'{name}: A step must have exactly two keys, at = SECONDS and run = "COMMAND".'

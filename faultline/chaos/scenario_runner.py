@@ -71,7 +71,9 @@ class Runner:
     runs: RunFolders
     files: Files
 
-    def play(self, plan: Scenario, show: Show, *, shrinks: bool = False) -> Judgement:
+    def play(
+        self, plan: Scenario, show: Show, *, shrinks: bool = False, seed: int | None = None
+    ) -> Judgement:
         """Run and record a scenario. Set ``shrinks`` to minimize the scenario if it fails."""
         name, began = f"chaos-{secrets.token_hex(2)}", time.time()
         history = ChaosRun(self.inventory, name, self.listener, show).play(plan, self.files).lines()
@@ -84,6 +86,7 @@ class Runner:
             "ended": True,
             "inputs": len(found["jobs"]),
             "figures": {},
+            "seed": seed,
             "cluster": self.inventory.cluster.name,
             "versions": {"faultline": version()},
         }
@@ -163,8 +166,10 @@ class ChaosRun:
                     work.until(zero + scenario.seconds)
                 finally:
                     self._over.set()
-            for thread in [*clients, *faults]:
-                thread.result()
+            for client in clients:
+                client.result()
+            for fault in faults:
+                fault.result()
             self._heal()
             nemesis.finish()
             for number, job in enumerate(work.jobs, 1):

@@ -1,0 +1,141 @@
+"""The result of a chaos test with clients, and the message that explains a failure."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import ModuleType
+from typing import NamedTuple
+
+from cgroups.common.wording import plural
+from faultline.chaos.chaos_commands import replay_command
+from faultline.chaos.scenario import Scenario
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.verdict import VALID, Verdict
+from faultline.runs.moment import moment
+from faultline.runs.run_folders import RunFolders
+from faultline.tasks.command import Error
+
+#: The subdirectory of a shrunk run that contains the run that failed first.
+ORIGINAL = "original"
+#: The number of runs that a regression test makes if every replay failed, and otherwise.
+RELIABLE_RUNS, UNRELIABLE_RUNS = 3, 10
+
+
+@dataclass(frozen=True, repr=False)
+class ChaosVerdict:
+    """The result of `Cluster.chaos(clients=...)`. It is truthy only if every run was valid.
+
+    - ``verdict``: "valid", "invalid" or "unknown".
+    - ``reason``: a one-line explanation. Use `str()` for the full report.
+    - ``runs``: the directory of each run.
+
+    Unless the verdict is valid, these describe the run that failed:
+
+    - ``run``: its directory.
+    - ``seed``: its seed, or None if the schedule was not random.
+    - ``schedule``: the smallest schedule that is known to fail, as (seconds, command) pairs.
+    - ``replays``: for each replay of that schedule, True if it failed too.
+    """
+
+    verdict: str
+    reason: str
+    runs: Sequence[Path]
+    run: Path | None = None
+    seed: int | None = None
+    schedule: Sequence[tuple[float, str]] = ()
+    replays: Sequence[bool] = ()
+    _report: Sequence[str] = field(default=())
+
+    def __bool__(self) -> bool:
+        return self.verdict == VALID
+
+    def __repr__(self) -> str:
+        return f"{self.verdict}: {self.reason}"
+
+    def __str__(self) -> str:
+        return "\n".join(self._report) or repr(self)
+
+
+class Finding(NamedTuple):
+    """A run and its directory. ``story`` says how it was found and shrunk."""
+
+    scenario: Scenario
+    verdict: Verdict
+    seed: int | None
+    path: Path
+    story: str
+    replays: Sequence[bool] = ()
+
+
+def conclude(
+    runs: Sequence[Finding], arguments: Mapping[str, object], cluster: CoreCluster
+) -> ChaosVerdict:
+    """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
+    paths = [run.path for run in runs]
+    failed = sorted((run for run in runs if not run.verdict), key=lambda run: run.verdict.verdict)
+    if not failed:
+        operations = plural(sum(sum(run.verdict.evidence.total) for run in runs), "operation")
+        faults = plural(sum(len(run.verdict.evidence.faults) for run in runs), "fault")
+        reason = f"no violations found in {plural(len(runs), 'run')} ({operations}, {faults})"
+        return ChaosVerdict(VALID, reason, paths)
+    scenario, verdict, seed, path, story, replays = failed[0]
+    run = RunFolders(path.parent).find(path.name)
+    try:
+        timeline = f"Timeline: {cluster.timeline(run=path)['html']}"
+    except Error as error:
+        timeline = f"Could not draw the timeline. {error}"
+    report = [
+        *(str(verdict), ""),
+        *(story, ""),
+        *([*lines, ""] if (lines := moment(run)) else ()),
+        f"Seed, schedule, history, logs and verdict: {path}",
+        timeline,
+        *("", "To replay it:", "", f"    {replay_command(run)}", ""),
+        *("To keep it as a regression test:", "", *_regression_test(scenario, arguments, replays)),
+    ]
+    schedule = [(step.at, step.run) for step in scenario.steps]
+    return ChaosVerdict(
+        verdict.verdict, verdict.reason, paths, path, seed, schedule, replays, report
+    )
+
+
+def _regression_test(
+    scenario: Scenario, arguments: Mapping[str, object], replays: Sequence[bool]
+) -> list[str]:
+    """Return a statement that plays a scenario with the original test's ``arguments``."""
+    client = inspect.unwrap(getattr(arguments["clients"], "func", arguments["clients"]))  # type: ignore[arg-type]
+    names = getattr(client, "__globals__", {})
+    given = {name: _source(value, names) for name, value in arguments.items()}
+    given["runs"] = str(RELIABLE_RUNS if replays and all(replays) else UNRELIABLE_RUNS)
+    if not scenario.steps or Scenario.of(scenario.steps) != scenario:
+        given["duration"] = f"{scenario.seconds:g}"
+    return [
+        "    assert faultline_cluster.chaos(",
+        *(f"        {name}={source}," for name, source in given.items()),
+        "        schedule=[",
+        *(f"            ({step.at:g}, {json.dumps(step.run)})," for step in scenario.steps),
+        "        ],",
+        "    )",
+    ]
+
+
+def _source(value: object, names: Mapping[str, object]) -> str:
+    """Return an expression for a value, using the global ``names`` of the test where possible."""
+    if isinstance(value, tuple) and any(map(callable, value)):
+        return f"({', '.join(_source(item, names) for item in value)},)"
+    if not callable(value):
+        return repr(value)
+    own = getattr(value, "__name__", "")
+    for name, known in names.items():
+        if known is value:
+            return name
+    for name, known in names.items():
+        if isinstance(known, ModuleType) and name.isidentifier() and vars(known).get(own) is value:
+            return f"{name}.{own}"
+    if isinstance(value, type) and value.__module__ != "builtins":
+        return f"{value.__module__}.{value.__qualname__}"
+    return own if own.isidentifier() else "..."  # a lambda or a partial

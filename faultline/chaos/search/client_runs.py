@@ -1,0 +1,175 @@
+"""Play one schedule against fresh programs while the user's clients run, and check the history."""
+
+from __future__ import annotations
+
+import tempfile
+import threading
+import time
+from collections.abc import Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from cgroups.common.waiting import wait_until
+from faultline.chaos.aftermath import even_if_failed
+from faultline.chaos.nemesis import Nemesis
+from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.search.leaders import NEW_LEADER, Leaders, resolved
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.checker import judge
+from faultline.history.operation import OK, Operation, read
+from faultline.history.recording import History, wall_clock
+from faultline.history.verdict import INVALID, Verdict, abridged
+from faultline.testing.clients.block import ClientPlan, Clients, copy_logs, run_clients
+from provision.inventory.schema import Inventory
+from provision.reporting.formats import format_not_ready
+
+#: After healing, the clients run for at least this long, so that they can see what was lost.
+AFTER_SECONDS = 1.0
+#: Once the system works again, this is how long the remaining clients get to reach it.
+STRAGGLER_SECONDS = 3.0
+POLL_SECONDS = 0.25
+#: Measuring the effect of these faults would take longer than most of them last.
+MEASURED = ("partition", "slow", "slow-worker")
+
+
+@dataclass(frozen=True)
+class Played:
+    """The outcome of playing a scenario.
+
+    ``effective`` lists the steps that took effect before the violation, if there was one, and
+    ``suspects`` lists those that overlap with it. ``logs`` maps file names to their contents.
+    """
+
+    scenario: Scenario
+    operations: Sequence[Operation]
+    verdict: Verdict
+    effective: Sequence[Step]
+    suspects: Sequence[Step]
+    logs: dict[str, str]
+
+    @property
+    def is_invalid(self) -> bool:
+        return self.verdict.verdict == INVALID
+
+
+@dataclass(frozen=True)
+class Player:
+    cluster: CoreCluster
+    inventory: Inventory
+    clients: ClientPlan
+    leaders: Leaders | None
+
+    def play(self, scenario: Scenario) -> Played:
+        """Play a scenario. Raises Error if the programs do not start, or if a client fails."""
+        __tracebackhide__ = True
+        self.cluster.heal(all=True)
+        self.cluster.restart(empty=True)
+        if self.leaders:
+            self.leaders.await_first(self.inventory.cluster.ready_seconds)
+        history = Clients(self.cluster, self.clients.places, self.clients.no_answer)
+        with tempfile.TemporaryDirectory(prefix="faultline-") as name:
+            with run_clients(self.cluster, self.inventory, self.clients, history, Path(name)):
+                try:
+                    taken = self._inject(scenario, history)
+                finally:
+                    self.cluster.heal(all=True)
+                gaps = self._recover(history)
+            copy_logs(self.cluster, self.inventory, Path(name))
+            logs = {log.name: log.read_text(errors="replace") for log in Path(name).iterdir()}
+        if self.leaders:
+            self.leaders.check()
+            self.leaders.update()
+            logs["leader.log"] = "".join(
+                f"{at} {host} became the leader\n" for at, host in self.leaders.elections
+            )
+        if scenario.steps and all(one.result != OK for _, one in taken):
+            gaps.append("no fault took effect")
+        verdict = _judge(history, operations := read(history.lines()), taken, gaps)
+        start = min((one.began for one in verdict.witness), default=0)
+        end = max((one.ended for one in verdict.witness), default=wall_clock())
+        hits = [(step, one) for step, one in taken if one.result == OK and one.began < end]
+        suspects = [step for step, one in hits if one.ended + step.until - step.at > start]
+        return Played(scenario, operations, verdict, [step for step, _ in hits], suspects, logs)
+
+    def _inject(self, scenario: Scenario, history: History) -> list[tuple[Step, Operation]]:
+        """Start the steps in order, and return those that were not skipped, with their outcomes.
+
+        Time starts with the history. If a step has to wait, the remaining steps are postponed.
+        """
+        nemesis = Nemesis(
+            self.cluster, self.inventory, History(), threading.Event(), lambda _: None
+        )
+        zero = min((one.began for one in read(history.lines())), default=history.now())
+        started: list[tuple[Step, Future[Operation]]] = []
+        busy_until, elections = 0.0, 1
+        with ThreadPoolExecutor(len(scenario.steps) + 1) as threads:
+            for step in sorted(scenario.steps, key=lambda step: step.at):
+                time.sleep(max(0, zero + step.at - history.now()))
+                aimed = self._aim(step, elections, busy_until - history.now())
+                zero = max(zero, history.now() - step.at)
+                elections = len(self.leaders.elections) if self.leaders else 0
+                if aimed:
+                    run = aimed.run + " --unmeasured" * (step.words[0] in MEASURED)
+                    started.append((step, threads.submit(nemesis.take, Step(0, run))))
+                    busy_until = max(busy_until, zero + step.until)
+            time.sleep(max(0, zero + scenario.seconds - history.now()))
+        return [(step, future.result()) for step, future in started]
+
+    def _aim(self, step: Step, elections: int, busy: float) -> Step | None:
+        """Replace a step's roles with hosts. Return None if it needs an election, and none is held.
+
+        ``elections`` is the number of elections before the previous step, and ``busy`` is the time
+        until the earlier faults end.
+        """
+        if not self.leaders:
+            return step
+        if NEW_LEADER in step.run:
+            if not self.leaders.await_election(elections, busy + AFTER_SECONDS):
+                return None
+        elif busy <= 0:
+            self.leaders.await_agreement(self.clients.timeout)
+        return resolved(step, self.leaders.update())
+
+    def _recover(self, history: Clients) -> list[str]:
+        """Wait until the clients are being served again. Describe any program that is not ready."""
+        not_ready = even_if_failed(self.cluster.wait_ready)["not_ready"]
+        since = history.now() + AFTER_SECONDS
+
+        def responses() -> list[Operation]:
+            recent = (one for one in read(history.lines()) if one.began > since)
+            return [one for one in recent if one.result == OK or one.was_refused]
+
+        def have_all_responded() -> bool:
+            return {one.process.partition("/")[0] for one in responses()} >= {*self.clients.places}
+
+        time.sleep(AFTER_SECONDS)
+        if wait_until(
+            lambda: OK in (one.result for one in responses()), self.clients.timeout, POLL_SECONDS
+        ):
+            wait_until(have_all_responded, STRAGGLER_SECONDS, POLL_SECONDS)
+        return [
+            f"{program} on {host} did not recover: {format_not_ready(why)}"
+            for host, programs in not_ready.items()
+            for program, why in programs.items()
+        ]
+
+
+def _judge(
+    history: Clients,
+    operations: Sequence[Operation],
+    taken: Sequence[tuple[Step, Operation]],
+    gaps: list[str],
+) -> Verdict:
+    """Check a history, and add a note for each step that failed."""
+    failed = [
+        f"`{step.run}` had no effect: {one.value['error']}"
+        for step, one in taken
+        if one.result != OK
+    ]
+    faults, unrecorded = history._environment.of(operations, 0.0)
+    verdict = judge(
+        operations, faults=faults, clients=sorted(history._clients), gaps=gaps + unrecorded
+    )
+    notes = [*verdict.evidence.notes, *abridged(failed)]
+    return replace(verdict, evidence=replace(verdict.evidence, notes=notes))

@@ -1,0 +1,176 @@
+"""Track which host is the leader, so that a step can name its target by role.
+
+    {leader}       the host that most recently became the leader
+    {new_leader}   the same, but the step waits for an election since the previous step
+    {follower1}    the follower that has gone the longest without leading, then {follower2}, etc.
+
+During a partition, hosts disagree about the leader. A process inside each host therefore keeps
+calling the user's function and appends every new answer to a file, which the test's process reads.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+import tempfile
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any, TextIO
+
+from cgroups.common.waiting import wait_until
+from faultline.chaos.scenario import Step
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.recording import wall_clock
+from faultline.tasks.command import Error
+from faultline.testing.clients.block import ClientPlan, Clients, run_clients
+from faultline.testing.clients.client_process import ClientHistory, Host
+from provision.inventory.schema import Inventory
+
+FindLeader = Callable[[Host], object]
+LEADER, NEW_LEADER = "{leader}", "{new_leader}"
+ROLE = re.compile(r"\{(leader|new_leader|follower\d+)\}")
+#: How often each host is asked for the leader.
+POLL_SECONDS = 0.05
+
+
+def candidates(inventory: Inventory) -> Sequence[str]:
+    """Return the hosts that have roles: those of the program that runs on the most hosts."""
+    widest = max((program.hosts for program in inventory.programs), key=len)
+    servers = [host.name for host in inventory.hosts if inventory.programs_of(host)]
+    return widest if len(widest) > 1 else servers  # a primary and its standby may be two programs
+
+
+def roles(hosts: Sequence[str]) -> dict[str, str]:
+    """Map each role to its host, given the leader and then the followers."""
+    return {f"{{follower{n}}}" if n else LEADER: host for n, host in enumerate(hosts)}
+
+
+def resolved(step: Step, hosts: Sequence[str]) -> Step:
+    """Replace the roles in a step with host names, given the leader and then the followers."""
+    names = roles(hosts) | {NEW_LEADER: hosts[0]}
+    return replace(step, run=ROLE.sub(lambda role: names.get(role[0], role[0]), step.run))
+
+
+@dataclass
+class Leaders:
+    """The leaders that the hosts have reported to the file ``answers``.
+
+    ``hosts`` starts with the latest leader, and ends with the one before it. ``elections`` lists
+    the time and the winner of each election. ``check`` raises Error if the user's function failed.
+    """
+
+    hosts: list[str]
+    answers: TextIO
+    check: Callable[[], None]
+    elections: list[tuple[float, str]] = field(default_factory=list)
+    _believed: dict[str, str | None] = field(default_factory=dict)
+    _error: str = ""
+    _unread: str = ""
+
+    def update(self) -> list[str]:
+        """Read the latest answers, and return ``hosts``."""
+        *lines, self._unread = (self._unread + self.answers.read()).split("\n")
+        for at, host, leader, error in map(json.loads, lines):
+            self._believed[host], self._error = leader, error or self._error
+            votes = [*self._believed.values()].count
+            # A deposed leader may keep naming itself, so a new answer wins a tie.
+            if leader and leader != self.hosts[0] and votes(leader) >= votes(self.hosts[0]):
+                others = (one for one in (*self.hosts[1:], self.hosts[0]) if one != leader)
+                self.hosts = [leader, *others]
+                self.elections.append((at, leader))
+        return self.hosts
+
+    def await_agreement(self, seconds: float) -> bool:
+        """Wait until some host names the leader and none names another. Return False on timeout."""
+
+        def agree() -> bool:
+            self.check()
+            return {self.update()[0], None} == {*self._believed.values(), None}
+
+        return wait_until(agree, seconds, POLL_SECONDS / 5)
+
+    def await_first(self, seconds: float) -> None:
+        """Wait for the first leader of a run. Raises Error if there is none in time."""
+        if not self.await_agreement(seconds):
+            said = ", ".join(f"{host} says {self._believed.get(host)}" for host in self.hosts)
+            error = f" The last error was {self._error}." if self._error else ""
+            raise Error(
+                f"The hosts did not agree on a leader within {seconds:g} s ({said}).{error} Check"
+                " your programs' logs and the `leader` function."
+            )
+        self.elections = [(wall_clock(), self.hosts[0])]
+
+    def await_election(self, number: int, seconds: float) -> bool:
+        """Wait until there have been more than ``number`` elections. Return False on timeout."""
+        return wait_until(
+            lambda: bool(self.update()) and len(self.elections) > number, seconds, POLL_SECONDS / 5
+        )
+
+
+@contextmanager
+def watching(
+    cluster: CoreCluster, inventory: Inventory, clients: ClientPlan, find: FindLeader
+) -> Iterator[Leaders]:
+    """Call ``find`` on every candidate during a `with` block, with the settings of ``clients``."""
+    __tracebackhide__ = True
+    try:
+        inspect.signature(find).bind("host")
+    except (TypeError, ValueError):
+        raise Error(f"leader must be a function that takes (host), got {find!r}.") from None
+    hosts = candidates(inventory)
+    with (
+        tempfile.TemporaryDirectory(prefix="faultline-") as folder,
+        (file := Path(folder, "answers")).open("w+") as answers,
+    ):
+        plan = replace(
+            clients,
+            function=partial(_report_leaders, find, file),
+            places={f"{host} (finding the leader)": host for host in hosts},
+            rate=1 / POLL_SECONDS,
+        )
+        history = Clients(cluster, plan.places, plan.no_answer)
+        with run_clients(cluster, inventory, plan, history, Path(folder)) as processes:
+
+            def check() -> None:
+                for failure in filter(None, (process.failure() for process in processes)):
+                    raise Error(failure)
+
+            yield Leaders([*hosts], answers, check)
+
+
+def _report_leaders(find: FindLeader, file: Path, history: ClientHistory, host: Host) -> None:
+    """Append a line to ``file`` whenever this host's answer changes. This runs on the host."""
+    no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *history._no_answer)
+    previous = None
+    for _ in history.values():
+        try:
+            answer = host_named(find(host), host.name, host.addresses), ""
+        except no_answer as error:
+            answer = None, f"{type(error).__name__}: {error}"[:200]
+        if answer != previous:
+            previous = answer
+            with file.open("a") as answers:
+                answers.write(f"{json.dumps([wall_clock(), host.name, *answer])}\n")
+
+
+def host_named(answer: Any, asked: str, addresses: Mapping[str, str]) -> str | None:
+    """Convert what the user's function returned on the host ``asked`` to a host name."""
+    if inspect.iscoroutine(answer):
+        import asyncio  # noqa: PLC0415 - slow
+
+        answer = asyncio.run(answer)
+    if not answer or answer is True:
+        return asked if answer else None
+    words = re.findall(r"[\w.-]+", answer.decode() if isinstance(answer, bytes) else str(answer))
+    match [name for name, address in addresses.items() if name in words or address in words]:
+        case [name]:
+            return name
+    raise ValueError(
+        f"The leader function returned {answer!r}, which does not identify one host. Return the"
+        " leader's name or address, True if this host is the leader, or None if it does not know."
+    )

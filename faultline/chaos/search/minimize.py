@@ -1,0 +1,108 @@
+"""Shrink a failing schedule within a time limit, although its replays may pass by chance."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from cgroups.common.wording import plural
+from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.search.aiming import START_SECONDS
+from faultline.chaos.search.client_runs import Played
+from faultline.history.recording import clock
+from faultline.history.shrinking import shrink
+
+#: How many times a schedule must pass before we believe that it does. Most bugs fail every time, so
+#: the first round tries each schedule only once.
+TRIES = 1, 3
+#: How many times the smallest schedule is replayed, and the share of the time that is left for it.
+REPLAYS, REPLAY_SHARE = 5, 0.3
+
+
+class OutOfTimeError(Exception):
+    """Another run would not finish before the deadline."""
+
+
+@dataclass
+class Minimizer:
+    """Shrinks the scenario of ``smallest``, which is always the smallest failure found so far.
+
+    ``pause`` is the longest time without a fault that a schedule keeps, in seconds. Afterwards,
+    ``is_minimal`` says whether there was time to try removing every step, and ``replays`` says
+    which replays of the result failed.
+    """
+
+    smallest: Played
+    play: Callable[[Scenario], Played]
+    pause: float
+    now: Callable[[], float] = clock
+    is_minimal: bool = False
+    replays: list[bool] = field(default_factory=list)
+    _passes: Counter[Scenario] = field(default_factory=Counter)
+    _overhead: float = 0.0  # how much longer the last run took than its scenario
+
+    def run(self, seconds: float) -> None:
+        """Shrink the scenario and measure how often it fails, taking up to ``seconds`` in all."""
+        __tracebackhide__ = True
+        deadline = self.now() + seconds
+        stop_shrinking = deadline - seconds * REPLAY_SHARE
+        with suppress(OutOfTimeError):
+            if suspects := self.smallest.suspects:  # usually the only faults that matter
+                self._fails(1, stop_shrinking, suspects)
+            for tries in TRIES:
+                fails = partial(self._fails, tries, stop_shrinking)
+                steps = self.smallest.effective
+                if len(kept := shrink(steps, fails)) == len(steps):
+                    fails(kept)  # the steps may all be needed, but the pauses may not
+            self.is_minimal = True
+        with suppress(OutOfTimeError):
+            # The runs so far do not count, because the result was selected for having failed.
+            while len(self.replays) < REPLAYS:
+                self.replays.append(self._play(self.smallest.scenario, deadline).is_invalid)
+
+    def summary(self, before: int) -> str:
+        """Say how far ``before`` faults were shrunk, and how reliably the result fails."""
+        after = len(self.smallest.scenario.steps)
+        if not after:
+            text = "The test also fails without any faults."
+        elif after < before:
+            text = f"Its {before} faults shrank to {after}."
+        else:
+            text = "Removing faults did not reproduce the failure."
+        if after > 1 and not self.is_minimal:
+            text += " Shrinking ran out of time, so a longer `shrink_for` may help."
+        if self.replays:
+            replays = plural(len(self.replays), "replay")
+            text += f" The schedule below failed in {sum(self.replays)} of {replays}."
+        return text
+
+    def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
+        __tracebackhide__ = True
+        best = self.smallest.scenario
+        scenario = Scenario.of(self._compact(steps)) if steps else replace(best, steps=())
+        while scenario != best and self._passes[scenario] < (tries if steps else 1):
+            if (played := self._play(scenario, deadline)).is_invalid:
+                self.smallest = played
+                return True
+            self._passes[scenario] += 1
+        return scenario == best
+
+    def _play(self, scenario: Scenario, deadline: float) -> Played:
+        __tracebackhide__ = True
+        if (began := self.now()) + scenario.seconds + self._overhead > deadline:
+            raise OutOfTimeError
+        played = self.play(scenario)
+        self._overhead = self.now() - began - scenario.seconds
+        return played
+
+    def _compact(self, steps: Sequence[Step]) -> list[Step]:
+        """Move the steps earlier to shorten long pauses. Overlapping steps stay as they are."""
+        moved, busy_until, saved = [], START_SECONDS - self.pause, 0.0
+        for step in steps:
+            saved += max(0, step.at - busy_until - self.pause)
+            busy_until = max(busy_until, step.until)
+            moved.append(replace(step, at=round(step.at - saved, 3)))
+        return moved

@@ -1,0 +1,77 @@
+"""Shrinking a schedule. Runs are simulated, and each takes as long as its scenario."""
+
+from itertools import cycle
+
+from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.search.client_runs import Played
+from faultline.chaos.search.minimize import Minimizer
+from faultline.history.verdict import Verdict
+
+STEPS = [Step(1 + 10 * n, f"pause --host h{n} --for 2") for n in range(12)]
+GUILTY = [STEPS[3].run, STEPS[8].run]
+
+
+def outcome(scenario, fails, suspects=()):
+    return Played(
+        scenario, [], Verdict("invalid" if fails else "valid", ""), scenario.steps, suspects, {}
+    )
+
+
+def minimize(fails, seconds=100_000, steps=STEPS, suspects=()):
+    """Return the minimizer after its run, and every scenario that it played."""
+    played = []
+
+    def play(scenario):
+        played.append(scenario)
+        return outcome(scenario, fails([step.run for step in scenario.steps]))
+
+    def now():
+        return sum(scenario.seconds for scenario in played)
+
+    minimizer = Minimizer(outcome(Scenario.of(steps), True, suspects), play, 2.5, now)
+    minimizer.run(seconds)
+    return minimizer, played
+
+
+def needs_both(runs):
+    return {*GUILTY} <= {*runs}
+
+
+def test_a_schedule_shrinks_to_the_faults_that_matter_without_long_pauses():
+    minimizer, _ = minimize(needs_both)
+    assert minimizer.smallest.scenario == Scenario.of([Step(1, GUILTY[0]), Step(5.5, GUILTY[1])])
+    assert minimizer.summary(12) == (
+        "Its 12 faults shrank to 2. The schedule below failed in 5 of 5 replays."
+    )
+
+
+def test_overlapping_faults_keep_their_relative_timing():
+    steps = [Step(20, GUILTY[0]), Step(20.3, GUILTY[1])]
+    minimizer, _ = minimize(needs_both, steps=steps)
+    assert [step.at for step in minimizer.smallest.scenario.steps] == [1, 1.3]
+
+
+def test_the_faults_that_overlap_with_the_violation_are_tried_first():
+    _, played = minimize(lambda runs: GUILTY[1] in runs, suspects=[STEPS[8]])
+    assert played[0].steps == (Step(1, GUILTY[1]),)
+    assert len(played) == 7  # then once without faults, and five replays
+
+
+def test_an_intermittent_failure_is_retried_and_its_rate_is_reported():
+    luck = cycle([False, False, True])
+    minimizer, _ = minimize(lambda runs: needs_both(runs) and next(luck))
+    assert [step.run for step in minimizer.smallest.scenario.steps] == GUILTY
+    assert "failed in 1 of 5 replays" in minimizer.summary(12)
+
+
+def test_shrinking_stays_within_its_time_and_says_if_it_did_not_finish():
+    minimizer, played = minimize(needs_both, seconds=150)
+    assert sum(scenario.seconds for scenario in played) <= 150
+    assert minimizer.replays
+    assert "`shrink_for`" in minimizer.summary(12)
+
+
+def test_a_bug_that_needs_no_faults_shrinks_to_an_empty_schedule():
+    minimizer, _ = minimize(lambda _: True)
+    assert minimizer.smallest.scenario.steps == ()
+    assert "also fails without any faults" in minimizer.summary(12)
