@@ -191,7 +191,7 @@ function showLinks(status) {
     draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
     if (cut) draw("text", {x: (x1 + x2) / 2, y: (y1 + y2) / 2, class: "warning"}, "✕ cut");
     if (!links.querySelector(`[data-link="${from}:${to}"]`)) {
-      const cuts = hasReplicas(status) ? `--links ${from}:${to}` : `--one-way ${from}:${to},${to}:${from}`;
+      const cuts = `${hasReplicas(status) ? "--links" : "--between"} ${from}:${to}`;
       const node = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
       node.dataset.link = `${from}:${to}`;
       label(node);

@@ -180,7 +180,12 @@ def _measure(spec: PartitionSpec, report: FaultReport[Partitioned], until: float
     broken = {pair for pair in pairs(names) if not connected(spec.cuts, *pair)} | spec.links
     for (a, b), port in product(sorted(broken), ports):
         name = reachability.column(inventory, b, port)
-        if rows.get(a, {}).get(name, "not measured") == "":
+        if (reason := rows.get(a, {}).get(name)) == "":
             report.fail(
                 a, NoEffectError(f"The partition had no effect. {name} is still reachable.")
+            )
+        elif spec.reset and reason == reachability.NO_ANSWER:
+            report.listener.warn(
+                f"{a}: Connections to {name} time out instead of being refused. Check for a"
+                " firewall or another fault that drops packets."
             )

@@ -6,6 +6,7 @@ The limit is set on the process's cgroup, so it still applies if the process res
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from functools import partial
 
 from faultline.faults.answers import Begun, Measured
@@ -87,6 +88,8 @@ def _limits(
             " and --to 50% halves the CPU time currently available to the process."
         )
     if to is None:
+        with suppress(UsageError):  # every host has one core, so there is usually no need to ask
+            return dict.fromkeys(fault.targets, units.percent(1, 100).option("--cpu", cpu))
         affected = dict.fromkeys(target.host for target in fault.targets)
         cores = fault.hosts.each(
             lambda h: int(fault.hosts.connector(h).run("nproc").stdout), affected

@@ -10,7 +10,9 @@ from faultline.faults.answers import Partitioned
 from faultline.faults.injection import FaultReport, NoEffectError
 from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
+from provision.agent.faults.engine import ListFaults
 from provision.agent.probe import MeasureRoundTrips
+from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
 from provision.host.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.schema import Host
@@ -30,14 +32,16 @@ def choose_backend(spec: PartitionSpec, report: FaultReport[Partitioned]) -> Par
     If NFQUEUE is needed, report an error for each receiving host that does not support it.
     Unreachable hosts are reported later, when the partition is applied.
     """
-    hosts = report.hosts
+    hosts, is_local = report.hosts, capabilities(report.hosts.inventory).is_local
 
     def lacking(trial: str, names: set[str]) -> list[str]:
         def run(host: Host) -> int:
             return hosts.connector(host).run(trial, check=False).exit_code
 
-        codes, _ = split_results(hosts.each(run, map(hosts.inventory.host, sorted(names))))
-        return [name for name, code in codes.items() if code]
+        # Local hosts share a kernel, so the first one can answer for all of them.
+        asked = {name: min(names) if is_local else name for name in sorted(names)}
+        codes, _ = split_results(hosts.each(run, map(hosts.inventory.host, {*asked.values()})))
+        return [name for name in asked if codes.get(asked[name])]
 
     if not (senders := lacking(NETEM, {sender for sender, _ in spec.cuts})):
         return spec
@@ -60,7 +64,11 @@ def measure(spec: PartitionSpec, report: FaultReport[Partitioned], until: float)
     def row(host: Host) -> dict[str, float | None]:
         targets = {reachability.column(inventory, b.name, p): f"{b.address}:{p}" for b, p in ends}
         times = hosts.call(host, MeasureRoundTrips(targets=[*targets.values()], seconds=seconds))
-        return {name: times[target] for name, target in targets.items()}
+        faults = hosts.call(host, ListFaults())  # --reset refuses a connection without a round trip
+        return {
+            name: None if reachability.is_reset(target, faults) else times[target]
+            for name, target in targets.items()
+        }
 
     rows = report.answer["round_trip_ms"] = report.succeeded(hosts.each(row))
     report.say("Measured round-trip times (ms):")

@@ -42,7 +42,7 @@ ESSENTIAL_ICMPV6 = (
 )
 RESET = "-j REJECT --reject-with tcp-reset"
 #: What --reset lets through: the errors that it sends, and the SYNs that wake idle connections (see
-#: provision/agent/faults/idle_connections.py). Each entry is a hook, whether it is IPv6, and a match.
+#: provision/agent/faults/idle_connections.py). The entries are (hook, is IPv6, match).
 RESET_EXEMPTIONS = (
     *product(("INPUT", "OUTPUT"), (False, True), ["-p tcp --tcp-flags RST RST"]),
     *product(["INPUT"], (False, True), ["-i lo -p tcp"]),

@@ -79,13 +79,19 @@ def of_probe(
         address, _, port = target.rpartition(":")
         name = column(inventory, hosts[address].name, int(port) if ports else inventory.redis.port)
         has_redis = hosts[address] in inventory.redis_hosts and name == hosts[address].name
-        is_reset = answer == "ECONNREFUSED" and any(
-            address in one.get("resets", ()) and (not one["ports"] or int(port) in one["ports"])
-            for one in faults
-        )
         if found.get(name) != "":
-            found[name] = RESET if is_reset else _reason(answer, has_redis)
+            is_ours = answer == "ECONNREFUSED" and is_reset(target, faults)
+            found[name] = RESET if is_ours else _reason(answer, has_redis)
     return found
+
+
+def is_reset(target: str, faults: Sequence[ActiveFault]) -> bool:
+    """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
+    address, _, port = target.rpartition(":")
+    return any(
+        address in fault.get("resets", ()) and (not fault["ports"] or int(port) in fault["ports"])
+        for fault in faults
+    )
 
 
 def matrix(

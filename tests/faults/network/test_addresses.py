@@ -14,8 +14,16 @@ import pytest
 from faultline.faults.network.addresses import Coverage
 from provision.agent.faults.interfaces import Device, Interfaces
 from tests.faults.network.test_partition_options import make_inventory
-from tests.faults.network.wires import PORT, SILENCE_SECONDS, heal, in_host, partition
-from tests.netns import TestCluster, poll
+from tests.faults.network.wires import (
+    PORT,
+    SILENCE_SECONDS,
+    assert_reset,
+    heal,
+    in_host,
+    partition,
+    tcp_link,
+)
+from tests.netns import SECONDS, TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 #: The address prefixes of the second network. Append a host's number to get its addresses.
@@ -58,7 +66,9 @@ def open_prefixes(cluster: TestCluster, a: int, b: int) -> set[str]:
     return found
 
 
-@pytest.mark.parametrize("options", [{}, {"port": PORT, "loss": 100}, {"delay": 30}])
+@pytest.mark.parametrize(
+    "options", [{}, {"port": PORT, "loss": 100}, {"delay": 30}, {"reset": True}]
+)
 def test_a_partition_blocks_every_address_of_a_host(
     dual_homed: TestCluster, options: dict[str, Any]
 ) -> None:
@@ -72,12 +82,24 @@ def test_a_partition_blocks_every_address_of_a_host(
     poll(lambda: open_prefixes(dual_homed, 1, 2) == PREFIXES)
 
 
+def test_connections_are_reset_at_every_address_of_a_host(dual_homed: TestCluster) -> None:
+    with ExitStack() as stack:
+        addresses = "198.19.0.2", "fd00::2", "fe80::2%eth1"
+        links = [stack.enter_context(tcp_link(dual_homed, "h1", "h2", 0, a)) for a in addresses]
+        partition(dual_homed, between="h1:h2", reset=True, unmeasured=True)
+        for ends in links:
+            assert_reset(*ends)
+    with in_host(dual_homed, "h1"), pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("fd00::2", PORT), SECONDS)
+    heal(dual_homed)
+
+
 @pytest.mark.needs("nftables")
 def test_heal_removes_partition_rules_that_were_restored_from_a_saved_ruleset(
     dual_homed: TestCluster,
 ) -> None:
     run = dual_homed.connector("h1").run
-    for options in ({}, {"port": PORT, "loss": 30, "rate": "1mbit"}):
+    for options in ({}, {"port": PORT, "loss": 30, "rate": "1mbit"}, {"reset": True}):
         partition(dual_homed, one_way="h1:h2,h2:h1", unmeasured=True, **options)
     partition(dual_homed, links="h1:h2", unmeasured=True)
     saved = {

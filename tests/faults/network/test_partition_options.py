@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import faultline
 from faultline.faults.network import reachability, topology
 from faultline.faults.network.iptables_rules import affected_hosts
 from faultline.faults.network.partition_options import PartitionOptions, parse_partition
@@ -37,6 +38,12 @@ ERRORS = [
     ({"isolate": ""}, "--isolate must not be empty"),
     ({"isolate": "h1", "ring": True}, "--isolate and --ring cannot"),
     ({"groups": "h1|h2"}, "h3 is missing from --groups"),
+    ({"groups": "h1|h2"}, "--between h1:h2"),
+    ({"between": "h1"}, "pairs of hosts such as h1:h2"),
+    ({"between": "h1,h2,h3"}, "pairs of hosts such as h1:h2"),
+    ({"between": "h1:h2,h3"}, "got 'h3'"),
+    ({"between": "h1,h1"}, "two different hosts"),
+    ({"reset": True, "delay": "1ms"}, "--reset cannot be used with"),
     ({"groups": "h1,h2,h3"}, "no effect"),
     ({"one_way": "h1"}, "pairs of hosts such as h1:h2"),
     ({"one_way": "h1:h1"}, "two different hosts"),
@@ -85,6 +92,22 @@ def test_the_last_host_is_isolated_by_default(inventory: Inventory) -> None:
 def test_a_host_is_isolated_if_it_is_alone_in_its_group(inventory: Inventory) -> None:
     found, *_ = parse_partition(inventory, PartitionOptions(groups="h1|h2,h3"))
     assert found.cuts == topology.isolate(HOSTS, ["h1"])
+
+
+@pytest.mark.parametrize(
+    "link", ["h1:h2", "h2,h1", ("h1", "h2"), [("h1", "h2")], ["h1:h2", "h2:h1"]]
+)
+def test_between_cuts_one_link_in_both_directions(inventory: Inventory, link: Any) -> None:
+    options = faultline.Cluster.commands()["partition"].checked({"between": link})
+    found, *_ = parse_partition(inventory, PartitionOptions(**options))
+    assert found.cuts == {("h1", "h2"), ("h2", "h1")}
+
+
+def test_reset_is_rejected_if_the_hosts_have_no_firewall(tmp_path: Path) -> None:
+    document = {"cluster": {"name": "options", "connection": "loopback", "hosts": 2}}
+    plain = write_inventory(tmp_path / "inventory.toml", document).inventory
+    with pytest.raises(UsageError, match=r"--reset.* no firewall"):
+        parse_partition(plain, PartitionOptions(reset=True))
 
 
 def test_a_random_partition_reports_its_seed(inventory: Inventory) -> None:

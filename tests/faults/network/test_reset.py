@@ -3,42 +3,28 @@
 from __future__ import annotations
 
 import socket
-from contextlib import contextmanager
 
 import pytest
 
-from tests.faults.network.test_partition import connect_to_redis, unreachable
+from tests.faults.commands import run
+from tests.faults.network.test_partition import ALL_LINKS, connect_to_redis, unreachable
 from tests.faults.network.wires import (
+    PORT,
+    assert_open_links,
+    assert_reset,
     heal,
     in_host,
     partition,
+    tcp_link,
     udp_link,
 )
 from tests.netns import SECONDS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
+BOTH_WAYS = {("h1", "h2"), ("h2", "h1")}
 
 
-@contextmanager
-def tcp_link(cluster, source, destination, port=0, address=""):
-    """Yield the client's and the server's end of a new connection."""
-    with in_host(cluster, destination):  # an IPv6 socket, so that IPv4 peers get mapped addresses
-        server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
-    target = address or cluster.inventory.host(destination).address, server.getsockname()[1]
-    with server, in_host(cluster, source):
-        client, accepted = socket.create_connection(target, SECONDS), server.accept()[0]
-    with client, accepted:
-        accepted.settimeout(SECONDS)
-        yield client, accepted
-
-
-def assert_reset(ends):
-    for end in ends:
-        with pytest.raises(ConnectionResetError):
-            end.recv(1)
-
-
-def assert_working(ends):
+def assert_working(*ends):
     for sender, receiver in (ends, ends[::-1]):
         sender.send(b"x")
         assert receiver.recv(1) == b"x"
@@ -47,13 +33,52 @@ def assert_working(ends):
 def test_both_ends_of_an_idle_connection_are_reset_and_new_connections_are_refused(cluster):
     with tcp_link(cluster, "h1", "h2") as cut, tcp_link(cluster, "h1", "h3") as other:
         answer = partition(cluster, between=("h1", "h2"), reset=True)
-        assert_reset(cut)
-        assert_working(other)
-    for link in (blocked := {("h1", "h2"), ("h2", "h1")}):
+        assert_reset(*cut)
+        assert_working(*other)
+    for link in BOTH_WAYS:
         with pytest.raises(ConnectionRefusedError):
             connect_to_redis(cluster, *link)
-        with udp_link(cluster, *link) as (sender, _), pytest.raises(ConnectionRefusedError):
-            sender.settimeout(SECONDS), sender.send(b"x"), sender.recv(1)
-    assert unreachable(answer["reachability"]) == blocked
+        with udp_link(cluster, *link) as (sender, _):
+            sender.settimeout(SECONDS)
+            sender.send(b"x")
+            with pytest.raises(ConnectionRefusedError):
+                sender.recv(1)
+    assert unreachable(answer["reachability"]) == BOTH_WAYS
     assert "resetting connections with h2" in answer["faults"][0]["text"]
     assert heal(cluster)["reachable"]
+
+
+def test_a_one_way_reset_refuses_tcp_in_both_directions_but_udp_in_one(cluster):
+    partition(cluster, one_way="h1:h2", reset=True, unmeasured=True)
+    with pytest.raises(ConnectionRefusedError):
+        connect_to_redis(cluster, "h2", "h1")
+    assert_open_links(cluster, ALL_LINKS - {("h1", "h2")})
+    heal(cluster)
+
+
+def test_a_reset_affects_only_the_specified_ports(cluster):
+    with tcp_link(cluster, "h1", "h2", PORT) as cut, tcp_link(cluster, "h1", "h2") as other:
+        measured = partition(cluster, between="h1:h2", port=PORT, reset=True)["reachability"]
+        assert_reset(*cut)
+        assert_working(*other)
+    # Nothing listens on the port, so every host refuses. Only the fault's refusals count as a cut.
+    assert (measured["h1"][f"h2:{PORT}"], measured["h1"][f"h3:{PORT}"]) == (False, True)
+    heal(cluster)
+
+
+def test_resetting_a_redis_link_leaves_the_connections_of_other_users_intact(cluster):
+    redis = cluster.inventory.host("h2").address, cluster.inventory.redis.port
+    with in_host(cluster, "h1"), socket.create_connection(redis, SECONDS) as as_root:
+        answer = partition(cluster, links="h1:h2", reset=True)
+        as_root.send(b"PING\r\n")
+        assert as_root.recv(1)
+    assert unreachable(answer["reachability"]) == {("h1", "h2")}
+    heal(cluster)
+
+
+def test_a_reset_is_not_mistaken_for_a_stopped_redis_or_for_a_delay_without_effect(cluster):
+    partition(cluster, between="h1:h2", reset=True, unmeasured=True)
+    times = partition(cluster, between="h1:h2", delay="200ms")["round_trip_ms"]
+    assert times["h1"]["h2"] is None
+    assert "Redis is not running" not in str(heal(cluster, only="partition-000000", code=1))
+    assert run(cluster, "heal --all")["reachable"]

@@ -44,6 +44,27 @@ def udp_link(
         yield sender, receiver
 
 
+@contextmanager
+def tcp_link(
+    cluster: TestCluster, source: str, destination: str, port: int = 0, address: str = ""
+) -> Iterator[tuple[socket.socket, socket.socket]]:
+    """Yield the client's and the server's end of a new TCP connection between two hosts."""
+    with in_host(cluster, destination):
+        server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
+    target = address or cluster.inventory.host(destination).address, server.getsockname()[1]
+    with server, in_host(cluster, source):
+        client, accepted = socket.create_connection(target, SECONDS), server.accept()[0]
+    with client, accepted:
+        accepted.settimeout(SECONDS)
+        yield client, accepted
+
+
+def assert_reset(*ends: socket.socket) -> None:
+    for end in ends:
+        with pytest.raises(ConnectionResetError):
+            end.recv(1)
+
+
 def assert_open_links(cluster: TestCluster, expected: set[tuple[str, str]]) -> None:
     """Check that packets to PORT arrive for exactly these (source, destination) pairs.
 

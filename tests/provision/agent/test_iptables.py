@@ -170,3 +170,15 @@ def test_rules_only_apply_until_their_deadline(seconds: float) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as own, expected:
         own.bind(("127.0.0.1", 0))
         own.sendto(b"x", own.getsockname())
+
+
+@needs_namespaces
+def test_the_error_names_the_module_if_the_kernel_has_no_reject_target(tmp_path: Path) -> None:
+    real = (program := tmp_path / "iptables-restore").readlink()
+    program.unlink()
+    program.write_text(f'#!/bin/sh\nsed s/REJECT/MISSING/ | {real} "$@"\n')
+    program.chmod(0o755)
+    before = show()
+    with pytest.raises(OSError, match="modprobe ipt_REJECT"):
+        add("ab", "partition-1", [Rule(table="filter", hook="INPUT", text="-j REJECT")], LATER)
+    assert show() == before
