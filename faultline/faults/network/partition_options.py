@@ -100,8 +100,9 @@ def parse_partition(
     if options.links:
         spec = _spec(options, frozenset(), _links(inventory, _pairs(option, items, hosts)))
     elif options.between:
-        if len(items) == 2 and not any(":" in item for item in items):  # h1,h2 or ("h1", "h2")
-            items = [":".join(items)]
+        ends = listed(items, "|")
+        if len(ends) == 2 and not any(":" in end for end in ends):  # h1,h2, h1|h2 or ("h1", "h2")
+            items = [":".join(ends)]
         spec = _spec(options, topology.both_ways(_cuts(option, items, hosts)))
     elif options.one_way:
         spec = _spec(options, _cuts(option, items, hosts))

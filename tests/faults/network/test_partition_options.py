@@ -95,7 +95,7 @@ def test_a_host_is_isolated_if_it_is_alone_in_its_group(inventory: Inventory) ->
 
 
 @pytest.mark.parametrize(
-    "link", ["h1:h2", "h2,h1", ("h1", "h2"), [("h1", "h2")], ["h1:h2", "h2:h1"]]
+    "link", ["h1:h2", "h2,h1", "h1|h2", ("h1", "h2"), [("h1", "h2")], ["h1:h2", "h2:h1"]]
 )
 def test_between_cuts_one_link_in_both_directions(inventory: Inventory, link: Any) -> None:
     options = faultline.Cluster.commands()["partition"].checked({"between": link})
