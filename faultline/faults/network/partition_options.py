@@ -100,9 +100,7 @@ def parse_partition(
     if options.links:
         spec = _spec(options, frozenset(), _links(inventory, _pairs(option, items, hosts)))
     elif options.between:
-        ends = listed(items, "|")
-        if len(ends) == 2 and not any(":" in end for end in ends):  # h1,h2, h1|h2 or ("h1", "h2")
-            items = [":".join(ends)]
+        items = _as_pairs(items)
         spec = _spec(options, topology.both_ways(_cuts(option, items, hosts)))
     elif options.one_way:
         spec = _spec(options, _cuts(option, items, hosts))
@@ -153,6 +151,12 @@ def _pairs(option: str, items: list[str], hosts: list[str]) -> Cuts:
             raise UsageError(f"{option} takes pairs of hosts such as h1:h2,h3:h1, got {item!r}.")
     pairs = [_names(option, listed(item, ":"), hosts) for item in items]
     return frozenset((a, b) for a, b in pairs)
+
+
+def _as_pairs(items: list[str]) -> list[str]:
+    """Rewrite two bare host names, as in h1,h2 or h1|h2 or ("h1", "h2"), as the pair h1:h2."""
+    ends = listed(items, "|")
+    return [":".join(ends)] if len(ends) == 2 and not any(":" in end for end in ends) else items
 
 
 def _cuts(option: str, items: list[str], hosts: list[str]) -> Cuts:

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
+from typing import Any
 
-from provision.agent.faults.engine import ActiveFault, ListFaults
+from provision.agent.faults.engine import ListFaults
 from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -70,7 +71,7 @@ def of_probe(
     inventory: Inventory,
     answers: dict[str, str],
     ports: Sequence[int] = (),
-    faults: Sequence[ActiveFault] = (),
+    faults: Sequence[Mapping[str, Any]] = (),
 ) -> Row:
     """Convert a host's probe results and active faults into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
@@ -85,7 +86,7 @@ def of_probe(
     return found
 
 
-def is_reset(target: str, faults: Sequence[ActiveFault]) -> bool:
+def is_reset(target: str, faults: Sequence[Mapping[str, Any]]) -> bool:
     """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
     address, _, port = target.rpartition(":")
     return any(
