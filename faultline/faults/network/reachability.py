@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
+from typing import Any
 
-from provision.agent.faults.engine import ActiveFault, ListFaults
+from provision.agent.faults.engine import ListFaults
 from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -70,7 +71,7 @@ def of_probe(
     inventory: Inventory,
     answers: dict[str, str],
     ports: Sequence[int] = (),
-    faults: Sequence[ActiveFault] = (),
+    faults: Sequence[Mapping[str, Any]] = (),
 ) -> Row:
     """Convert a host's probe results and active faults into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
@@ -79,13 +80,19 @@ def of_probe(
         address, _, port = target.rpartition(":")
         name = column(inventory, hosts[address].name, int(port) if ports else inventory.redis.port)
         has_redis = hosts[address] in inventory.redis_hosts and name == hosts[address].name
-        is_reset = answer == "ECONNREFUSED" and any(
-            address in one.get("resets", ()) and (not one["ports"] or int(port) in one["ports"])
-            for one in faults
-        )
         if found.get(name) != "":
-            found[name] = RESET if is_reset else _reason(answer, has_redis)
+            is_ours = answer == "ECONNREFUSED" and is_reset(target, faults)
+            found[name] = RESET if is_ours else _reason(answer, has_redis)
     return found
+
+
+def is_reset(target: str, faults: Sequence[Mapping[str, Any]]) -> bool:
+    """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
+    address, _, port = target.rpartition(":")
+    return any(
+        address in fault.get("resets", ()) and (not fault["ports"] or int(port) in fault["ports"])
+        for fault in faults
+    )
 
 
 def matrix(
