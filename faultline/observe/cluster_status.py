@@ -206,7 +206,7 @@ def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
             asdict(process) for process in parse_processes(raw["processes"], raw["starts"])
         ],
         "faults": [{key: one[key] for key in keys} | {"host": host.name} for one in raw["faults"]],
-        "reaches": reachability.of_probe(inventory, raw["reaches"]),
+        "reaches": reachability.of_probe(inventory, raw["reaches"], faults=raw["faults"]),
         "state": old_hosts.upgrade("state", dict(raw["state"])),
     }
 

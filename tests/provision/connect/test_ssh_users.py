@@ -200,6 +200,7 @@ def test_a_partition_does_not_block_ssh_through_an_ipv6_jump_host(provisioned: T
 
     provisioned.edit(through_h1)
     try:
+        partition(provisioned, isolate="h2", reset=True)  # measured through the same connection
         # Healing must reach h2 even if h1 has to repeat IPv6 neighbour discovery.
         assert partition(provisioned, isolate="h2", unmeasured=True)["left_open"] == []
         with provisioned.connector("h1") as connector:
