@@ -1,58 +1,151 @@
-"""Read a program's log, or the output printed by map and reduce tasks."""
+"""Read a program's log on one or more hosts, or the output printed by map and reduce tasks."""
 
-import signal
-from collections.abc import Generator, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+import heapq
+import threading
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from datetime import datetime
+from queue import Queue
 from shlex import quote
 from typing import NotRequired, TypedDict
 
 from cgroups.common.wording import sentence
+from faultline.runs.host_logs import HostLog
+from faultline.runs.log_lines import Line, display_text, row
 from faultline.wc_client.job_hosts import JobHosts
-from provision.connect.contract import Connector
-from provision.connect.factory import connect
-from provision.connect.hosts import split_results
-from provision.inventory.fields import nearest
+from provision.connect.hosts import Hosts, split_results
+from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import UsageError
+from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result, Verbatim
+
+#: How long `follow` collects lines before it sorts them: at first, and from then on.
+FIRST_SECONDS, BATCH_SECONDS = 1.0, 0.1
+#: How many new lines from each host can wait to be printed.
+WAITING_LINES = 10_000
 
 
 class Log(TypedDict):
+    """The lines of a log, as the program printed them.
+
+    For a process's log, ``hosts`` has each line's host, and ``times`` has its Unix time on this
+    machine's clock, or None if that is unknown. ``unreachable`` maps hosts to errors.
+    """
+
     lines: list[str]
+    times: NotRequired[list[float | None]]
+    hosts: NotRequired[list[str]]
     unreachable: NotRequired[dict[str, str]]
 
 
-def of_program(inventory: Inventory, host: Host, program: str, count: int) -> Result[Log]:
-    """Return the last ``count`` lines of a program's log."""
-    with connect(inventory, host) as connector:
-        lines = list(_lines(connector, inventory, host, program, count, follow=False))
-    return Result(Log(lines=lines), map(Verbatim, lines))
+def hosts_of(inventory: Inventory, program: str) -> list[Host]:
+    """Return the hosts that always run a program, or all hosts if there are none."""
+    return [
+        host
+        for host in inventory.hosts
+        if program in (name.rpartition(":")[2] for name in program_names(inventory, host))
+    ] or list(inventory.hosts)
+
+
+def of_program(
+    inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
+) -> Result[Log]:
+    """Return the last ``count`` lines of a program's log on each host, merged by time."""
+    with Hosts(inventory) as cluster:
+        logs, errors = split_results(
+            cluster.each(
+                lambda host: HostLog(cluster.connector(host), inventory, program).last(count), hosts
+            )
+        )
+    unreachable = _unreachable(errors, hosts, listener)
+    untimed = [host for host, lines in logs.items() if lines and not lines[-1].at]
+    if untimed and len(hosts) > 1:
+        listener.warn(
+            f"The lines from {format_list(untimed)} have no timestamps, so they come first."
+            " Run `fab provision` to add timestamps to new lines."
+        )
+    merged = _merged(logs)
+    answer = Log(
+        lines=[line.text for _, line in merged],
+        times=[line.at for _, line in merged],
+        hosts=[host for host, _ in merged],
+        unreachable=unreachable,
+    )
+    return Result(answer, _texts(merged, hosts, program), " ".join(unreachable.values()))
 
 
 def follow(
-    inventory: Inventory, host: Host, program: str, count: int, listener: Listener
+    inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
 ) -> Result[Log]:
-    """Show the end of a program's log, then follow it until the user presses Ctrl-C."""
-    with connect(inventory, host) as connector, suppress(KeyboardInterrupt):
-        log = _lines(connector, inventory, host, program, count, follow=True)
-        with closing(log), _interrupt_reads():
-            for line in log:
-                listener.show(Result(Log(lines=[line]), [Verbatim(line)]))
-    return Result(Log(lines=[]))
+    """Show the end of a program's log on each host, then follow it until Ctrl-C is pressed."""
+    unreachable: dict[str, str] = {}
+    lost: dict[str, Exception] = {}
+
+    def read(host: str) -> None:
+        try:
+            for line in logs[host].follow(count):
+                queues[host].put(line)
+        except CommandError as error:
+            lost[host] = error
+
+    with Hosts(inventory) as cluster, ExitStack() as ends, suppress(KeyboardInterrupt):
+        for one in hosts:  # so that no thread starts a command after Ctrl-C
+            ends.callback(cluster.connector(one).end)
+        logs, errors = split_results(
+            cluster.each(lambda host: HostLog(cluster.connector(host), inventory, program), hosts)
+        )
+        unreachable |= _unreachable(errors, hosts, listener)
+        queues = {host: Queue[Line](count + WAITING_LINES) for host in logs}
+        for host in logs:
+            threading.Thread(target=read, args=(host,), daemon=True).start()
+        time.sleep(FIRST_SECONDS if len(logs) > 1 else 0)
+        while len(unreachable) < len(hosts):
+            time.sleep(BATCH_SECONDS)
+            errors = {host: lost.pop(host) for host in list(lost)}
+            new = {host: [own.get() for _ in range(own.qsize())] for host, own in queues.items()}
+            listener.show(Result(Log(lines=[]), _texts(_merged(new), hosts, program)))
+            unreachable |= _unreachable(errors, hosts, listener)
+    return Result(Log(lines=[]), failed=" ".join(unreachable.values()))
 
 
-@contextmanager
-def _interrupt_reads() -> Iterator[None]:
-    """Interrupt reads every second, so that Ctrl-C works even when the log is idle.
+def _unreachable(
+    errors: Mapping[str, Exception], hosts: Sequence[Host], listener: Listener
+) -> dict[str, str]:
+    """Warn about each host whose log could not be read, and return the warnings by host.
 
-    If Ctrl-C arrives just before a read starts, Python does not notice it until the read returns.
+    Raises the error instead if there is only one host, or if no host has such a log.
     """
-    signal.signal(signal.SIGALRM, lambda *_: None)
-    signal.setitimer(signal.ITIMER_REAL, 1, 1)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
+    is_misspelt = all(isinstance(error, UsageError) for error in errors.values())
+    if len(errors) == len(hosts) and (len(hosts) == 1 or is_misspelt):
+        raise errors[hosts[0].name]
+    reasons = {
+        host: f"Cannot read the log on {host}: {sentence(str(error).removeprefix(f'{host}: '))}"
+        for host, error in errors.items()
+    }
+    for reason in reasons.values():
+        listener.warn(reason)
+    return reasons
+
+
+def _merged(logs: Mapping[str, Iterable[Line]]) -> list[tuple[str, Line]]:
+    """Merge the hosts' lines by time, without changing the order of any host's own lines."""
+    named = ([(host, line) for line in lines] for host, lines in logs.items())
+    return [*heapq.merge(*named, key=lambda pair: pair[1].at or 0)]
+
+
+def _texts(
+    lines: Iterable[tuple[str, Line]], hosts: Sequence[Host], program: str
+) -> Iterator[Verbatim]:
+    """Format log lines. If there are several hosts, each line starts with its time and source."""
+    width = max(len(f"{host.name}-{program}") for host in hosts)
+    for host, line in lines:
+        if len(hosts) == 1:
+            yield Verbatim(line.text)
+            continue
+        at = f"{datetime.fromtimestamp(line.at):%b %d %H:%M:%S.%f}"[:-3] if line.at else "?"
+        yield Verbatim(row(f"{at:>19}", f"{host}-{program}", width, display_text(line)))
 
 
 def of_tasks(
@@ -84,21 +177,3 @@ def of_tasks(
     answer = Log(lines=lines, unreachable=unreachable)
     failed = " ".join(map(sentence, unreachable.values()))
     return Result(answer, [*map(Verbatim, lines)] or none, failed)
-
-
-def _lines(
-    connector: Connector, inventory: Inventory, host: Host, program: str, count: int, follow: bool
-) -> Generator[str, None, None]:
-    """Yield the last ``count`` lines of a log. With ``follow``, keep yielding new lines.
-
-    Raises UsageError, listing the available logs, if the program has no log.
-    """
-    folder = f"{inventory.folder(host)}/log"
-    files = connector.run(f"ls {quote(folder)} 2>/dev/null", check=False).stdout.split()
-    names = sorted(name.removesuffix(".log") for name in files if name.endswith(".log"))
-    if program not in names:
-        hint = nearest(program, names) if names else "Run `fab provision` first."
-        raise UsageError(f'There is no log for "{program}" on {host.name}. {hint}')
-    path = quote(f"{folder}/{program}.log")
-    # Use -F because supervisord rotates the log.
-    yield from connector.stream(f"tail -n {count} {'-F' if follow else ''} {path} 2>/dev/null")

@@ -6,26 +6,29 @@ import json
 import os
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from heapq import nlargest
 from pathlib import Path
 from typing import Any, TypedDict, cast
 
-from faultline.faults.past_faults import checked_history
+from faultline.faults.past_faults import checked_history, exits
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
-from faultline.history.verdict import Verdict
+from faultline.history.verdict import INVALID, Verdict
 from faultline.runs.events import Event, event, of_fault
-from faultline.runs.run_folders import HISTORY, VERDICT, RunFolders
+from faultline.runs.host_logs import EXITS, KEPT_LINES, HostLog, exit_line, saved_log, unread_log
+from faultline.runs.log_lines import Line
+from faultline.runs.moment import BEFORE_SECONDS, moment
+from faultline.runs.run_folders import HISTORY, VERDICT, Run, RunFolders
 from faultline.runs.seconds import csv_text, latency_columns
 from provision import own_namespaces
 from provision.build.cache import version
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
-from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
+from provision.inventory.schema import Host, Inventory
+from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result
+from provision.reporting.result import Listener, Result, Verbatim
 from provision.text_files import read_text
 
 Row = dict[str, float | None]
@@ -61,10 +64,18 @@ def record_history(
     names = {host.name for host in inventory.hosts}  # `cluster.clients` uses names like h1 and h1.2
     clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
     verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)
+    if verdict.verdict == INVALID and not _is_unprovisioned(inventory):
+        texts = _host_logs(inventory, *_span(operations), texts, missing) | texts
     path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
     answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
-    hint = f"Run `fab timeline --run {path.name}` to plot the history."
-    return Result(answer, [str(verdict), str(path), hint])
+    return Result(answer, _report(verdict, path))
+
+
+def _report(verdict: Verdict, path: Path) -> Iterator[str]:
+    yield str(verdict)
+    run = Run.load(path)
+    yield from map(Verbatim, (run and moment(run)) or [str(path)])
+    yield f"Run `fab timeline --run {path.name}` to plot the history."
 
 
 def keep_history(
@@ -122,6 +133,44 @@ def _logs(folder: Path) -> dict[str, str]:
         return {path.name: path.read_text(errors="replace") for path in files}
     except OSError as error:
         raise UsageError(f"Cannot read --logs {error.filename}: {error.strerror}") from None
+
+
+def _host_logs(
+    inventory: Inventory,
+    start: float,
+    end: float,
+    given: Collection[str],
+    missing: Mapping[str, str],
+) -> dict[str, str]:
+    """Return the programs' logs and unexpected exits around two Unix times, by file name.
+
+    The files in ``given`` are skipped, and the hosts in ``missing`` are not contacted again.
+    """
+    since, until = start - BEFORE_SECONDS, end + BEFORE_SECONDS
+    logs: dict[str, str] = {}
+    ended: list[Line] = []
+
+    def read(host: Host) -> None:
+        connector = hosts.connector(host)
+        for program in inventory.programs_of(host):
+            if (name := f"{host.name}-{program.name}.log") in given:
+                continue
+            if host.name in missing:
+                logs[name] = unread_log(missing[host.name])
+                continue
+            try:
+                lines = HostLog(connector, inventory, program.name).last(KEPT_LINES)
+                logs[name] = saved_log(lines, since, until)
+            except CommandError as error:
+                logs[name] = unread_log(error)
+        if host.name not in missing:
+            for found in exits(connector, inventory.folder(host), since):
+                ended.extend(map(exit_line, found))
+
+    with Hosts(inventory) as hosts:
+        _, failed = split_results(hosts.each(read))
+    logs |= {f"{host}-{EXITS}": unread_log(error) for host, error in failed.items()}
+    return logs | ({EXITS: text} if (text := saved_log(sorted(ended), since, until)) else {})
 
 
 def _operations(file: Path) -> list[Operation]:

@@ -154,19 +154,21 @@ class HostCommands(Commands):
     def logs(
         self,
         *,
-        host: Annotated[Hosts, "Host name. With --job, you can list several hosts."] = None,
+        host: Annotated[Hosts, "Show only these hosts (default: all that run the process)."] = None,
         process: Annotated[Text, "Process name as shown by `fab status`, or 'supervisord'."] = None,
         job: Annotated[
             Text, "Show the app's output for this map-reduce job instead of a process log."
         ] = None,
         follow: Annotated[bool, "Keep printing new lines until you press Ctrl-C."] = False,
         lines: Annotated[
-            Number, "Number of lines to show from the end of the log (default: 100)."
+            Number, "Number of lines to show from the end of each log (default: 100)."
         ] = 100,
     ) -> "Result[Log]":
-        """Show a program's log on a host.
+        """Show a program's log, merging the lines of several hosts by time.
 
-        Example: fab logs --host h1 --process worker-0 --follow
+        Exits with code 1 if a host's log cannot be read.
+
+        Example: fab logs --host h1,h2 --process worker-0 --follow
         """
         from faultline.observe import logs
 
@@ -182,14 +184,13 @@ class HostCommands(Commands):
             return logs.of_tasks(inventory, hosts, job, count, self._listener)
         if process is None and len(inventory.programs) == 1:
             process = inventory.programs[0].name
-        if process is None or (host is None and len(inventory.hosts) > 1):
-            raise UsageError(
-                "Specify --host and --process, as in `fab logs --host h1 --process worker-0`."
-            )
-        one = named_host(inventory, "--host", host)
-        if follow:
-            return logs.follow(inventory, one, process, count, self._listener)
-        return logs.of_program(inventory, one, process, count)
+        if process is None:
+            raise UsageError("Specify --process, as in `fab logs --process supervisord`.")
+        hosts = named_hosts(inventory, "--host", host)
+        if host is None:
+            hosts = logs.hosts_of(inventory, process)
+        show = logs.follow if follow else logs.of_program
+        return show(inventory, hosts, process, count, self._listener)
 
     @command
     def connect(

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 import signal
+import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from math import inf
+from dataclasses import replace
+from math import inf, isclose
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +17,19 @@ import pytest
 
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.past_faults import WHILE_FULL, exit_lines, lines
+from faultline.history.operation import Operation
 from faultline.history.recording import LOG, Environment, wall_clock
-from faultline.history.verdict import Verdict
-from faultline.runs.run_folders import RunError, RunFolders, folder_name
+from faultline.history.verdict import INVALID, Verdict
+from faultline.runs.moment import last_lines, moment
+from faultline.runs.run_folders import Run, RunError, RunFolders, folder_name
 from faultline.tasks.command import Error
-from faultline.testing.clients.block import cluster_environment
+from faultline.testing.clients.block import (
+    FixtureEnvironment,
+    cluster_environment,
+    copy_logs,
+    run_name,
+    save_run,
+)
 from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
 from provision.connect.factory import capabilities
@@ -28,7 +38,7 @@ from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import CommandError
 
-#: How many lines from the end of each program's log to include in a report.
+#: How many lines from the end of each program's log to show if provisioning fails.
 LOG_LINES = 20
 #: Extra time to look back, because `fab faults --last` is relative to when that command starts.
 MARGIN_SECONDS = 60
@@ -41,8 +51,9 @@ class SessionCluster:
         self._forking = ForkingCluster(inventory.path)
         self._inventory = inventory
         self._began = wall_clock()
-        self._verdicts: list[Verdict] = []
-        self._environment = cluster_environment(self._forking)
+        #: Each verdict that was not valid, with its operations and the time that they count from.
+        self._verdicts: list[tuple[Verdict, Sequence[Operation], float]] = []
+        self._environment = FixtureEnvironment(cluster_environment(self._forking).ask)
 
     def note_refusal(self, reason: str) -> None:
         """Record that a connection from outside the cluster was blocked."""
@@ -52,7 +63,7 @@ class SessionCluster:
     def test(self) -> Iterator[CoreCluster]:
         """Reset the cluster before a test, and collect verdicts while the test runs."""
         self._began = wall_clock()
-        self._verdicts, self._environment = [], cluster_environment(self._forking)
+        self._verdicts, self._environment = [], FixtureEnvironment(self._environment.ask)
         with _plain_errors(), _keeping_logs(self.cluster, self._inventory):
             self.cluster.heal(all=True)
             if self._inventory.programs:
@@ -70,12 +81,12 @@ class SessionCluster:
 
     def surprises(self) -> dict[str, list[str]]:
         """Describe the unexpected program exits and vanished faults of the test, by heading."""
-        past = self._past()
+        past, seconds = self._past(), _seconds_since(self._zero() or self._began)
         vanished = [fault for fault in past["faults"] if "vanished" in fault]
         # Users match the first three words in warning filters, so they must not change.
         return {
-            "A program ended unexpectedly:": exit_lines(past["exits"], self._seconds),
-            "A fault ended early:": lines(vanished, self._seconds),
+            "A program ended unexpectedly:": exit_lines(past["exits"], seconds),
+            "A fault ended early:": lines(vanished, seconds),
         }
 
     def _past(self) -> dict[str, Any]:
@@ -92,8 +103,18 @@ class SessionCluster:
             },
         }
 
-    def _seconds(self, at: float) -> str:
-        return f"{at - self._began:.3f} s"
+    def _runs(self) -> list[Run]:
+        return [run for path in self._environment.runs if (run := Run.load(path))]
+
+    def _zero(self) -> float | None:
+        """Return the Unix time of the first operation in the history that matters most, if any."""
+        if failed := [verdict.start + epoch for verdict, ops, epoch in self._verdicts if ops]:
+            return failed[-1]
+        operations, epoch = self._environment.judged
+        starts = [float(run.facts["start"]) for run in self._runs()]
+        if operations:
+            starts.append(epoch + min(one.began for one in operations))
+        return max(starts, default=None)
 
     def _keep(self, record: logging.LogRecord) -> bool:
         """Filter verdicts out of the log, and save them for the test report instead.
@@ -101,34 +122,63 @@ class SessionCluster:
         This prevents pytest from showing the same verdict twice.
         """
         verdicts = [one for one in record.args or () if isinstance(one, Verdict)]
-        self._verdicts += verdicts
+        self._verdicts += [(one, *self._environment.judged) for one in verdicts]
         return not verdicts
 
     def report(self) -> Iterator[tuple[str, str]]:
-        """Yield (title, text) report sections for the verdicts, faults and program logs.
+        """Yield (title, text) report sections for the verdicts, faults and logs.
 
-        Times are relative to the start of the test.
+        Times count from the history's first operation, or from the start of a test without one.
         """
-        for verdict in self._verdicts:
-            yield "verdict (times are from the start of the test)", verdict.text(self._began)
+        for verdict, *_ in self._verdicts:
+            yield "verdict (times are from the first operation)", str(verdict)
+        zero = self._zero() or self._began
+        origin = "the start of the test" if zero == self._began else "the first operation"
         try:
-            past = self._past()
-            texts = lines(past["faults"], self._seconds)
-            texts += exit_lines(past["exits"], self._seconds)
-            texts += exit_lines(past["exits_while_full"], self._seconds, WHILE_FULL)
+            past, seconds = self._past(), _seconds_since(zero)
+            texts = lines(past["faults"], seconds)
+            texts += exit_lines(past["exits"], seconds)
+            texts += exit_lines(past["exits_while_full"], seconds, WHILE_FULL)
             texts += [f"could not query {name}: {why}" for name, why in past["errors"].items()]
-            yield "faults during the test", "\n".join(texts) or "none"
+            yield f"faults during the test (times are from {origin})", "\n".join(texts) or "none"
+            self._save_violations()
+            moments = [found for run in self._runs() if (found := moment(run))]
+            for found in moments:
+                yield "the moment of failure", "\n".join(found)
+            if not moments and (found := self._last_lines(zero)):
+                yield "the end of the logs", "\n".join(found)
             for run in self._environment.runs:
                 yield "history, logs and timeline", str(run)
-            for host in self._inventory.hosts:
-                for program in self._inventory.programs_of(host):
-                    log = self.cluster.logs(host=host.name, process=program.name, lines=LOG_LINES)
-                    yield (
-                        f"log of {program.name} on {host.name}",
-                        "\n".join(log["lines"]) or "empty",
-                    )
+        except RunError as error:
+            yield "the run cannot be read", str(error)
         except Error as error:
             yield "the cluster is not responding", str(error)
+
+    def _save_violations(self) -> None:
+        """Save a run for each invalid history that has none, because it did not use `clients`."""
+        for verdict, operations, epoch in reversed(self._verdicts):
+            start = verdict.start + epoch
+            if verdict.verdict != INVALID or any(
+                isclose(run.facts["start"], start, rel_tol=0, abs_tol=1e-5) for run in self._runs()
+            ):
+                continue
+            moved = (replace(o, began=o.began + epoch, ended=o.ended + epoch) for o in operations)
+            with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
+                file = Path(folder, f"{run_name(None)}.jsonl")
+                file.write_text("".join(f"{one.line()}\n" for one in moved))
+                if path := save_run(self._forking, self._inventory, file, self._environment.reset):
+                    self._environment.runs.append(path)
+
+    def _last_lines(self, zero: float) -> list[str]:
+        """Merge the most recent lines of the programs, and of the last `clients` block."""
+        clients = [log for run in self._environment.runs[-1:] for log in run.glob("client-*.log")]
+        with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
+            copy_logs(self._forking, self._inventory, Path(folder), self._environment.reset)
+            return last_lines([*Path(folder).iterdir(), *clients], zero)
+
+
+def _seconds_since(zero: float) -> Callable[[float], str]:
+    return lambda at: f"{at - zero:.3f} s"
 
 
 @contextmanager

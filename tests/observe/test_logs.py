@@ -1,45 +1,83 @@
-"""Ctrl-C always stops `fab logs --follow`, even if the log is idle."""
+"""`fab logs` merges the logs of hosts whose clocks and time zones differ."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
-from tests.netns import CHECKOUT, SECONDS
-
-#: A script that follows a one-line log. It sends SIGINT to a second thread, so the blocking read is
-#: not interrupted. This simulates a signal that arrives just before the read.
-SCRIPT = """
-import os, signal, threading
-from contextlib import nullcontext
+import time
 from pathlib import Path
-from unittest import mock
+from types import SimpleNamespace
+
+import pytest
+
 from faultline.observe import logs
-from provision.reporting.printer import Printer
+from provision.agent.programs.capture import stamped
+from provision.connect import hosts
+from provision.connect.contract import ConnectionFailed
+from provision.connect.local_connectors import LoopbackConnector
+from provision.inventory.inventory_file import load
+from provision.reporting.result import Listener
 
-main = threading.get_native_id()
-
-def interrupt():
-    while "pipe" not in Path(f"/proc/self/task/{main}/wchan").read_text():
-        pass
-    signal.pthread_kill(threading.get_ident(), signal.SIGINT)
-
-def lines(*_, **__):
-    yield "one"
-    threading.Thread(target=interrupt).start()
-    os.read(os.pipe()[0], 1)
-
-with mock.patch.multiple(logs, connect=lambda *_: nullcontext(), _lines=lines):
-    logs.follow(None, None, "redis", 1, Printer())
-"""
+START = 1.8e9  # 08:00 UTC
 
 
-def test_ctrl_c_stops_fab_logs_even_if_the_signal_arrives_just_before_a_blocking_read() -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", SCRIPT],
-        cwd=CHECKOUT,
-        stdout=subprocess.PIPE,
-        timeout=SECONDS,
-        check=True,
+class Remote(LoopbackConnector):
+    """h2 is five hours east of UTC, and its clock is an hour ahead. h3 is unreachable."""
+
+    is_local = False
+
+    def enter(self) -> list[str]:
+        if self.host.name == "h3":
+            raise ConnectionFailed("h3: no route")
+        return ["env", "TZ=UTC-5" if self.host.name == "h2" else "TZ=UTC"]
+
+    def run(self, command, **options):
+        if self.host.name == "h2":
+            command = command.replace("date +%s", "date -d '1 hour' +%s")
+        return super().run(command, **options)
+
+
+@pytest.fixture
+def inventory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    (path := tmp_path / "inventory.toml").write_text('[cluster]\nname = "logs"\n')
+    monkeypatch.setattr(hosts, "connect", lambda _, host: Remote(host))
+    files = {
+        "h1/log/node.log.1": f"{stamped(START, 'one')}\n",
+        "h1/log/node.log": "7:M 15 Jan 2027 08:20:00.000 * three\n\x1b[0m\n",
+        "h2/log/node.log": f"2027-01-15 14:10:00,000 two\n{stamped(START + 5400, 'four')}\n",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    return SimpleNamespace(hosts=load(str(path)).hosts, folder=lambda host: tmp_path / host.name)
+
+
+def test_lines_are_merged_on_our_clock_and_an_unreachable_host_is_named(inventory):
+    result = logs.of_program(inventory, inventory.hosts, "node", 100, listener := Listener())
+    assert result.answer["hosts"] == ["h1", "h2", "h1", "h1", "h2"]
+    assert result.answer["times"] == pytest.approx(
+        [START + 60 * minutes for minutes in (0, 10, 20, 20, 30)], rel=0, abs=60
     )
-    assert done.stdout == b"one\n"
+    assert result.answer["lines"][:2] == ["one", "2027-01-15 14:10:00,000 two"]
+    texts = list(result.text)
+    assert texts[0] == time.strftime("%b %d %H:%M:%S.000  h1-node  one", time.localtime(START))
+    assert texts[3].endswith(r"  h1-node  \x1b[0m")
+    assert list(result.answer["unreachable"]) == ["h3"]
+    assert "no route" in result.failed
+    assert listener.warnings == [result.failed]
+
+
+def test_following_shows_new_lines_from_every_reachable_host(inventory):
+    shown, deadline = [], time.monotonic() + 120
+
+    class Reader(Listener):
+        def show(self, result):
+            assert time.monotonic() < deadline
+            for text in result.text:
+                shown.append(text.split()[-1])
+                if shown[-1] == "four":
+                    with (inventory.folder(inventory.hosts[0]) / "log/node.log").open("a") as log:
+                        log.write(f"{stamped(START + 9000, 'five')}\n")
+            if "five" in shown:
+                raise KeyboardInterrupt
+
+    assert "h3" in logs.follow(inventory, inventory.hosts, "node", 100, Reader()).failed
+    assert {"two", "three", "four", "five"} <= set(shown)

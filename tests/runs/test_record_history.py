@@ -79,6 +79,8 @@ def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
     assert [step["value"] for step in recorded["witness"]] == [1, None]
     assert cluster.run("check", codes=[1]) | {"missing": recorded["missing"]} == recorded
     assert Path(cluster.timeline()["png"]).exists()
+    with pytest.raises(faultline.Error, match=r">>> .* read x: None"):
+        cluster.check()
 
 
 def test_operations_are_converted_to_timeline_events_and_rates() -> None:

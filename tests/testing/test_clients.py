@@ -8,6 +8,7 @@ import os
 import re
 import socket
 import threading
+import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +24,7 @@ import redis
 import faultline
 from cgroups.processes import thread_states
 from faultline.history.operation import Operation, read
+from faultline.runs.log_lines import split_time
 from tests.netns import netns_cluster, poll
 from tests.testing import settings
 
@@ -85,7 +87,7 @@ def test_clients_run_inside_their_hosts(inventory: Path) -> None:
         return {one.process for one in ended if one.began > moment and one.result == result}
 
     POOL.submit(int).result()  # start the pool's thread outside the hosts
-    names = {"h1.1", "h1.2", "h2.1", "h2.2"}
+    names, began = {"h1.1", "h1.2", "h2.1", "h2.2"}, time.time()
     with cluster.clients(add_to_set, per_host=2, rate=10, no_answer=redis.RedisError) as history:
         assert since(0, "ok") | since(0, "unknown") == names
         # Only the clients on h2 lose their connection to Redis.
@@ -106,8 +108,12 @@ def test_clients_run_inside_their_hosts(inventory: Path) -> None:
     assert {one.process for one in reads} == names
     assert max(one.ended for one in added) < min(one.began for one in reads)
 
-    assert (history.run / "client-h2.1.log").read_text() == "I am 198.18.0.2 h2\n"
-    assert "Ready to accept connections" in (history.run / "h1-store.log").read_text()
+    at, text = split_time((history.run / "client-h2.1.log").read_text())
+    assert text == "I am 198.18.0.2 h2\n"
+    assert began < at < verdict.start
+    # The log is saved without the lines from before the block.
+    assert "Ready to accept" in str(cluster.logs(process="store")["lines"])
+    assert "Ready to accept" not in (history.run / "h1-store.log").read_text()
     assert json.loads((history.run / "verdict.json").read_text())["verdict"] == "valid"
     assert {path.suffix for path in history.run.glob("timeline.*")} == {".html", ".png"}
 

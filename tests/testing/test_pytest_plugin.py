@@ -76,6 +76,16 @@ def test_fails(faultline_cluster):
         raise ZeroDivisionError
 
 @store
+def test_is_invalid(faultline_cluster):
+    history = faultline.History()
+    with history.write("x", "a"):
+        faultline_cluster.kill(host="h2")
+        faultline_cluster.wait_ready()
+    with history.read("x") as read:
+        read.value = None
+    assert history.judge()
+
+@store
 def test_verdicts_are_unknown(faultline_cluster):
     history = faultline.History()
     write_and_read(faultline_cluster, history)
@@ -129,14 +139,28 @@ def output(session: subprocess.CompletedProcess) -> str:
 
 @pytest.fixture
 def report(output: str) -> str:
-    """The sections that the plugin added to the report of the failed test."""
-    return output.partition("faults during the test")[2].partition("warnings summary")[0]
+    """The sections that the plugin added to the report of `test_fails`."""
+    return output.partition("faults during the test")[2].partition("test_is_invalid")[0]
 
 
 def test_each_test_starts_without_faults_or_old_files(output, report):
-    assert "1 failed, 2 passed" in output
+    assert "2 failed, 2 passed" in output
     assert "ZeroDivisionError" in output
-    assert re.search(r"log of redis on h2 -+\nh2 begins\n[-=]", report)
+    assert re.findall(r" s  h2-redis +(.*)", report) == ["h2 begins"]
+
+
+def test_an_invalid_history_is_reported_as_one_list_on_the_clock_of_its_verdict(output):
+    report = output.partition("_ test_is_invalid _")[2]
+    ended = re.search(r" 0.000 to (\S+) s  MainThread  write", report)[1]
+    killed = re.search(r"\n(\S+) s  h2 redis: killed by SIGKILL", report)[1]
+    rows = [
+        rf">>> +0.000 s  client MainThread +write x 'a' \(until {ended} s\)",
+        rf"! +{killed} s  fault +h2 redis killed by SIGKILL",
+        r" s  h2-redis +an old file",
+        r">>> .* read x: None",
+        r"logs are in \S+/runs/test_is_invalid-",
+    ]
+    assert re.search("(?s:.*)".join(rows), report)
 
 
 def test_a_failure_report_lists_only_the_faults_of_the_failed_test(report):

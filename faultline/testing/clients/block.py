@@ -19,22 +19,25 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from cgroups import dispositions
 from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
-from faultline.history.operation import read
+from faultline.history.operation import Operation, read
 from faultline.history.recording import LOG, Environment, History, NoAnswer, clock, wall_clock
 from faultline.imports import PREAMBLE
+from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
+from faultline.runs.log_lines import Line
 from faultline.tasks.command import Error
 from faultline.testing.clients import client_process
 from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.globals_snapshot import Modules, dumps, warning_of_changes
 from provision.agent.faults.program_faults import MARKER
+from provision.agent.programs.capture import Capture, unstamped
 from provision.connect.factory import connect_from_outside
 from provision.connect.unnamed_file import unnamed_file
 from provision.host import isolation_prefix
@@ -42,8 +45,8 @@ from provision.inventory.schema import Inventory
 from provision.inventory.units import duration
 from provision.reporting.exit_codes import CommandError
 
-#: How many lines from the end of each program's log are saved with a run.
-KEPT_LINES = 10_000
+#: How much of the end of each client's log is kept.
+KEPT_BYTES = 10 << 20
 #: The minimum time that clients are given to reach their loops.
 START_SECONDS = 60.0
 #: The program that runs a client.
@@ -77,6 +80,24 @@ def cluster_environment(cluster: CoreCluster) -> Environment:
     return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
 
 
+@dataclass
+class FixtureEnvironment(Environment):
+    """The environment of a test that uses the fixture.
+
+    ``reset`` is the Unix time at which the cluster was reset for the test. ``judged`` has the
+    operations of the history that was checked last, and the Unix time that they count from.
+    """
+
+    reset: float = field(default_factory=wall_clock)
+    judged: tuple[Sequence[Operation], float] = ((), 0.0)
+
+    def of(
+        self, operations: Sequence[Operation], epoch: float
+    ) -> tuple[list[dict[str, Any]], list[str]]:
+        self.judged = operations, epoch
+        return super().of(operations, epoch)
+
+
 @dataclass(frozen=True)
 class ClientPlan:
     """The arguments of `Cluster.clients`, validated. ``places`` maps clients to hosts."""
@@ -93,14 +114,16 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
     """Run clients during a `with` block, and save the run."""
     __tracebackhide__ = True
     history = Clients(ForkingCluster(inventory.path), plan.places, plan.no_answer)
+    test = Environment.current
+    since = test.reset if isinstance(test, FixtureEnvironment) else wall_clock()
     with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
         try:
             with run_clients(cluster, inventory, plan, history, Path(folder)):
                 yield history
         finally:
             if not isinstance(sys.exception(), KeyboardInterrupt):
-                name = run_name(plan.function)
-                history.run = _save_run(cluster, inventory, history, name, Path(folder))
+                file = history.save(Path(folder, f"{run_name(plan.function)}.jsonl"))
+                history.run = save_run(cluster, inventory, file, since)
             if history.run and Environment.current:
                 Environment.current.runs.append(history.run)
     recorded = {one.process.partition("/")[0] for one in read(history.lines())}
@@ -183,34 +206,38 @@ def _pickled(function: Callable[..., object], no_answer: NoAnswer) -> bytes:
         ) from None
 
 
-def _save_run(
-    cluster: CoreCluster, inventory: Inventory, history: History, name: str, folder: Path
-) -> Path | None:
-    """Save a history as a run, along with the client and program logs, and plot its timeline.
+def save_run(cluster: CoreCluster, inventory: Inventory, file: Path, since: float) -> Path | None:
+    """Save a history file as a run, and plot its timeline.
 
+    The run includes the logs next to the file, and the programs' logs from the Unix time ``since``.
     Errors are logged rather than raised, so that they cannot hide the test's verdict.
     """
-    if not history.save(file := folder / f"{name}.jsonl").stat().st_size:
+    if not file.stat().st_size:
         return None
-    copy_logs(cluster, inventory, folder)
+    copy_logs(cluster, inventory, file.parent, since)
     try:
-        run = cluster.record_history(file, logs=folder)["run"]
+        run = cluster.record_history(file, logs=file.parent)["run"]
         return Path(cluster.timeline(run=run)["html"]).parent
     except Error as error:
         LOG.warning("could not finish saving the run: %s", error)
         return None
 
 
-def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path) -> None:
-    """Copy the end of each program's log to a directory."""
+def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float = 0) -> None:
+    """Copy the programs' logs and unexpected exits to a directory, from the Unix time ``since``."""
     for host in inventory.hosts:
         for program in inventory.programs_of(host):
             try:
                 log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
-                lines = log["lines"]
+                text = saved_log(map(Line, log["times"], log["lines"]), since)
             except Error as error:
-                lines = [f"Could not read the log. {error}"]
-            Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
+                text = unread_log(error)
+            Path(folder, f"{host.name}-{program.name}.log").write_text(text, "utf-8")
+    last = max(0, wall_clock() - since) + 60 if since else 86_400
+    past = cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+    ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
+    if text := saved_log(sorted(map(exit_line, ended)), since):
+        Path(folder, EXITS).write_text(text, "utf-8")
 
 
 def run_name(function: object) -> str:
@@ -294,13 +321,18 @@ class Client:
         self._control.setblocking(False)
         self._process: subprocess.Popen[bytes] | None = None
         self._stage, self._was_ended = 0, False
+        # The test's process adds the timestamps, because faults stop the client's parent too.
+        self._file = self._log.open("ab", buffering=0)
+        self._capture = Capture(self._file.fileno())
+        self._pipe = os.fdopen(self._capture.pipe, "wb")
+        self._capture.start()
 
     def start(self, enter: Sequence[str], target: Target, shared: client_process.Shared) -> None:
         """Start the client as the process ``target``, using the command prefix ``enter``."""
         addresses = {one.name: one.address for one in target.inventory.hosts}
         host = client_process.Host(target.host.name, target.host.address, addresses)
         request = pickle.dumps((self.name, host, self._theirs.fileno(), shared))
-        with self._theirs, unnamed_file(request) as source, self._log.open("ab") as log:
+        with self._theirs, unnamed_file(request) as source, self._pipe as log:
             self._process = subprocess.Popen(
                 [*enter, sys.executable, "-Puc", START, MARKER, target.folder, target.name],
                 # Proxies cannot be reached from a host's network, and cannot reach the hosts.
@@ -344,10 +376,14 @@ class Client:
         return f"Client {self.name} {how}:\n{self.output()}"
 
     def output(self) -> str:
-        with self._log.open("rb") as log:
-            log.seek(max(0, self._log.stat().st_size - (1 << 16)))
-            lines = log.read().decode(errors="replace").splitlines()
+        self._capture.flush()
+        lines = unstamped(self._end_of_log(1 << 16).decode(errors="replace")).splitlines()
         return "\n".join(lines[-SHOWN_LINES:])
+
+    def _end_of_log(self, size: int) -> bytes:
+        with self._log.open("rb") as log:
+            log.seek(max(0, self._log.stat().st_size - size))
+            return log.read(size)
 
     def end_hanging(self) -> None:
         """Make a hung client write a stack trace to its log, then kill it."""
@@ -367,6 +403,11 @@ class Client:
                 self._on_kill(self.name)
         self._control.close()
         self._theirs.close()
+        self._pipe.close()
+        self._capture.finish()
+        self._file.close()
+        if self._log.stat().st_size > KEPT_BYTES:
+            self._log.write_bytes(self._end_of_log(KEPT_BYTES))
 
     def _signal(self, number: int) -> None:
         if self._process:

@@ -10,7 +10,8 @@ as unexpected unless it was requested with one of these signals:
     SIGTERM   Send SIGTERM to all processes, then SIGKILL after STOP_SECONDS.
     SIGUSR1   Send SIGKILL to all processes.
 
-SIGHUP, SIGINT, SIGQUIT and SIGUSR2 are forwarded to the main process.
+SIGHUP, SIGINT, SIGQUIT and SIGUSR2 are forwarded to the main process. The program's output passes
+through the reaper, which adds a timestamp to each line (see capture.py).
 """
 
 import ctypes
@@ -27,6 +28,7 @@ from cgroups import processes
 from cgroups.detect import hierarchy
 from provision.agent import history
 from provision.agent.programs import process_tree
+from provision.agent.programs.capture import Capture
 from provision.agent.programs.process_tree import KILL_PROGRAM, STOP_SECONDS, ProcessTree
 
 PR_SET_CHILD_SUBREAPER = 36
@@ -45,6 +47,7 @@ class Reaper:
         self._name = group.rpartition("/")[2]
         self._mark = Path(data, "run", f"{self._name}.reaper")
         self._tree = ProcessTree(processes.look(os.getpid()), with_top=False)
+        self._output = Capture(sys.stdout.fileno())
         self._main = 0
         self._code: int | None = None  # the main process's exit code, or -N for signal N
 
@@ -58,6 +61,7 @@ class Reaper:
         elif request is None:
             self._report_exit()
         self._kill()
+        self._output.finish()
         self._mark.unlink(missing_ok=True)
         exit_with(self._code or 0)
 
@@ -86,8 +90,11 @@ class Reaper:
             )
         if main := os.fork():
             self._main = main
+            self._output.start()  # its thread inherits the blocked signals
             return
         try:
+            os.dup2(self._output.pipe, 1)
+            os.dup2(self._output.pipe, 2)
             os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
             for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
                 signal.signal(number, signal.SIG_DFL)
@@ -163,8 +170,7 @@ class Reaper:
         history.add(self._data, entry, "exits")
 
     def _say(self, text: str) -> None:
-        with suppress(OSError):  # supervisord may be gone
-            os.write(2, f"faultline: {self._name}: {text}\n".encode())
+        os.write(self._output.pipe, f"faultline: {self._name}: {text}\n".encode())
 
 
 def adopt_orphans() -> bool:

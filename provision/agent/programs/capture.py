@@ -1,0 +1,83 @@
+"""Copy a process's output to a log, and start each line with the time at which it arrived.
+
+    2026-12-30T13:40:01.123456Z became the leader
+
+Nothing is buffered, so an unfinished line is in the log at once, and a line can have any length.
+"""
+
+import os
+import re
+import select
+import threading
+import time
+from contextlib import suppress
+
+#: The timestamp that starts a line, as a pattern for both Python and `sed -E`.
+STAMP = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}\.[0-9]{6}Z "
+#: The most that a pipe can hold, so that a single read empties it.
+PIPE_BYTES = 1 << 20
+
+
+def stamped(at: float, text: str) -> str:
+    """Format a log line, without a newline, for the Unix time `at`."""
+    seconds, micros = divmod(round(at * 1e6), 1_000_000)
+    return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{micros:06}Z {text}"
+
+
+def unstamped(text: str) -> str:
+    """Remove the timestamp from each line, leaving what the program printed."""
+    return re.sub(STAMP, "", text, flags=re.MULTILINE)
+
+
+class Capture:
+    """Copies whatever is written to the descriptor `pipe` to the descriptor `log`.
+
+    The caller closes both descriptors, and must call `finish` before it closes `log`.
+    """
+
+    def __init__(self, log: int) -> None:
+        self._log: int | None = log
+        self._source, self.pipe = os.pipe()
+        os.set_blocking(self._source, False)
+        self._lock = threading.Lock()
+        self._is_in_line = False
+
+    def start(self) -> None:
+        """Copy in the background until every writer has closed the pipe."""
+        threading.Thread(target=self._copy, name="faultline-log", daemon=True).start()
+
+    def flush(self) -> None:
+        """Make sure that everything written to the pipe so far is in the log."""
+        with self._lock, suppress(BlockingIOError):
+            if self._source < 0:
+                return
+            if data := os.read(self._source, PIPE_BYTES):
+                self._write(data)
+            else:
+                os.close(self._source)
+                self._source = -1
+
+    def finish(self) -> None:
+        """Flush, end the last line, and discard any later output."""
+        self.flush()
+        with self._lock:
+            if self._is_in_line:
+                self._write(b"\n")
+            self._log = None
+
+    def _copy(self) -> None:
+        while (source := self._source) >= 0:
+            poller = select.poll()
+            poller.register(source, select.POLLIN)
+            poller.poll(1000)  # another thread may close the pipe
+            self.flush()
+
+    def _write(self, data: bytes) -> None:
+        # Tests can freeze `time.time`, but not this clock.
+        stamp = stamped(time.clock_gettime(time.CLOCK_REALTIME), "").encode()
+        first = b"" if self._is_in_line else stamp
+        self._is_in_line = not data.endswith(b"\n")
+        rest = memoryview(first + data[:-1].replace(b"\n", b"\n" + stamp) + data[-1:])
+        with suppress(OSError):  # a broken log must not block the process
+            while rest and self._log is not None:
+                rest = rest[os.write(self._log, rest) :]
