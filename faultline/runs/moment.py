@@ -241,13 +241,16 @@ def _costs(repeats: Sequence[Entry], window: Window) -> Iterator[tuple[float, in
     weight = 1 if is_key else 5 if TROUBLE.search(text) else 20
     distances = [window.distance(one.at) for one in repeats]
     places = sorted(range(len(repeats)), key=distances.__getitem__)
-    if len(repeats) > REPEATS:  # show when it began, and the latest of the nearest lines
+    # A long window can have many elections.
+    limit = max(REPEATS, (window.end - window.start) / 2) if is_key else REPEATS
+    if len(repeats) > limit:  # show when it began, and the latest of the nearest lines
         near = [place for place in places if distances[place] <= distances[places[0]] + 0.01]
         places, weight = sorted({0, max(near)}), 4 * weight
     else:
         places = [p for p in places if not p or not _is_echo(repeats[p - 1], repeats[p])]
     for rank, place in enumerate(places, 1):
-        yield (distances[place] + 0.5) * weight * rank, place
+        start_up = 4 if repeats[place].at < window.zero else 1
+        yield (distances[place] + 0.5) * weight * rank * start_up, place
 
 
 def _is_echo(before: Entry, entry: Entry) -> bool:

@@ -163,14 +163,14 @@ def _host_logs(
                 logs[name] = saved_log(lines, since, until)
             except CommandError as error:
                 logs[name] = unread_log(error)
-        if host.name not in missing:
+        if host.name not in missing and EXITS not in given:
             for found in exits(connector, inventory.folder(host), since):
                 ended.extend(map(exit_line, found))
 
     with Hosts(inventory) as hosts:
         _, failed = split_results(hosts.each(read))
     logs |= {f"{host}-{EXITS}": unread_log(error) for host, error in failed.items()}
-    return logs | ({EXITS: text} if (text := saved_log(sorted(ended), since, until)) else {})
+    return logs | {EXITS: saved_log(sorted(ended), since, until)}
 
 
 def _operations(file: Path) -> list[Operation]:

@@ -236,8 +236,7 @@ def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: f
     last = max(0, wall_clock() - since) + 60 if since else 86_400
     past = cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
     ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
-    if text := saved_log(sorted(map(exit_line, ended)), since):
-        Path(folder, EXITS).write_text(text, "utf-8")
+    Path(folder, EXITS).write_text(saved_log(sorted(map(exit_line, ended)), since), "utf-8")
 
 
 def run_name(function: object) -> str:
