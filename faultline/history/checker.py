@@ -153,7 +153,7 @@ def _unseen_changes(keys: Keys) -> Iterator[str]:
         changes = [one for one in operations if one.kind not in READS]
         if model in with_seen and len(changes) <= inconclusive.UNSEEN_CHANGES:
             continue
-        reason = f"no read observed an update to {name} ({len(changes):,} attempted)"
+        reason = f"no read observed an update to {name!r} ({len(changes):,} attempted)"
         if model == COUNTERS and any(one.result == OK for one in changes):
             yield f"{reason}, because every read returned 0 (use amounts that do not cancel out)"
         elif changes or model == COUNTERS:
@@ -181,7 +181,8 @@ def _group_by_key(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
         for kind, number in Counter(one.kind for one in others).items()
     ]
     messages += (
-        f"the counter {name} was also used with `{kind}` (use only `increment` and `read_counter`)"
+        f"the counter {name!r} was also used with `{kind}`"
+        " (use only `increment` and `read_counter`)"
         for name, kind in mixed.items()
     )
     left_out = {one.of for one in others}.union(mixed)
@@ -203,7 +204,7 @@ def _check_keys(
             if model in asked:
                 yield key, found
             elif not found:
-                reason = f"{name} was excluded from this check, but its verdict is {found!r}"
+                reason = f"{name!r} was excluded from this check, but its verdict is {found!r}"
                 yield key, Verdict(UNKNOWN, reason)
 
 
@@ -213,13 +214,13 @@ def _check_key(
     model, name = key
     if not any(one.result == OK for one in operations):
         outcome = inconclusive.none_served(operations)
-        reason = f"no operation on {name} {outcome}{quote_errors(operations)}"
+        reason = f"no operation on {name!r} {outcome}{quote_errors(operations)}"
         return [] if any(map(inconclusive.was_served, operations)) else [Verdict(UNKNOWN, reason)]
     if model == COUNTERS:
         return [*check_counter(name, operations, clients, deadline)]
     values = (one.value for one in operations if type(one.value) is not int)
     if address := next(filter(None, map(address_in, values)), ""):
-        reason = f"{name} contains {address}, which cannot be compared (record a plain value)"
+        reason = f"{name!r} contains {address}, which cannot be compared (record a plain value)"
         return [Verdict(UNKNOWN, reason)]
     if model == SETS:
         found = [*check_set(name, operations)]
@@ -228,7 +229,7 @@ def _check_key(
         found = [] if verdict is None else [verdict]
     if any(one.verdict == INVALID for one in found) and (text := _number_as_text(operations)):
         reason = (
-            f"the number {text} was written to {name} but read back as a string"
+            f"the number {text} was written to {name!r} but read back as a string"
             " (record both as the same type)"
         )
         return [Verdict(UNKNOWN, reason)]

@@ -40,7 +40,9 @@ def check_counter(
     `time.monotonic` timestamp.
     """
     if time.monotonic() > deadline:
-        yield Verdict(UNKNOWN, f"ran out of time before checking {name} (increase the time limit)")
+        yield Verdict(
+            UNKNOWN, f"ran out of time before checking {name!r} (increase the time limit)"
+        )
         return
     try:
         operations = [*map(_with_integer, operations)]
@@ -60,7 +62,7 @@ def check_counter(
     yield from _disagreement(name, late, unanswered)
     yield from _missing_reads(name, operations, late, clients)
     if not unanswered.is_exact:
-        reason = f"{name} has too many possible totals to list, so only its bounds were checked"
+        reason = f"{name!r} has too many possible totals to list, so only its bounds were checked"
         yield Verdict(VALID, reason)
     if finals and not wrong:
         yield from _unchecked(name, operations, finals, total, unanswered)
@@ -72,14 +74,14 @@ def _unchecked(
     """Yield a caveat for each kind of error that a correct final total does not rule out."""
     low, high = total + sums.low, total + sums.high
     if low < high:  # a wide range can hide losses
-        reason = f"unanswered increments allow {name} to end between {low:,} and {high:,}"
+        reason = f"unanswered increments allow {name!r} to end between {low:,} and {high:,}"
         yield Verdict(VALID, reason)
     amounts = [one.value for one in operations if one.kind not in READS and one.result == OK]
     if amounts and min(amounts) < 0 < max(amounts):
-        yield Verdict(VALID, f"lost increments and decrements of {name} could have cancelled out")
+        yield Verdict(VALID, f"lost increments and decrements of {name!r} could have cancelled out")
     if earlier := sum(one.kind in READS and one.result == OK for one in operations) - len(finals):
         reads = plural(earlier, "earlier read")
-        yield Verdict(VALID, f"only the final reads of {name} had to be up to date, not {reads}")
+        yield Verdict(VALID, f"only the final reads of {name!r} had to be up to date, not {reads}")
 
 
 def is_increment_seen(operations: Sequence[Operation]) -> bool:
@@ -102,7 +104,7 @@ def _with_integer(one: Operation) -> Operation:
         return replace(one, value=int(one.value))
     if isinstance(one.value, str) and (found := _INTEGER.fullmatch(one.value)):
         return replace(one, value=int(found[1]))
-    what = f"a read of {one.of} returned" if is_read else f"{one.of} was incremented by"
+    what = f"a read of {one.of!r} returned" if is_read else f"{one.of!r} was incremented by"
     raise ValueError(f"{what} {shortened(repr(one.value))} (counter values must be integers)")
 
 
@@ -111,7 +113,7 @@ def _wrong_total(
 ) -> Verdict:
     acknowledged = sum(one.result == OK for one in increments)
     reason = (
-        f"{read.of} ended at {read.value:,}, but the sum of"
+        f"{read.of!r} ended at {read.value:,}, but the sum of"
         f" {plural(acknowledged, 'acknowledged increment')} is {total:,}"
     )
     if others := len(increments) - acknowledged:
@@ -141,7 +143,7 @@ def _out_of_bounds(
             why = f"the increments so far only allow {low:,} to {high:,}"
             if not started:
                 why = "it had not been incremented yet (counters start at 0)"
-            yield Verdict(INVALID, f"{read.of} held {read.value:,}, but {why}", (read,))
+            yield Verdict(INVALID, f"{read.of!r} held {read.value:,}, but {why}", (read,))
             return
 
 
@@ -165,7 +167,7 @@ def _disagreement(name: str, late: Late, unanswered: Sums) -> Iterator[Verdict]:
     impossible = [(a, b) for a, b in pairs if not can_become(a, b) and not can_become(b, a)]
     witness = tuple(by_value[value][0] for value in (impossible or pairs)[0])
     values = ", ".join(f"{read.process} read {read.value:,}" for read in witness)
-    reason = f"the final reads of {name} disagree ({values})"
+    reason = f"the final reads of {name!r} disagree ({values})"
     if impossible:
         yield Verdict(INVALID, reason, witness)
     else:
@@ -195,15 +197,15 @@ def _missing_reads(
     required = {client for client in readers if last_result[client] in (OK, FAIL)}
     required |= last_result.keys() & clients
     if not late:
-        yield Verdict(UNKNOWN, f"{name} was not read after the last increment")
+        yield Verdict(UNKNOWN, f"{name!r} was not read after the last increment")
     elif others:
         names = format_clients(required or last_result)
-        reason = f"{names} did not read {name} after the last increment"
+        reason = f"{names} did not read {name!r} after the last increment"
         yield Verdict(UNKNOWN if required else VALID, reason)
     if len(late) == 1:  # a client that reads each replica in turn looks like one that is polling
         ((client, reads),) = late.items()
         if len({read.value for read in reads if read.result == OK}) > 1:
-            reason = f"{client} read different values of {name} at the end, and only the last one"
+            reason = f"{client} read different values of {name!r} at the end, and only the last one"
             yield Verdict(VALID, f"{reason} counts (use one client per replica to compare them)")
 
 

@@ -194,7 +194,7 @@ def failed_final_reads(name: str, late: Mapping[str, Sequence[Operation]]) -> st
     """Say which clients' final reads failed and why, or return "" if none did."""
     failed = [reads[-1] for reads in late.values() if reads[-1].result != OK]
     clients = format_clients([read.process for read in failed])
-    return f"the final read of {name} by {clients} failed{quote_errors(failed)}" if failed else ""
+    return f"the final read of {name!r} by {clients} failed{quote_errors(failed)}" if failed else ""
 
 
 def format_clients(clients: Collection[str]) -> str:

@@ -74,15 +74,22 @@ class Operation:
         """
         return self.result == FAIL and (self.refused or self.kind not in READS or not self.error)
 
+    @property
+    def outcome(self) -> str:
+        """A remark to show after an operation that did not succeed, such as " (refused)"."""
+        return "" if self.result == OK else " (refused)" if self.was_refused else " (no response)"
+
     def __str__(self) -> str:
-        """Describe the operation, such as `write x 5`, `swap x 5 -> 6` or `read x: 6`."""
+        """Describe the operation, such as `write 'x' 5`, `swap 'x' 5 -> 6` or `read 'x': 6`."""
+        if self.kind in READS and self.result != OK:  # it did not return a value
+            return f"{self.kind} {self.of!r}"
         value = repr(self.value)
         if self.kind == "swap":
             value = f"{self.value[0]!r} -> {self.value[1]!r}"
         elif self.kind == "read_all" and isinstance(self.value, list):
             value = plural(len(self.value), "element")
         separator = ": " if self.kind.startswith("read") else " "
-        return f"{self.kind} {self.of}{separator}{shortened(value)}"
+        return f"{self.kind} {self.of!r}{separator}{shortened(value)}"
 
     def line(self) -> str:
         """Serialize the operation as JSON, omitting the optional fields that are not set."""

@@ -33,12 +33,14 @@ def check_set(name: str, operations: Sequence[Operation]) -> Iterator[Verdict]:
             elements.compare(one, is_final=finals.get(one.process) is one)
         else:
             value = shortened(repr(one.value))
-            reason = f"a read of {name} returned {value} (`value` must be a collection of elements)"
+            reason = (
+                f"a read of {name!r} returned {value} (`value` must be a collection of elements)"
+            )
             yield Verdict(UNKNOWN, reason)
     yield from elements.violations(name)
     if not finals:
         errors = quote_errors(operations) if late else ""
-        yield Verdict(UNKNOWN, f"{name} was not read after the last element was added{errors}")
+        yield Verdict(UNKNOWN, f"{name!r} was not read after the last element was added{errors}")
     elif failed := failed_final_reads(name, late):
         yield Verdict(VALID, failed)  # another read showed that the elements survived
 
@@ -80,21 +82,21 @@ class _Elements:
         """Yield a verdict for each kind of violation, with the earliest one as its example."""
         if lost := [text for text in self.known if text in self._lost]:
             total = plural(len(self._required), "acknowledged element")
-            reason = f"{name} lost {len(lost):,} of {total}, including {shortened(lost[0])}"
+            reason = f"{name!r} lost {len(lost):,} of {total}, including {shortened(lost[0])}"
             firsts = tuple(self.known[text] for text in lost)
             yield Verdict(INVALID, reason, (firsts[0], self._lost[lost[0]]), lost=firsts)
         if self._duplicated:
             text, read = next(iter(self._duplicated.items()))
             copies = [*map(canonical, read.value)].count(text)
             reason = (
-                f"{name} contains {plural(len(self._duplicated), 'duplicated element')}"
+                f"{name!r} contains {plural(len(self._duplicated), 'duplicated element')}"
                 f" ({copies:,} copies of {shortened(text)}, more than were added)"
             )
             yield Verdict(INVALID, reason, (*self._adds[text][:3], read))
         if self._unexpected:
             text, read = next(iter(self._unexpected.items()))
             reason = (
-                f"{name} contains {plural(len(self._unexpected), 'unexpected element')}"
+                f"{name!r} contains {plural(len(self._unexpected), 'unexpected element')}"
                 f" ({shortened(text)} had not been added)"
             )
             yield Verdict(INVALID, reason, (*self._adds[text][:3], read))

@@ -273,7 +273,7 @@ class Verdict:
         width = max((len(operation.process) for operation in self.witness), default=0)
         lines = [
             f"{one.began - zero:8.3f} to {one.ended - zero:.3f} s  {one.process:{width}}  {one}"
-            + ("" if one.result == OK else " (refused)" if one.was_refused else " (no response)")
+            + one.outcome
             for one in self.witness
         ]
         return "\n".join([repr(self), *lines, *self.evidence.lines(zero)])

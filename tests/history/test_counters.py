@@ -46,9 +46,9 @@ START = [inc(5), inc(-1), inc(10, UNKNOWN), inc(100, FAIL)]
         ([get(0), *START], "unknown", "not read after the last increment"),
         ([*START, get(5), get(None, FAIL), get(4, by="b")], "unknown", "by a failed"),
         ([*START, get(None, FAIL), get(3, by="b")], "invalid", "ended at 3"),
-        ([get(0), *START, get(4, by="b")], "unknown", "a did not read x"),
-        ([*START, get(4, by="b")], "valid", "but a did not read x"),
-        ([get(0), *START[:3], get(4, by="renamed")], "valid", "but a did not read x"),
+        ([get(0), *START, get(4, by="b")], "unknown", "a did not read 'x'"),
+        ([*START, get(4, by="b")], "valid", "but a did not read 'x'"),
+        ([get(0), *START[:3], get(4, by="renamed")], "valid", "but a did not read 'x'"),
         ([*START, get(5), get(4)], "valid", "one client per replica"),
         ([inc(1), inc(-1), get(0)], "unknown", "cancel out"),
         ([inc(1), get(1), inc(-1), get(0)], "valid", ""),
@@ -78,7 +78,7 @@ def test_a_non_integer_value_makes_the_verdict_unknown(value: Any) -> None:
 
 def test_the_verdict_is_unknown_if_a_client_made_no_final_read() -> None:
     history = [done(0, "increment", 1, client="b"), done(1, "read_counter", 1)]
-    assert repr(judge(history, clients=["a", "b"])).startswith("unknown: b did not read x")
+    assert repr(judge(history, clients=["a", "b"])).startswith("unknown: b did not read 'x'")
 
 
 def test_a_recorded_counter_is_valid_before_and_after_saving() -> None:

@@ -58,11 +58,11 @@ SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
         ),
         (HEALTHY + outage(range(10, 13)), {}, "the last 6 operations got no response"),
         (HEALTHY + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads got no response"),
-        ([EMPTY_READ, done(0, "write", 0)], {}, "no read observed an update to x (1 attempted)"),
+        ([EMPTY_READ, done(0, "write", 0)], {}, "no read observed an update to 'x' (1 attempted)"),
         (
             [*HEALTHY, *(done(n, "add", n, UNKNOWN) for n in range(5)), done(11, "read_all", [])],
             {},
-            "no read observed an update to x (5 attempted): down",
+            "no read observed an update to 'x' (5 attempted): down",
         ),
         (
             [
@@ -71,12 +71,12 @@ SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
                 *(done(n, "write", n, key="y") for n in range(11)),
             ],
             {},
-            "no read observed an update to y (11 attempted)",
+            "no read observed an update to 'y' (11 attempted)",
         ),
         (outage(range(2), client="b") + HEALTHY, {}, "client b never got a response: down"),
         ([done(0, "read", None, FAIL, "b"), *HEALTHY], {"clients": "ab"}, "client b never got"),
         (HEALTHY, {"clients": ["a", "b"]}, "client b recorded no operation"),
-        (outage(range(1), key="y") + HEALTHY, {}, "no operation on y got a response: down"),
+        (outage(range(1), key="y") + HEALTHY, {}, "no operation on 'y' got a response: down"),
         (HEALTHY, {"faults": [fault(10, 11), fault(12, 12)]}, "first fault started after"),
         (HEALTHY, {"faults": [fault(-5, -4), fault(10, 11)]}, "first fault started after"),
         (HEALTHY + outage(range(10, 11)), {"faults": [fault(9.9, None)]}, "no operation succeeded"),
@@ -95,7 +95,7 @@ SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
         (
             HEALTHY + LOST_SET,
             {"kinds": REGISTERS},
-            "s was excluded from this check, but its verdict is invalid: s lost 1",
+            "'s' was excluded from this check, but its verdict is invalid: 's' lost 1",
         ),
         (GOOD_SET, {"kinds": REGISTERS}, "no write, read or swap"),
         ([replace(one, began=1, ended=1) for one in HEALTHY], {}, "the same timestamp"),
@@ -253,7 +253,8 @@ def test_refusals_are_not_reported_as_missing_responses() -> None:
     assert "the last 10 operations were refused" in judge(HEALTHY + refused).reason
     assert "no operation succeeded" in judge(refused).reason
     assert (
-        "no operation on y succeeded" in judge([done(0, "add", 1, FAIL, key="y"), *HEALTHY]).reason
+        "no operation on 'y' succeeded"
+        in judge([done(0, "add", 1, FAIL, key="y"), *HEALTHY]).reason
     )
 
 
@@ -282,6 +283,6 @@ def test_the_counter_checker_notes_the_limitations_of_its_verdict() -> None:
     verdict = judge([*updates, done(1, "read_counter", 0), done(3, "read_counter", 4)])
     assert verdict
     assert verdict.evidence.notes == [
-        "lost increments and decrements of x could have cancelled out",
-        "only the final reads of x had to be up to date, not 1 earlier read",
+        "lost increments and decrements of 'x' could have cancelled out",
+        "only the final reads of 'x' had to be up to date, not 1 earlier read",
     ]

@@ -71,10 +71,10 @@ def test_a_read_is_a_violation_if_its_value_only_resembles_the_written_value(
     [
         ([("write", object()), ("read", object())], "which cannot be compared"),
         ([("add", [object()]), ("read_all", [[object()]])], "which cannot be compared"),
-        ([("write", 1), ("read", b"1")], "the number 1 was written to x but read"),
-        ([("add", 1.5), ("read_all", {b"1.5"})], "the number 1.5 was written to x but read"),
-        ([("add", 1), ("read_all", 1)], "a read of x returned 1"),
-        ([("add", "ab"), ("read_all", "ab")], "a read of x returned 'ab'"),
+        ([("write", 1), ("read", b"1")], "the number 1 was written to 'x' but read"),
+        ([("add", 1.5), ("read_all", {b"1.5"})], "the number 1.5 was written to 'x' but read"),
+        ([("add", 1), ("read_all", 1)], "a read of 'x' returned 1"),
+        ([("add", "ab"), ("read_all", "ab")], "a read of 'x' returned 'ab'"),
     ],
 )
 def test_the_verdict_is_unknown_if_values_cannot_be_compared(
@@ -105,12 +105,12 @@ def test_every_client_must_see_every_element_in_its_final_read() -> None:
     ("steps", "message"),
     [
         ([("add", 1), ("read_all", [1, 1, 1])], "3 copies of 1, more than were added"),
-        ([("add", 1, FAIL), ("read_all", [1])], "add x 1 (refused)"),
+        ([("add", 1, FAIL), ("read_all", [1])], "add 'x' 1 (refused)"),
         (
             [("read_all", [1]), ("add", 1), ("read_all", [1])],
-            "x contains 1 unexpected element (1 had not been added)",
+            "'x' contains 1 unexpected element (1 had not been added)",
         ),
-        ([("add", 1), ("read_all", None)], "x lost 1 of 1"),
+        ([("add", 1), ("read_all", None)], "'x' lost 1 of 1"),
     ],
 )
 def test_set_violations_are_explained(steps: list[tuple[Any, ...]], message: str) -> None:

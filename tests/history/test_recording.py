@@ -73,8 +73,8 @@ def test_the_witness_of_a_lost_write_contains_only_the_relevant_operations(
         ("write", 60),
         ("read", 59),
     ]
-    assert "MainThread  write x 60\n" in caplog.text
-    assert "MainThread  read x: 59" in caplog.text
+    assert "MainThread  write 'x' 60\n" in caplog.text
+    assert "MainThread  read 'x': 59" in caplog.text
     assert len(history.save(tmp_path / "x.jsonl").read_text().splitlines()) == 200
 
 
@@ -82,8 +82,8 @@ def test_the_witness_of_a_lost_write_contains_only_the_relevant_operations(
     ("value", "verdict"),
     [
         (b"5", "valid: no violations found in 2 operations"),
-        (5, 'invalid: x held 5, which had not been written ("5" has a different type)'),
-        ("6", 'invalid: x held "6", which had not been written'),
+        (5, "invalid: 'x' held 5, which had not been written (\"5\" has a different type)"),
+        ("6", "invalid: 'x' held \"6\", which had not been written"),
     ],
 )
 def test_the_verdict_points_out_a_value_that_differs_only_in_type(
@@ -131,10 +131,10 @@ def test_a_set_must_contain_acknowledged_elements_but_not_refused_ones() -> None
     assert judged(set(range(7))) == "valid: no violations found in 9 operations"
     assert judged(set(range(8))).startswith("valid")
     assert judged({0, 1, 2, 3, 5, 6, 7}) == (
-        "invalid: orders lost 1 of 7 acknowledged elements, including 4"
+        "invalid: 'orders' lost 1 of 7 acknowledged elements, including 4"
     )
     assert judged(set(range(9))).endswith("contains 1 unexpected element (8 had not been added)")
-    assert judged(None) == "unknown: orders was not read after the last element was added"
+    assert judged(None) == "unknown: 'orders' was not read after the last element was added"
     assert judged(None, elements=range(0)) == "unknown: there was nothing to compare"
 
 

@@ -13,9 +13,9 @@ ADDS = [done(n, "add", n) for n in ALL]
 def test_all_violations_are_reported_together() -> None:
     verdict = judge([*ADDS, done(20, "read_all", [99, 0, 0, 0, 1, 1])])
     assert verdict.reason.split("; ") == [
-        "x lost 10 of 12 acknowledged elements, including 2",
-        "x contains 2 duplicated elements (3 copies of 0, more than were added)",
-        "x contains 1 unexpected element (99 had not been added)",
+        "'x' lost 10 of 12 acknowledged elements, including 2",
+        "'x' contains 2 duplicated elements (3 copies of 0, more than were added)",
+        "'x' contains 1 unexpected element (99 had not been added)",
     ]
     assert [one.kind for one in verdict.witness] == ["add", "add", "read_all"]
 
@@ -24,7 +24,7 @@ def test_an_element_is_reported_as_lost_if_it_is_missing_from_any_final_read() -
     values = {"a": 5, "b": [*ALL, 3, 99], "c": ALL[:-1], "d": ALL[1:]}
     reads = [done(at, "read_all", values[c], client=c) for at, c in enumerate(values, 20)]
     verdict = judge(ADDS + reads)
-    assert verdict.reason.startswith("x lost 2 of 12 acknowledged elements, including 0; ")
+    assert verdict.reason.startswith("'x' lost 2 of 12 acknowledged elements, including 0; ")
     assert [add.value for add in verdict.lost] == [0, 11]
 
 
@@ -35,12 +35,12 @@ def test_losses_are_reported_before_violations_on_other_keys() -> None:
 
     register = [*pairs(range(2), key="r"), done(3, "read", 0, key="r")]
     verdict = judge([*duplicates("abcdefg"), *register, *ADDS, done(20, "read_all", [])])
-    assert verdict.reason.startswith("x lost 12 of 12")
-    assert "on r are not linearizable" in judge(duplicates("a") + register).reason
+    assert verdict.reason.startswith("'x' lost 12 of 12")
+    assert "on 'r' are not linearizable" in judge(duplicates("a") + register).reason
 
 
 def test_the_evidence_mentions_that_a_final_read_failed() -> None:
     reads = [done(0, "read_all", [], client="b"), done(20, "read_all", None, FAIL, "b")]
     verdict = judge([*ADDS, *reads, done(21, "read_all", ALL)])
     assert verdict
-    assert verdict.evidence.notes == ["the final read of x by b failed: down"]
+    assert verdict.evidence.notes == ["the final read of 'x' by b failed: down"]

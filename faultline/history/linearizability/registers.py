@@ -45,7 +45,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
         certain = [step for step in timed(steps, deadline) if step.ended < math.inf]
         if not any(step.expects for step in certain):
             why = quote_errors([one for one in operations if one.kind == "read"])
-            return Verdict(UNKNOWN, f"{name} was written but never read successfully{why}")
+            return Verdict(UNKNOWN, f"{name!r} was written but never read successfully{why}")
         zones = Zones(steps, deadline)
         checker: Checker = zones.conflict
         part = checker(certain)
@@ -56,7 +56,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
     except (TimeoutError, MemoryError) as error:
         resource = "time" if isinstance(error, TimeoutError) else "memory"
         count = plural(len(operations), "operation")
-        reason = f"ran out of {resource} while checking {count} on {name} ({remedy})"
+        reason = f"ran out of {resource} while checking {count} on {name!r} ({remedy})"
         return Verdict(UNKNOWN, reason)
     if not part:
         return None
@@ -111,7 +111,7 @@ def _invalid(
     shown = sorted(_with_writes(part, steps), key=by_begin)
     witness = [operations[step.operation] for step in shown]
     reason = (
-        f"these {len(shown):,} of {len(operations):,} operations on {name} are not linearizable"
+        f"these {len(shown):,} of {len(operations):,} operations on {name!r} are not linearizable"
     )
     written = {step.makes: step.began for step in reversed(shown)}
     unwritten = [s for s in part if s.expects and written.get(s.expects, math.inf) > s.ended]
@@ -120,7 +120,7 @@ def _invalid(
         step = min(unwritten, key=lambda step: (step.expects in EMPTY, -step.began))
         cause, source = _cause(step, steps, operations)
         if source or step.expects not in EMPTY:
-            reason = f"{name} held {shortened(step.expects)}, which {cause}"
+            reason = f"{name!r} held {shortened(step.expects)}, which {cause}"
             witness += [source] if source and source not in witness else []
     return Verdict(INVALID, reason, tuple(sorted(witness, key=by_begin)))
 
