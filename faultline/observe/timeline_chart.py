@@ -1,23 +1,25 @@
 """Load a recorded run's timeline, and lay it out for both the PNG and HTML renderers.
 
 A timeline shows each host's events above a stack of panels that share a time axis. Times are in
-seconds since the start of the run.
+seconds since the start of the run. For a history, that is its first operation, as in its verdict.
 """
 
 from __future__ import annotations
 
 import csv
 import json
-import time
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from datetime import datetime
 from textwrap import shorten
 from typing import Any
 
 from cgroups.common.wording import plural
 from faultline.faults.registry import KINDS
-from faultline.runs.run_folders import Run
+from faultline.observe.timeline_close_up import CloseUp, read_close_up, read_witness
+from faultline.runs.record_history import client_events
+from faultline.runs.run_folders import HISTORY, Run
 from provision.reporting.formats import format_duration
 
 #: The maximum length of a finding, so that it fits on one line of the image.
@@ -40,6 +42,8 @@ class Timeline:
     events: list[dict[str, Any]]
     finding: str = ""
     """The reason for an invalid or unknown verdict."""
+    close_up: CloseUp | None = None
+    """The operations around the violation, for an invalid history."""
 
 
 def read_timeline(run: Run) -> Timeline:
@@ -54,6 +58,14 @@ def read_timeline(run: Run) -> Timeline:
     if facts["kind"] == "job":  # all inputs arrive at once, and that spike would dwarf the rest
         columns.pop("in", None)
     events = [json.loads(line) for line in (run.path / "events.jsonl").read_text().splitlines()]
+    close_up = None
+    if witness := read_witness(run):
+        if (run.path / HISTORY).exists():  # a large history may have been deleted to save space
+            close_up = read_close_up(run, witness, events)
+        # The verdict may be newer than the events, as it is after `judge_availability`.
+        events = [event for event in events if event["kind"] != "witness"]
+        events += client_events((), witness)
+        events.sort(key=lambda event: event["at"])
     for event in events:
         event["at"] = min(length, max(0.0, event["at"] - start))
         if event["until"] is not None:
@@ -70,11 +82,14 @@ def read_timeline(run: Run) -> Timeline:
     title = f"{facts['kind']} {facts['name']}: {inputs} in {format_duration(length)}{verdict}"
     if missing := facts.get("missing"):
         title += f" (no data from {', '.join(missing)})"
-    start_time = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(start))
+    start_time = datetime.fromtimestamp(start).isoformat(" ", "seconds")
+    if facts["kind"] == "history":
+        exact = datetime.fromtimestamp(start).isoformat(" ", "milliseconds")
+        start_time = f"the first operation, at {exact}"
     axis = f"seconds since {start_time} (cluster {facts['cluster']})"
     lanes = dict.fromkeys([*facts["hosts"], *(event["host"] for event in events)])
     finding = shorten("" if run.verdict == "valid" else run.reason, FINDING, placeholder=" ...")
-    return Timeline(title, axis, length, list(lanes), dict(columns), events, finding)
+    return Timeline(title, axis, length, list(lanes), dict(columns), events, finding, close_up)
 
 
 @dataclass(frozen=True)

@@ -10,6 +10,7 @@ from plotly.graph_objects import Figure, Scatter  # type: ignore[import-untyped]
 from plotly.subplots import make_subplots  # type: ignore[import-untyped]
 
 from faultline.observe import timeline_chart as chart
+from faultline.observe import timeline_lanes
 from faultline.observe.timeline_chart import Timeline
 
 #: Heights in pixels of an event lane, a panel, the gap between panels, and the margins.
@@ -19,6 +20,14 @@ CHARACTER = 1 / 160
 PAGE = """<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>{title}</title></head>
 <body style="margin: 0">{body}</body></html>
+"""
+CLOSE_UP = """<div style="font-family: sans-serif; margin: 16px 16px 0">
+<h1 style="font-size: 20px; margin: 0; color: {colour}">{reason}</h1>
+<p style="margin: 8px 0 0">{title}. Point at an operation for its details, or
+<a href="#run">see the whole run</a>.</p></div>
+<div id="violation" style="overflow-x: auto">{picture}</div>
+<p id="run" style="font-family: sans-serif; margin: 16px 16px 0"><b>The whole run</b>
+(<a href="#">back to the violation</a>)</p>
 """
 
 
@@ -91,8 +100,14 @@ def draw(timeline: Timeline, *, everything: bool = False) -> str:
         hovermode="x unified",
         hoversubplots="axis",
     )
+    if timeline.close_up:  # the page's heading already has the title
+        figure.update_layout(title_text="", margin_t=30, height=height + REST - 70)
     options = {"displaylogo": False, "responsive": True}
     body = plotly_io.to_html(figure, options, include_plotlyjs=True, full_html=False)
+    if close_up := timeline.close_up:
+        texts = {"reason": escape(close_up.reason, quote=False), "title": escape(timeline.title)}
+        picture = timeline_lanes.svg(close_up)
+        body = CLOSE_UP.format(colour=chart.RED, picture=picture, **texts) + body
     return PAGE.format(title=escape(timeline.title), body=body)
 
 
@@ -126,8 +141,12 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
             bar["width"] = 0  # this trace only provides the label and the hover text
             pressure_x += [event["at"], event["until"], None]
             pressure_y += [label.lane + chart.UNDERLINE] * 3
+        # An operation's bar can be far narrower than a pixel, so add a marker to it.
+        mode = "lines+text+markers" if event["kind"] == "witness" else "lines+text"
         figure.add_trace(
-            Scatter(x=x, y=[label.lane] * len(x), mode="lines+text", text=text, showlegend=False,
+            Scatter(x=x, y=[label.lane] * len(x), mode=mode, text=text, showlegend=False,
+                    marker={"symbol": "line-ns", "size": 11, "opacity": [1, *[0] * (len(x) - 2), 1],
+                            "line": {"color": chart.RED, "width": 5}},
                     textposition="middle left" if label.is_before else "middle right",
                     line=bar, hovertemplate=_literal(event["text"]), name=_literal(event["host"])),
             1, 1,

@@ -1,4 +1,4 @@
-"""Draw a timeline as a PNG image, 1600 pixels wide."""
+"""Draw a timeline as a PNG image, 1600 pixels wide unless a close-up needs more."""
 
 from __future__ import annotations
 
@@ -11,10 +11,13 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import Locator, LogLocator, MaxNLocator, NullFormatter
 
 from faultline.observe import timeline_chart as chart
+from faultline.observe import timeline_lanes
 from faultline.observe.timeline_chart import Timeline
 
 #: Sizes in inches: the image width, and the heights of an event lane, a panel and the margins.
 WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.8, 1.3
+#: The height in inches of the title above a close-up.
+TITLE = 0.6
 #: The approximate width of one character in an event label, as a fraction of the time axis.
 CHARACTER = 1 / 215
 #: Legends with more entries than this are omitted, because they would crowd out the panels. The
@@ -38,10 +41,21 @@ def draw(timeline: Timeline, *, everything: bool = False) -> bytes:
     lanes = chart.lanes(timeline, CHARACTER)
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     with mpl.rc_context(STYLE):
-        figure = Figure(figsize=(WIDTH, sum(heights) + REST), dpi=100, layout="constrained")
+        width, top = timeline_lanes.size(timeline.close_up) if timeline.close_up else (WIDTH, 0)
+        height = sum(heights) + REST + (top and top + TITLE)
+        figure = Figure(figsize=(width, height), dpi=100, layout="constrained")
         title = f"{timeline.title}\n{timeline.finding}".strip()
         size, colour = (13, chart.RED) if timeline.finding else (15, "black")
-        figure.suptitle(title, fontsize=size, color=colour, fontweight="bold", x=0.01, ha="left")
+        style: Any = {"fontsize": size, "color": colour, "fontweight": "bold", "x": 0.01}
+        if timeline.close_up:
+            bottom = 1 - (top + TITLE) / height
+            figure.text(y=1 - 0.1 / height, s=title, va="top", **style)
+            axes = figure.add_axes((0, bottom, 1, top / height))
+            timeline_lanes.draw(axes, timeline.close_up)
+            figure.text(0.01, bottom, "The whole run", va="top", fontsize=13, fontweight="bold")
+            figure.set_layout_engine("constrained", rect=(0, 0, 1, bottom - 0.3 / height))
+        else:
+            figure.suptitle(title, ha="left", **style)
         rows = figure.subplots(len(heights), sharex=True, squeeze=False, height_ratios=heights)
         _events(rows[0, 0], timeline, lanes)
         for axes, panel in zip(rows[1:, 0], panels, strict=True):
@@ -68,6 +82,8 @@ def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
         else:
             colour = chart.colour(label.event["kind"])  # the outline keeps short events visible
             axes.barh(label.lane, until - at, 0.8, at, color=colour, edgecolor=colour, alpha=0.45)
+        if label.event["kind"] == "witness":  # its bar can be far narrower than a pixel
+            axes.plot([at, until], [label.lane] * 2, "|", color=chart.RED, ms=13, mew=4)
         side, text = "right" if label.is_before else "left", f" {label.text} "
         axes.text(label.text_at, label.lane, text, va="center", ha=side, fontsize=9)
     for event in timeline.events:

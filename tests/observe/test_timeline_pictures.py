@@ -17,6 +17,7 @@ from faultline.runs.run_folders import Run
 from faultline.runs.seconds import rows_since, seconds
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.netns import poll
+from tests.observe.test_timeline_close_up import saved, stale_read
 from tests.runs import streams
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
@@ -131,3 +132,27 @@ def test_text_from_clients_is_not_interpreted_as_markup(
         assert text in browser.execute_script(shown, selector)
     assert f"bar {text}" in browser.execute_script(shown, ".hoverlayer text")
     assert browser.find_elements("css selector", "svg a") == []
+
+
+def test_the_page_of_an_invalid_history_opens_on_the_violation_and_keeps_values_as_text(
+    browser: webdriver.Chrome,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    text = "<b>$v$</b>"
+    timeline = timeline_chart.read_timeline(saved(tmp_path, stale_read(value=text, client=text)))
+    assert int.from_bytes(timeline_png.draw(timeline)[16:20], "big") == 1600
+    page = tmp_path / "timeline.html"
+    page.write_text(timeline_html.draw(timeline))
+    browser.get(page.as_uri())
+    picture = browser.find_element("id", "violation")
+    assert picture.rect["y"] < 200
+    for shown in (f"write 'x' '{text}'", "25.100 to 25.101 s", "h1 node paused, 4.0 to 8.0 s"):
+        assert shown in picture.text
+    tooltips = [
+        one.get_attribute("textContent") for one in picture.find_elements("css selector", "title")
+    ]
+    assert f"{text}: read 'x': 'old'\n25.100000 to 25.101000 s" in tooltips
+    assert picture.find_elements("css selector", "b") == []
+    browser.find_element("link text", "see the whole run").click()
+    assert browser.find_element("css selector", ":target").text.startswith("The whole run")
+    assert browser.get_log("browser") == []
