@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, ClassVar
 
+from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.operation import (
@@ -27,7 +28,7 @@ from faultline.history.operation import (
     plain,
     read,
 )
-from faultline.history.verdict import Verdict
+from faultline.history.verdict import Circumstances, Verdict
 from provision.agent.history import intended_end
 from provision.reporting.exit_codes import CommandError
 
@@ -211,14 +212,44 @@ class History:
         """Check that each set's final reads contain every acknowledged or observed element."""
         return self._judge(SETS)
 
+    def judge_availability(
+        self, within: float, *, after: str = START, clients: str | Sequence[str] | None = None
+    ) -> Verdict:
+        """Check that no client went more than ``within`` seconds without a successful operation.
+
+        - ``after``: "start" to measure from the start of each fault, or "heal" to allow any outage
+          while a fault is active, and measure from its end.
+        - ``clients``: the names of the clients to check, or of their hosts. With "majority", more
+          than half of the clients must pass for each fault. The default is all clients.
+
+        The verdict is unknown if there was no fault, or if a client stopped too early, was not
+        trying, or was itself paused or killed. This does not check consistency, so call `judge`
+        too.
+        """
+        operations = read(self.lines())
+        given = replace(self._circumstances(operations), clients=sorted(self._clients))
+        verdict = judge_availability(operations, given, within, after, clients)
+        if verdict.witness:
+            self._keep_outage(verdict)
+        return _logged(verdict)
+
+    def _keep_outage(self, verdict: Verdict) -> None:
+        """Show an outage in the saved run, if there is one and it has no violation yet."""
+
     def _judge(self, kinds: tuple[str, ...], seconds: float = 60) -> Verdict:
         operations = read(self.lines())
+        return _logged(judge(operations, seconds, kinds, **vars(self._circumstances(operations))))
+
+    def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
         clients = sorted({one.process for one in operations}.intersection(self._clients))
-        verdict = judge(operations, seconds, kinds, faults, clients, gaps)
-        if not verdict:  # log it in full, because pytest truncates values in assertions
-            LOG.warning("%s", verdict)
-        return verdict
+        return Circumstances(faults, clients, gaps)
+
+
+def _logged(verdict: Verdict) -> Verdict:
+    if not verdict:  # log it in full, because pytest truncates values in assertions
+        LOG.warning("%s", verdict)
+    return verdict
 
 
 @dataclass

@@ -1,0 +1,142 @@
+"""Clients must keep succeeding during a fault, or recover after it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from faultline.history.availability import judge_availability
+from faultline.history.operation import OK, UNKNOWN, Operation
+from faultline.history.recording import Environment, History
+from faultline.history.verdict import Circumstances, Verdict
+
+#: The time of the first operation. All other times are relative to it, as they are in a verdict.
+ZERO = 1000
+
+
+def client(
+    name: str = "h1", *, down: range = range(0), idle: range = range(0), until: int = 40
+) -> list[Operation]:
+    """Return a write for each second. The client gets no response while the system is ``down``."""
+    return [
+        Operation(name, "write", "x", ZERO + at, ZERO + at + 0.25, result, at, error)
+        for at in range(until)
+        if at not in idle
+        for result, error in [(UNKNOWN, "timed out") if at in down else (OK, "")]
+    ]
+
+
+def fault(began: float, ended: float | None, target: str = "node") -> dict[str, Any]:
+    times = {"began": ZERO + began, "ended": ended and ZERO + ended}
+    return {"host": "h1", "target": target, "text": "paused", **times}
+
+
+FAULT = fault(10, 20)
+
+
+def check(history: list[Operation], *faults: dict[str, Any], **options: Any) -> Verdict:
+    return judge_availability(history, Circumstances(faults), 5, **options)
+
+
+def test_one_success_after_the_fault_does_not_hide_a_long_outage() -> None:
+    verdict = check(client(down=range(11, 20)) + client("h2"), FAULT)
+    assert repr(verdict) == (
+        "invalid: h1 had no successful operation for 9.25 s (from 11.000 to 20.250 s, limit 5 s)"
+        " after the fault at 10.0 s (h1 node paused): timed out"
+    )
+    assert [one.value for one in verdict.witness] == [10, 11, 19, 20]
+    assert verdict.start == ZERO
+
+
+@pytest.mark.parametrize(
+    ("history", "faults", "after", "expected"),
+    [
+        (client(down=range(10, 13)), [FAULT], "start", "valid: "),
+        (client(down=range(10, 22)), [FAULT], "heal", "valid: "),
+        (client(down=range(10, 27)), [FAULT], "heal", "7.25 s (from 20.000 to 27.250 s"),
+        (client(down=range(22, 30)), [FAULT], "heal", "invalid: "),
+        (client(down=range(10, 40)), [FAULT], "start", "for at least 29.25 s"),
+        (client(down=range(10, 17)), [fault(10, 10)], "heal", "invalid: "),
+        (client(down=range(10, 30)), [FAULT, fault(15, 28)], "heal", "valid: "),
+        (client(down=range(10, 30)), [FAULT, fault(21, 28)], "heal", "but the next fault came"),
+        (client(down=range(10, 19)), [fault(n, n) for n in (10, 13, 16)], "start", "invalid: "),
+        (client(down=range(26, 35)), [FAULT, fault(25.5, 35)], "start", "the fault at 25.5 s"),
+        (client(down=range(10, 13)), [fault(10, 13)], "start", "but h1 only recovered after"),
+        (client(idle=range(25, 39)), [FAULT], "start", "valid: "),
+        (client(until=22), [FAULT], "heal", "valid: "),
+    ],
+)
+def test_an_outage_is_measured_from_the_start_or_the_heal_of_a_fault(
+    history: list[Operation], faults: list[dict[str, Any]], after: str, expected: str
+) -> None:
+    verdict = check(history, *faults, after=after)
+    assert f" {expected}" in f" {verdict!r}"
+    assert verdict.verdict != "unknown"
+
+
+@pytest.mark.parametrize(
+    ("history", "faults", "after", "reason"),
+    [
+        ([], [FAULT], "start", "no fault"),
+        (client(), [], "start", "no fault"),
+        (client(), [fault(50, 60)], "start", "no fault"),
+        (client(until=12), [FAULT], "start", "h1 stopped too early"),
+        (client(until=17) + client("h2"), [fault(10, 35)], "start", "h1 stopped too early"),
+        (client(down=range(16, 20), until=20), [FAULT], "start", "h1 stopped during an outage"),
+        (client(down=range(10, 22), until=22), [FAULT], "heal", "h1 stopped too early"),
+        (client(), [fault(10, None)], "heal", "before the last fault was healed"),
+        (client(idle=range(11, 19)), [FAULT], "start", "h1 was not trying"),
+        (client(down=range(10, 20), idle=range(11, 19)), [FAULT], "start", "h1 was not trying"),
+        (client(down=range(10, 18)), [fault(12, 16, "client-1")], "start", "paused or killed"),
+    ],
+)
+def test_the_verdict_is_unknown_without_evidence(
+    history: list[Operation], faults: list[dict[str, Any]], after: str, reason: str
+) -> None:
+    verdict = check(history, *faults, after=after)
+    assert (verdict.verdict, verdict.witness) == ("unknown", ())
+    assert reason in verdict.reason
+
+
+def test_an_outage_that_spans_several_faults_is_reported_once() -> None:
+    assert check(client(down=range(10, 20)), FAULT, fault(11, 20)).reason.count("h1 had no") == 1
+
+
+def test_a_request_that_hangs_is_an_outage_even_if_it_succeeds() -> None:
+    slow = Operation("h1", "write", "x", ZERO + 10.5, ZERO + 19, OK, "slow")
+    assert slow in check([*client(idle=range(11, 20)), slow], FAULT).witness
+
+
+def test_the_majority_can_be_different_for_each_fault() -> None:
+    faults = FAULT, fault(21, 31)
+    history = client("h1", down=range(10, 22)) + client("h2", down=range(21, 32))
+    assert check(history + client("h3"), *faults, clients="majority")
+    verdict = check(history + client("h3", down=range(10, 18)), *faults, clients="majority")
+    assert verdict.reason.startswith("h3 had no successful operation for 8.25 s")
+    assert "(h1 also exceeded the limit)" in verdict.reason
+
+
+def test_clients_are_selected_by_their_name_or_host() -> None:
+    history = client("h1.1") + client("h1.2", down=range(10, 20)) + client("h2.1")
+    assert check(history, FAULT, clients=["h1.1", "h2"])
+    assert check(history, FAULT, clients="h1").reason.startswith("h1.2 had no")
+    with pytest.raises(ValueError, match=r"'h4'.*h1\.1, h1\.2 and h2\.1"):
+        check(history, FAULT, clients=["h2", "h4"])
+
+
+@pytest.mark.parametrize("options", [{"within": 0}, {"within": "5"}, {"within": 5, "after": "x"}])
+def test_bad_arguments_are_refused(options: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match="must be"):
+        History().judge_availability(**options)
+
+
+def test_a_history_is_checked_against_the_faults_of_the_test(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    history, times = History(), iter([ZERO + 10, ZERO + 17])
+    monkeypatch.setattr(history, "now", lambda: next(times))
+    monkeypatch.setattr(Environment, "current", Environment(lambda _: {"faults": [FAULT]}))
+    with history.write("x", 1):
+        pass
+    assert "for 7.00 s" in history.judge_availability(within=5).reason
