@@ -181,7 +181,7 @@ class Cluster(CoreCluster, StudyCommands):
         - ``clients``: the client function. The other arguments of `clients` are accepted too.
         - ``leader``: called as `leader(host)` inside each host. It returns the name or address of
           the leader according to that host, or None. Most faults are then aimed at the leader.
-        - ``shrink_for``: the time limit for shrinking (default: 120 s, or 0 for a given schedule).
+        - ``shrink_for``: the time limit for shrinking (default: 180 s, or 0 for a given schedule).
         - ``schedule``: a list of (seconds, command) pairs to play instead of random faults.
 
         The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a

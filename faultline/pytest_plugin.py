@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from faultline.testing.session_cluster import Clusters, SessionCluster  # noqa: F401 - in USED
 
 FIXTURE, INVENTORY = "faultline_cluster", "faultline_inventory"
+REPLAY = "--faultline-replay"
 USED = pytest.StashKey["SessionCluster"]()
 SHOWN_EXITS = 5
 
@@ -28,6 +29,9 @@ SHOWN_EXITS = 5
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(
         INVENTORY, f"Inventory for {FIXTURE}, relative to this file (default: same as `fab`)."
+    )
+    parser.getgroup("faultline").addoption(
+        REPLAY, metavar="RUN", help="Make chaos(clients=...) replay the schedule of a saved run."
     )
 
 
@@ -77,7 +81,9 @@ def faultline_cluster(
     warning is issued if any of your programs exited unexpectedly, or if a fault disappeared.
     """
     request.node.stash[USED] = session = _faultline_clusters.of(_inventory(request))
-    with session.test() as cluster:
+    name = "::".join([os.path.relpath(request.path), *request.node.nodeid.split("::", 1)[1:]])
+    name = name.removesuffix(f"@{FIXTURE}")  # added by pytest-xdist
+    with session.test(name, request.config.getoption(REPLAY)) as cluster:
         yield cast("Cluster", cluster)
     for heading, found in session.surprises().items():
         if not found:

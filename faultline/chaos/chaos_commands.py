@@ -25,6 +25,7 @@ from faultline.faults.registry import KINDS, ended_by
 from faultline.history import operation as history
 from faultline.history.checker import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
+from faultline.runs.moment import moment
 from faultline.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
 from faultline.tasks.command import Error
 from provision.connect.factory import capabilities
@@ -32,7 +33,7 @@ from provision.inventory.schema import Inventory
 from provision.inventory.units import TextOption, one_of
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener, Result
+from provision.reporting.result import Listener, Result, Verbatim
 from provision.text_files import read_text
 
 SCENARIOS = Path(__file__).with_name("scenarios")
@@ -128,7 +129,8 @@ def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[C
     if run.facts["kind"] == "history":
         verdict = judge(history.read(recorded, HISTORY), **run.facts.get("given", {}))
         answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
-        return verdict.result(cast(Checked, answer), [text])
+        around = moment(run) if verdict.verdict == INVALID else []
+        return verdict.result(cast(Checked, answer), [text, *map(Verbatim, around)])
     found = judged(run.name, recorded)
     return Verdict(found["verdict"], found["reason"]).result(found, ["\n".join(lines(found))])
 

@@ -85,11 +85,13 @@ def keep_history(
     verdict: Verdict,
     logs: Mapping[str, str],
     missing: Mapping[str, str] | None = None,
+    **more: object,
 ) -> Path:
     """Save a history with its verdict and faults, and return the run's path.
 
     ``logs`` maps file names to their contents. If a host's faults could not be read, ``missing``
-    maps the host's name to the error. Raises RunError if the run cannot be saved.
+    maps the host's name to the error. ``more`` is added to run.json. Raises RunError if the run
+    cannot be saved.
     """
     start, end = _span(operations)
     events = client_events(operations, verdict.witness) + _lost_events(verdict.lost, end - start)
@@ -107,6 +109,7 @@ def keep_history(
         "missing": missing or {},
         "given": vars(verdict.given),
         "versions": {"faultline": version()},
+        **more,
     }
     files = {
         **logs,
@@ -225,7 +228,7 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
     waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
     return [
         *(
-            event("clients", "wait", f"{one.kind} {one.of} waiting", one.began, one.ended)
+            event("clients", "wait", f"{one.kind} {one.of!r} waiting", one.began, one.ended)
             for one in waits
         ),
         *(event(one.process, "witness", str(one), one.began, one.ended) for one in witness),

@@ -23,15 +23,10 @@ from faultline.history.verdict import INVALID, Verdict
 from faultline.runs.moment import last_lines, moment
 from faultline.runs.run_folders import Run, RunError, RunFolders, folder_name
 from faultline.tasks.command import Error
-from faultline.testing.clients.block import (
-    FixtureEnvironment,
-    cluster_environment,
-    copy_logs,
-    run_name,
-    save_run,
-)
+from faultline.testing.fixture_environment import FixtureEnvironment, cluster_environment
 from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
+from faultline.testing.saved_runs import copy_logs, run_name, save_run
 from provision.connect.factory import capabilities
 from provision.connect.placement import remapped_address_error
 from provision.host.layout import program_names
@@ -60,10 +55,10 @@ class SessionCluster:
         self._environment.refused.append((wall_clock(), reason))
 
     @contextmanager
-    def test(self) -> Iterator[CoreCluster]:
+    def test(self, name: str, replay: str | None) -> Iterator[CoreCluster]:
         """Reset the cluster before a test, and collect verdicts while the test runs."""
-        self._began = wall_clock()
-        self._verdicts, self._environment = [], FixtureEnvironment(self._environment.ask)
+        self._began, self._verdicts = wall_clock(), []
+        self._environment = FixtureEnvironment(self._environment.ask, test=name, replay=replay)
         with _plain_errors(), _keeping_logs(self.cluster, self._inventory):
             self.cluster.heal(all=True)
             if self._inventory.programs:
@@ -130,13 +125,18 @@ class SessionCluster:
 
         Times count from the history's first operation, or from the start of a test without one.
         """
+        for text in self._environment.chaos_reports:
+            yield "chaos", text
+        if self._environment.chaos_reports and not self._verdicts:
+            return  # the faults and logs of the other runs would only be a distraction
         for verdict, *_ in self._verdicts:
             yield "verdict (times are from the first operation)", str(verdict)
         zero = self._zero() or self._began
         origin = "the start of the test" if zero == self._began else "the first operation"
         try:
             past, seconds = self._past(), _seconds_since(zero)
-            texts = lines(past["faults"], seconds)
+            reset = self._environment.reset  # each chaos run resets the cluster
+            texts = lines((f for f in past["faults"] if (f["ended"] or inf) >= reset), seconds)
             texts += exit_lines(past["exits"], seconds)
             texts += exit_lines(past["exits_while_full"], seconds, WHILE_FULL)
             texts += [f"could not query {name}: {why}" for name, why in past["errors"].items()]

@@ -24,6 +24,7 @@ from provision.agent import accounts, history
 from provision.agent.faults.engine import CheckFaults, ListFaults
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord
+from provision.agent.programs.capture import unstamped
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
 
@@ -242,7 +243,7 @@ class Observer:
                 size, start = os.fstat(log.fileno()).st_size, self._read.get(path, 0)
                 self._read[path], has_starts = size, path.stem == "supervisord"
                 log.seek(min(size, start if has_starts else max(start, size - LOG_BYTES)))
-                new = log.read(size - log.tell()).decode(errors="replace").splitlines()
+                new = unstamped(log.read(size - log.tell()).decode(errors="replace")).splitlines()
                 if has_starts:
                     self._starts.extend(line for line in new if any(mark in line for mark in MARKS))
                 notable = [line for line in new if line and not ROUTINE.search(line)]

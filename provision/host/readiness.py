@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from provision.agent.programs.capture import STAMP
 from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.connect.contract import Connector
@@ -148,7 +149,8 @@ def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: U
     command = (
         f"offset=$(cat {log_offset_file(inventory.folder(host), program.name)})"
         f' && [ "$offset" -le $(wc -c < {log}) ] || offset=0;'  # logs shrink on rotation
-        f" tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES} | tail -c 1500"
+        f" tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES}"
+        f" | LC_ALL=C sed -E 's/{STAMP}//' | tail -c 1500"
     )
     printed = connector.run(command, check=False).stdout
     lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]

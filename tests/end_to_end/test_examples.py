@@ -86,30 +86,30 @@ def test_the_current_and_released_kv_examples_both_lose_writes(released_examples
     add_released_test(released_examples / "kv", tmp_path)
     output = run_example("kv", tmp_path)
     assert "= 2 failed" in output
-    assert " operations on x are not linearizable\n" in output
+    assert " operations on 'x' are not linearizable\n" in output
 
     # The released test's report starts with the verdict, which shows the write that was lost and
     # the read that missed it.
     report = re.split(r"_ test_no_write_is_lost _", output)[2]
     sections = re.findall(r"\n-+ (.+?) -+(?=\n)", report)
     assert sections[:2] == [
-        "verdict (times are from the start of the test)",
-        "faults during the test",
+        "verdict (times are from the first operation)",
+        "faults during the test (times are from the first operation)",
     ]
     assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", report)
 
 
 def test_a_sentinel_failover_loses_writes(tmp_path):
-    assert "\ninvalid: s lost" in run_example("sentinel", tmp_path)
+    assert "\ninvalid: 's' lost" in run_example("sentinel", tmp_path)
 
 
 @pytest.mark.xdist_group("examples-with-variants")
 @pytest.mark.parametrize(
     ("example", "unsafe_test", "finding"),
     [
-        pytest.param("counter", "test_merging_totals", "total ended at ", id="counter"),
-        pytest.param("lock", "test_no_update_is_lost[unfenced]", "list lost ", id="lock"),
-        pytest.param("queue", "test_no_job_is_lost[default]", "jobs lost ", id="queue"),
+        pytest.param("counter", "test_merging_totals", "'total' ended at ", id="counter"),
+        pytest.param("lock", "test_no_update_is_lost[unfenced]", "'list' lost ", id="lock"),
+        pytest.param("queue", "test_no_job_is_lost[default]", "'jobs' lost ", id="queue"),
     ],
 )
 def test_only_the_unsafe_variant_of_an_example_fails(example, unsafe_test, finding, tmp_path):
@@ -124,7 +124,7 @@ def test_only_a_power_cut_reveals_a_missing_fsync(tmp_path):
     output = run_example("fsync", tmp_path, timeline=True)
     assert "FAILED test_fsync.py::test_power_cut_without_fsync" in output
     assert "= 1 failed, 2 passed" in output
-    assert re.search(r"\ninvalid: s lost .*\n.* s  h1  add s 'h1-\d+'\n", output)
+    assert re.search(r"\ninvalid: 's' lost .*\n.* s  h1  add 's' 'h1-\d+'\n", output)
     assert "bytes of 'programs/store/log'" in output.partition("faults during the test")[2]
     (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
     assert "without power" in timeline.read_text()

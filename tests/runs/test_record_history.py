@@ -79,7 +79,7 @@ def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
     assert [step["value"] for step in recorded["witness"]] == [1, None]
     assert cluster.run("check", codes=[1]) | {"missing": recorded["missing"]} == recorded
     assert Path(cluster.timeline()["png"]).exists()
-    with pytest.raises(faultline.Error, match=r">>> .* read x: None"):
+    with pytest.raises(faultline.Error, match=r">>> .* read 'x': None"):
         cluster.check()
 
 
@@ -92,8 +92,8 @@ def test_operations_are_converted_to_timeline_events_and_rates() -> None:
     operations.append(Operation("other", "read", "x", 100.5, 102.5, UNKNOWN))
     events = client_events(operations, operations[5:6])
     assert [(one["kind"], one["text"]) for one in events] == [
-        ("wait", "read x waiting"),
-        ("witness", "write x 5"),
+        ("wait", "read 'x' waiting"),
+        ("witness", "write 'x' 5"),
     ]
     table = [*seconds(operations, 100, 102.91)]
     assert [round(row["second"] or 0, 2) for row in table] == [0.97, 1.94, 2.91]
@@ -143,4 +143,4 @@ def test_the_timeline_shows_when_acknowledged_writes_were_lost(inventory: Path) 
     assert cluster.run("check", codes=[1])["evidence"] == verdict.as_json()["evidence"]
     page = Path(cluster.timeline()["html"]).read_text()
     assert "20 acknowledged, then lost" in page
-    assert "s lost 20 of 80 acknowledged elements" in page
+    assert "'s' lost 20 of 80 acknowledged elements" in page

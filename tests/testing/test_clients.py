@@ -116,6 +116,9 @@ def test_clients_run_inside_their_hosts(inventory: Path) -> None:
     assert "Ready to accept" not in (history.run / "h1-store.log").read_text()
     assert json.loads((history.run / "verdict.json").read_text())["verdict"] == "valid"
     assert {path.suffix for path in history.run.glob("timeline.*")} == {".html", ".png"}
+    outage = history.judge_availability(within=0.1, clients="h2")
+    assert outage.verdict == "invalid"
+    assert "had no successful operation" in (history.run / "timeline.html").read_text()
 
 
 def test_a_hung_client_is_killed_along_with_its_children(

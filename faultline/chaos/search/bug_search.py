@@ -14,7 +14,7 @@ from typing import Any
 from cgroups.common.wording import plural
 from faultline.chaos.chaos_commands import load_written, rehearse
 from faultline.chaos.chaos_options import ChaosOptions
-from faultline.chaos.scenario import NONE, Scenario, parse_step, require_faults
+from faultline.chaos.scenario import NONE, Scenario, Step, parse_step, require_faults
 from faultline.chaos.scenario_runner import SCENARIO
 from faultline.chaos.search import leaders
 from faultline.chaos.search.aiming import Schedules, kinds_of
@@ -22,18 +22,21 @@ from faultline.chaos.search.chaos_verdict import ORIGINAL, ChaosVerdict, Finding
 from faultline.chaos.search.client_runs import Played, Player
 from faultline.chaos.search.minimize import Minimizer
 from faultline.dispatch.core_cluster import ForkingCluster
-from faultline.history.recording import LOG, Environment, clock
+from faultline.faults.targets import CLIENT
+from faultline.history.recording import LOG, clock
 from faultline.runs.record_history import keep_history
 from faultline.runs.run_folders import RunFolders
-from faultline.tasks.command import Command
+from faultline.tasks.command import Command, Error
 from faultline.tasks.option_types import Duration
-from faultline.testing.clients.block import ClientPlan, run_name
+from faultline.testing.clients.block import ClientPlan
+from faultline.testing.fixture_environment import current_test
+from faultline.testing.saved_runs import run_name
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration, one_of
 from provision.reporting.exit_codes import UsageError
 
 #: The defaults, in seconds, for the length of a run, the time between faults, and shrinking.
-RUN_SECONDS, INTERVAL, SHRINK_SECONDS = 20.0, 2.5, 120.0
+RUN_SECONDS, INTERVAL, SHRINK_SECONDS = 20.0, 2.5, 180.0
 
 
 def search(
@@ -51,7 +54,7 @@ def search(
     test cannot start, or if a client fails.
     """
     __tracebackhide__ = True
-    test = Environment.current
+    test = current_test()
     if test and test.replay:
         options, shrink_for = {"runs": options.get("runs"), "replay": test.replay}, None
     is_list = not isinstance(options.get("schedule"), str | os.PathLike | None)
@@ -69,7 +72,10 @@ def search(
     seconds = duration(0).optional("shrink_for", shrink_for, 0.0 if given else SHRINK_SECONDS)
     found = Search(inventory, ChaosOptions.parse(**options), clients, leader, steps, seconds).run()
     verdict = conclude(found, arguments, ForkingCluster(inventory.path))
-    if not verdict:  # log it in full, because pytest truncates values in assertions
+    if test and verdict.run:  # pytest truncates values in assertions
+        test.chaos_reports.append(str(verdict))
+        test.runs.append(verdict.run)
+    elif not verdict:
         LOG.warning("%s", verdict)
     return verdict
 
@@ -99,9 +105,14 @@ class Search:
         with self._folders.holding(inventory.runs.keep), watch or nullcontext() as watched:
             player = Player(cluster, inventory, self.clients, watched)
             for number, drawn in enumerate(self.options.seeds, 1):
-                played, seed = player.play(draw(drawn)), None if written else drawn
+                seed = None if written else drawn
                 title = f"run {number} of {len(self.options.seeds)}"
                 title += "" if seed is None else f" (seed {seed})"
+                try:
+                    played = player.play(draw(drawn))
+                except Error as error:
+                    error.add_note(f"This happened in {title}.")
+                    raise
                 _say(f"{title}: {played.verdict!r}")
                 story = f"{title.capitalize()} was {played.verdict.verdict}"
                 story += f", {clock() - began:.0f} s into the search."
@@ -141,7 +152,12 @@ class Search:
             if role := leaders.ROLE.search(step.run):
                 raise UsageError(f"{name} uses {role[0]}, so it needs the `leader` function.")
         hosts = leaders.candidates(self.inventory)
-        trial = tuple(leaders.resolved(step, hosts) for step in scenario.steps)
+        trial = tuple(  # faults cannot be tried on clients that are not running yet
+            Step(0, "heal")
+            if any(map(CLIENT.fullmatch, step.words))
+            else leaders.resolved(step, hosts)
+            for step in scenario.steps
+        )
         rehearse(str(self.inventory.path), replace(scenario, steps=trial), name)
         return scenario
 
@@ -164,16 +180,12 @@ class Search:
         )
 
     def _save(self, played: Played, seed: int | None) -> Path:
+        name, test = run_name(self.clients.function), current_test()
         files = played.logs | {SCENARIO: played.scenario.dump()}
-        test = Environment.current.command if Environment.current else ""
         return keep_history(
-            self.inventory,
-            run_name(self.clients.function),
-            played.operations,
-            played.verdict,
-            files,
-            more={"seed": seed, "test": test},
-        )
+            self.inventory, name, played.operations, played.verdict, files,
+            seed=seed, test=test.test if test else "",
+        )  # fmt: skip
 
 
 def _listed(pairs: Iterable[Any], seconds: float | None) -> Scenario:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,12 +16,14 @@ from faultline.chaos.chaos_commands import replay_command
 from faultline.chaos.scenario import Scenario
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.verdict import VALID, Verdict
-from faultline.runs.moment import moment
-from faultline.runs.run_folders import RunFolders
+from faultline.runs.moment import last_lines, moment
+from faultline.runs.run_folders import Run, RunFolders
 from faultline.tasks.command import Error
 
 #: The subdirectory of a shrunk run that contains the run that failed first.
 ORIGINAL = "original"
+#: The width of a paragraph in the report.
+WIDTH = 80
 #: The number of runs that a regression test makes if every replay failed, and otherwise.
 RELIABLE_RUNS, UNRELIABLE_RUNS = 3, 10
 
@@ -85,14 +88,13 @@ def conclude(
     scenario, verdict, seed, path, story, replays = failed[0]
     run = RunFolders(path.parent).find(path.name)
     try:
-        timeline = f"Timeline: {cluster.timeline(run=path)['html']}"
+        timeline = f"The timeline is {cluster.timeline(run=path)['html']}"
     except Error as error:
         timeline = f"Could not draw the timeline. {error}"
     report = [
         *(str(verdict), ""),
-        *(story, ""),
-        *([*lines, ""] if (lines := moment(run)) else ()),
-        f"Seed, schedule, history, logs and verdict: {path}",
+        *(*textwrap.wrap(story, WIDTH), ""),
+        *(moment(run) or _end_of_logs(run)),
         timeline,
         *("", "To replay it:", "", f"    {replay_command(run)}", ""),
         *("To keep it as a regression test:", "", *_regression_test(scenario, arguments, replays)),
@@ -101,6 +103,11 @@ def conclude(
     return ChaosVerdict(
         verdict.verdict, verdict.reason, paths, path, seed, schedule, replays, report
     )
+
+
+def _end_of_logs(run: Run) -> list[str]:
+    lines = last_lines(run.path.glob("*.log"), run.facts["start"])
+    return ["The end of the logs:", *lines, f"The full history and logs are in {run.path}"]
 
 
 def _regression_test(

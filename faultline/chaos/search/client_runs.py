@@ -20,7 +20,10 @@ from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
 from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID, Verdict, abridged
-from faultline.testing.clients.block import ClientPlan, Clients, copy_logs, run_clients
+from faultline.testing.clients.block import ClientPlan, Clients, run_clients
+from faultline.testing.fixture_environment import current_test
+from faultline.testing.saved_runs import copy_logs
+from provision.agent.programs.capture import stamped
 from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_not_ready
 
@@ -64,6 +67,9 @@ class Player:
         """Play a scenario. Raises Error if the programs do not start, or if a client fails."""
         __tracebackhide__ = True
         self.cluster.heal(all=True)
+        since = wall_clock()
+        if test := current_test():
+            test.reset = since
         self.cluster.restart(empty=True)
         if self.leaders:
             self.leaders.await_first(self.inventory.cluster.ready_seconds)
@@ -75,13 +81,13 @@ class Player:
                 finally:
                     self.cluster.heal(all=True)
                 gaps = self._recover(history)
-            copy_logs(self.cluster, self.inventory, Path(name))
+            copy_logs(self.cluster, self.inventory, Path(name), since)
             logs = {log.name: log.read_text(errors="replace") for log in Path(name).iterdir()}
         if self.leaders:
             self.leaders.check()
             self.leaders.update()
             logs["leader.log"] = "".join(
-                f"{at} {host} became the leader\n" for at, host in self.leaders.elections
+                stamped(at, f"{host} is now the leader\n") for at, host in self.leaders.elections
             )
         if scenario.steps and all(one.result != OK for _, one in taken):
             gaps.append("no fault took effect")
@@ -167,9 +173,9 @@ def _judge(
         for step, one in taken
         if one.result != OK
     ]
-    faults, unrecorded = history._environment.of(operations, 0.0)
+    given = history._circumstances(operations)
     verdict = judge(
-        operations, faults=faults, clients=sorted(history._clients), gaps=gaps + unrecorded
+        operations, faults=given.faults, clients=sorted(history._clients), gaps=[*gaps, *given.gaps]
     )
     notes = [*verdict.evidence.notes, *abridged(failed)]
     return replace(verdict, evidence=replace(verdict.evidence, notes=notes))

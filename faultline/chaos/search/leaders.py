@@ -132,6 +132,7 @@ def watching(
             function=partial(_report_leaders, find, file),
             places={f"{host} (finding the leader)": host for host in hosts},
             rate=1 / POLL_SECONDS,
+            observers=True,
         )
         history = Clients(cluster, plan.places, plan.no_answer)
         with run_clients(cluster, inventory, plan, history, Path(folder)) as processes:

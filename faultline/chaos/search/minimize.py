@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -18,6 +19,8 @@ from faultline.history.shrinking import shrink
 #: How many times a schedule must pass before we believe that it does. Most bugs fail every time, so
 #: the first round tries each schedule only once.
 TRIES = 1, 3
+#: How many faults are tried on their own before the systematic search starts.
+GUESSES = 3
 #: How many times the smallest schedule is replayed, and the share of the time that is left for it.
 REPLAYS, REPLAY_SHARE = 5, 0.3
 
@@ -50,8 +53,10 @@ class Minimizer:
         deadline = self.now() + seconds
         stop_shrinking = deadline - seconds * REPLAY_SHARE
         with suppress(OutOfTimeError):
-            if suspects := self.smallest.suspects:  # usually the only faults that matter
-                self._fails(1, stop_shrinking, suspects)
+            # Most bugs need only one fault, which is usually active during the violation.
+            suspects = self.smallest.suspects[:GUESSES]
+            guesses = [*([_stretched(step)] for step in suspects), self.smallest.suspects]
+            any(self._fails(1, stop_shrinking, steps) for steps in guesses if steps)
             for tries in TRIES:
                 fails = partial(self._fails, tries, stop_shrinking)
                 steps = self.smallest.effective
@@ -66,18 +71,19 @@ class Minimizer:
     def summary(self, before: int) -> str:
         """Say how far ``before`` faults were shrunk, and how reliably the result fails."""
         after = len(self.smallest.scenario.steps)
+        sentences = []
         if not after:
-            text = "The test also fails without any faults."
+            sentences.append("The test also fails without any faults.")
         elif after < before:
-            text = f"Its {before} faults shrank to {after}."
-        else:
-            text = "Removing faults did not reproduce the failure."
+            sentences.append(f"Its {before} faults shrank to {after}.")
         if after > 1 and not self.is_minimal:
-            text += " Shrinking ran out of time, so a longer `shrink_for` may help."
+            sentences.append("Shrinking ran out of time, so a longer `shrink_for` may help.")
+        elif after == before > 1:
+            sentences.append(f"None of its {before} faults could be removed.")
         if self.replays:
             replays = plural(len(self.replays), "replay")
-            text += f" The schedule below failed in {sum(self.replays)} of {replays}."
-        return text
+            sentences.append(f"The schedule below failed in {sum(self.replays)} of {replays}.")
+        return " ".join(sentences)
 
     def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
         __tracebackhide__ = True
@@ -106,3 +112,9 @@ class Minimizer:
             busy_until = max(busy_until, step.until)
             moved.append(replace(step, at=round(step.at - saved, 3)))
         return moved
+
+
+def _stretched(step: Step) -> Step:
+    """Double a fault's duration. The one that was drawn may have been only just long enough."""
+    seconds = round(2 * (step.until - step.at), 3)
+    return replace(step, run=re.sub(r"--for[ =]\S+", f"--for {seconds:g}", step.run))

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import inspect
 import itertools
+import json
 import os
 import pickle
-import re
 import signal
 import socket
 import subprocess
@@ -19,23 +19,25 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from cgroups import dispositions
 from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
-from faultline.history.operation import Operation, read
+from faultline.history.operation import read
 from faultline.history.recording import LOG, Environment, History, NoAnswer, clock, wall_clock
+from faultline.history.verdict import INVALID, Verdict
 from faultline.imports import PREAMBLE
-from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
-from faultline.runs.log_lines import Line
+from faultline.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.tasks.command import Error
 from faultline.testing.clients import client_process
 from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.globals_snapshot import Modules, dumps, warning_of_changes
+from faultline.testing.fixture_environment import cluster_environment, current_test
+from faultline.testing.saved_runs import run_name, save_run
 from provision.agent.faults.program_faults import MARKER
 from provision.agent.programs.capture import Capture, unstamped
 from provision.connect.factory import connect_from_outside
@@ -70,43 +72,35 @@ class Clients(History):
     def __init__(self, cluster: CoreCluster, names: Collection[str], no_answer: NoAnswer) -> None:
         super().__init__(no_answer=no_answer)
         self._environment, self._clients = cluster_environment(cluster), names
+        self._cluster = cluster
+
+    def _keep_outage(self, verdict: Verdict) -> None:
+        run = self.run and Run.load(self.run)
+        if run and run.verdict != INVALID:
+            try:
+                saved = {VERDICT: json.dumps(verdict.as_json(), indent=1)}
+                RunFolders(run.path.parent).write(run.name, saved)
+                self._cluster.timeline(run=run.path)
+            except (CommandError, Error) as error:
+                LOG.warning("could not add the outage to the run: %s", error)
 
     def _end_running(self, client: str) -> None:
         self._journal.end_running(f"{client}:", self.now(), client_process.KILLED)
 
 
-def cluster_environment(cluster: CoreCluster) -> Environment:
-    """Return an `Environment` that lets the history checker look up the cluster's faults."""
-    return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
-
-
-@dataclass
-class FixtureEnvironment(Environment):
-    """The environment of a test that uses the fixture.
-
-    ``reset`` is the Unix time at which the cluster was reset for the test. ``judged`` has the
-    operations of the history that was checked last, and the Unix time that they count from.
-    """
-
-    reset: float = field(default_factory=wall_clock)
-    judged: tuple[Sequence[Operation], float] = ((), 0.0)
-
-    def of(
-        self, operations: Sequence[Operation], epoch: float
-    ) -> tuple[list[dict[str, Any]], list[str]]:
-        self.judged = operations, epoch
-        return super().of(operations, epoch)
-
-
 @dataclass(frozen=True)
 class ClientPlan:
-    """The arguments of `Cluster.clients`, validated. ``places`` maps clients to hosts."""
+    """The arguments of `Cluster.clients`, validated. ``places`` maps clients to hosts.
+
+    Faults cannot target the processes if they are ``observers``.
+    """
 
     function: Callable[..., object]
     places: Mapping[str, str]
     no_answer: NoAnswer
     rate: float
     timeout: float
+    observers: bool = False
 
 
 @contextmanager
@@ -114,8 +108,7 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
     """Run clients during a `with` block, and save the run."""
     __tracebackhide__ = True
     history = Clients(ForkingCluster(inventory.path), plan.places, plan.no_answer)
-    test = Environment.current
-    since = test.reset if isinstance(test, FixtureEnvironment) else wall_clock()
+    since = test.reset if (test := current_test()) else wall_clock()
     with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
         try:
             with run_clients(cluster, inventory, plan, history, Path(folder)):
@@ -144,7 +137,8 @@ def run_clients(
     running: list[Client] = []
     try:
         with ExitStack() as ends:
-            faults = ends.enter_context(closing(ClientFaults(cluster, inventory, plan.places)))
+            targets = {} if plan.observers else plan.places
+            faults = ends.enter_context(closing(ClientFaults(cluster, inventory, targets)))
             stages = ends.enter_context(closing(Stages(running, faults, plan.timeout)))
             services: Functions = {"snapshot": modules.snapshot, "pause": faults.pause}
             shared = client_process.Shared(
@@ -162,7 +156,8 @@ def run_clients(
             for name, host in plan.places.items():
                 running.append(client := Client(name, logs, history._end_running))
                 ends.callback(client.end)
-                client.start(_enter(inventory, host), faults.targets[name], shared)
+                target = faults.targets.get(name) or Target(inventory, inventory.host(host), name)
+                client.start(_enter(inventory, host), target, shared)
             stages.begin()
             with warning_of_changes(plan.function):
                 yield running
@@ -204,48 +199,6 @@ def _pickled(function: Callable[..., object], no_answer: NoAnswer) -> bytes:
             f"Cannot send the client to another process: {sentence(error)}"
             " Create connections inside the client function."
         ) from None
-
-
-def save_run(cluster: CoreCluster, inventory: Inventory, file: Path, since: float) -> Path | None:
-    """Save a history file as a run, and plot its timeline.
-
-    The run includes the logs next to the file, and the programs' logs from the Unix time ``since``.
-    Errors are logged rather than raised, so that they cannot hide the test's verdict.
-    """
-    if not file.stat().st_size:
-        return None
-    copy_logs(cluster, inventory, file.parent, since)
-    try:
-        run = cluster.record_history(file, logs=file.parent)["run"]
-        return Path(cluster.timeline(run=run)["html"]).parent
-    except Error as error:
-        LOG.warning("could not finish saving the run: %s", error)
-        return None
-
-
-def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float = 0) -> None:
-    """Copy the programs' logs and unexpected exits to a directory, from the Unix time ``since``."""
-    for host in inventory.hosts:
-        for program in inventory.programs_of(host):
-            try:
-                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
-                text = saved_log(map(Line, log["times"], log["lines"]), since)
-            except Error as error:
-                text = unread_log(error)
-            Path(folder, f"{host.name}-{program.name}.log").write_text(text, "utf-8")
-    last = max(0, wall_clock() - since) + 60 if since else 86_400
-    past = cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
-    ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
-    Path(folder, EXITS).write_text(saved_log(sorted(map(exit_line, ended)), since), "utf-8")
-
-
-def run_name(function: object) -> str:
-    """Name a run after the current test and its parameters, or else after the client function."""
-    test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
-    if not test:
-        return str(getattr(function, "__name__", "clients")).strip("<>")[:60]
-    parameters = re.sub(r"[^A-Za-z0-9_.]+", "-", test[2] or "")
-    return test[1][:60] + parameters[:50].rstrip("-")
 
 
 class ClientError(Error):
@@ -331,9 +284,10 @@ class Client:
         addresses = {one.name: one.address for one in target.inventory.hosts}
         host = client_process.Host(target.host.name, target.host.address, addresses)
         request = pickle.dumps((self.name, host, self._theirs.fileno(), shared))
+        label = [MARKER, target.folder, target.name] if target.is_client else []
         with self._theirs, unnamed_file(request) as source, self._pipe as log:
             self._process = subprocess.Popen(
-                [*enter, sys.executable, "-Puc", START, MARKER, target.folder, target.name],
+                [*enter, sys.executable, "-Puc", START, *label],
                 # Proxies cannot be reached from a host's network, and cannot reach the hosts.
                 env={k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")},
                 stdin=source,

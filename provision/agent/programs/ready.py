@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs.capture import unstamped
 from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.protocol import Request
 
@@ -116,7 +117,7 @@ def _last_line(folder: str, name: str) -> str:
     with suppress(OSError, ValueError), open(log_offset_file(folder, name)) as recorded:
         offset = int(recorded.read())
     with suppress(OSError), open(f"{folder}/log/{name}.log", "rb") as log:
-        return _tail(log.fileno(), offset).rpartition("\n")[2]
+        return unstamped(_tail(log.fileno(), offset)).rpartition("\n")[2]
     return ""
 
 

@@ -51,9 +51,9 @@ def test_overlapping_faults_keep_their_relative_timing():
     assert [step.at for step in minimizer.smallest.scenario.steps] == [1, 1.3]
 
 
-def test_the_faults_that_overlap_with_the_violation_are_tried_first():
-    _, played = minimize(lambda runs: GUILTY[1] in runs, suspects=[STEPS[8]])
-    assert played[0].steps == (Step(1, GUILTY[1]),)
+def test_a_longer_version_of_a_fault_that_overlaps_with_the_violation_is_tried_first():
+    _, played = minimize(lambda runs: "h8" in str(runs), suspects=[STEPS[8]])
+    assert played[0].steps == (Step(1, "pause --host h8 --for 4"),)
     assert len(played) == 7  # then once without faults, and five replays
 
 

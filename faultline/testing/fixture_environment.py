@@ -1,0 +1,46 @@
+"""What histories, clients and chaos runs know about the test that they are part of."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.operation import Operation
+from faultline.history.recording import Environment, wall_clock
+
+
+def cluster_environment(cluster: CoreCluster) -> Environment:
+    """Return an `Environment` that lets the history checker look up the cluster's faults."""
+    return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
+
+
+@dataclass
+class FixtureEnvironment(Environment):
+    """The environment of a test that uses the fixture.
+
+    - ``test``: the argument that makes pytest run this test.
+    - ``replay``: the value of --faultline-replay.
+    - ``reset``: the Unix time at which the cluster was last reset.
+    - ``judged``: the operations of the last history to be checked, and the Unix time that they
+      count from.
+    - ``chaos_reports``: the explanation of each `chaos(clients=...)` call that did not pass.
+    """
+
+    test: str = ""
+    replay: str | None = None
+    reset: float = field(default_factory=wall_clock)
+    judged: tuple[Sequence[Operation], float] = ((), 0.0)
+    chaos_reports: list[str] = field(default_factory=list)
+
+    def of(
+        self, operations: Sequence[Operation], epoch: float
+    ) -> tuple[list[dict[str, Any]], list[str]]:
+        self.judged = operations, epoch
+        return super().of(operations, epoch)
+
+
+def current_test() -> FixtureEnvironment | None:
+    """Return the environment of the running test, if it uses the fixture."""
+    return Environment.current if isinstance(Environment.current, FixtureEnvironment) else None

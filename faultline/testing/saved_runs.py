@@ -1,0 +1,56 @@
+"""Save a test's history as a run, along with the logs of the programs."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.recording import LOG, wall_clock
+from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
+from faultline.runs.log_lines import Line
+from faultline.tasks.command import Error
+from provision.inventory.schema import Inventory
+
+
+def save_run(cluster: CoreCluster, inventory: Inventory, file: Path, since: float) -> Path | None:
+    """Save a history file as a run, and plot its timeline.
+
+    The run includes the logs next to the file, and the programs' logs from the Unix time ``since``.
+    Errors are logged rather than raised, so that they cannot hide the test's verdict.
+    """
+    if not file.stat().st_size:
+        return None
+    copy_logs(cluster, inventory, file.parent, since)
+    try:
+        run = cluster.record_history(file, logs=file.parent)["run"]
+        return Path(cluster.timeline(run=run)["html"]).parent
+    except Error as error:
+        LOG.warning("could not finish saving the run: %s", error)
+        return None
+
+
+def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float = 0) -> None:
+    """Copy the programs' logs and unexpected exits to a directory, from the Unix time ``since``."""
+    for host in inventory.hosts:
+        for program in inventory.programs_of(host):
+            try:
+                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
+                text = saved_log(map(Line, log["times"], log["lines"]), since)
+            except Error as error:
+                text = unread_log(error)
+            Path(folder, f"{host.name}-{program.name}.log").write_text(text, "utf-8")
+    last = max(0, wall_clock() - since) + 60 if since else 86_400
+    past = cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+    ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
+    Path(folder, EXITS).write_text(saved_log(sorted(map(exit_line, ended)), since), "utf-8")
+
+
+def run_name(function: object) -> str:
+    """Name a run after the current test and its parameters, or else after the client function."""
+    test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
+    if not test:
+        return str(getattr(function, "__name__", "clients")).strip("<>")[:60]
+    parameters = re.sub(r"[^A-Za-z0-9_.]+", "-", test[2] or "")
+    return test[1][:60] + parameters[:50].rstrip("-")
