@@ -20,7 +20,7 @@ from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connectivity import check_ports
 from provision.exclusive import cluster_lock, exclusive_hosts
-from provision.host import disk_image, isolation_prefix, namespaces, readiness
+from provision.host import disk_image, isolation_prefix, namespaces, readiness, start_order
 from provision.host.facts import Facts, gather, host_facts, machine_facts
 from provision.host.plan import Options, Plan, Stage
 from provision.host.secrets import host_tls
@@ -221,7 +221,7 @@ class _Provisioning:
         self.reporter.step(host.name, "")
 
     def await_programs(self, facts: dict[str, Facts]) -> None:
-        """Wait for the user programs to become ready.
+        """Let the user programs start in order, and wait for them to become ready.
 
         This runs after all hosts are provisioned, because the programs may depend on each other.
         """
@@ -239,7 +239,11 @@ class _Provisioning:
                 reporter.step(host.name, "your programs" if programs else "")
                 reporter.step(host.name, "")
         hosts = [] if self.options.check else texts
-        reasons, errors, advice = readiness.wait(self.cluster, hosts, steady=True)
+        starting = {host: [one.name for one in inventory.programs_of(host)] for host in hosts}
+        errors = start_order.release(self.cluster, starting, reporter.note)
+        reached = (host for host in hosts if host.name not in errors)
+        reasons, silent, advice = readiness.wait(self.cluster, reached, steady=True)
+        errors |= silent
         for host, text in texts.items():
             several = len(inventory.programs_of(host)) > 1
             found = {

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import TypedDict
 
 from provision.connect.hosts import Hosts, split_results
+from provision.host import start_order
 from provision.host.readiness import Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
@@ -61,10 +62,17 @@ def restart(
         if empty and len(own) > 1:
             # Ignore errors here. The restart kills them again and reports any failures.
             cluster.each(lambda host: cluster.call(host, KillPrograms(names=own[host])), own)
-        restarts = {host: RestartPrograms(names=own[host], empty=empty) for host in own}
+        restarts = {
+            host: RestartPrograms(
+                names=names, empty=empty, deferrals=start_order.deferrals(inventory, names)
+            )
+            for host, names in own.items()
+        }
         _, failed = split_results(
             cluster.each(lambda host: cluster.call(host, restarts[host]), own)
         )
+        starting = {host: own[host] for host in own if host.name not in failed}
+        failed |= start_order.release(cluster, starting, listener.warn)
         not_ready, silent, advice = wait(cluster, (h for h in own if h.name not in failed))
         return _readiness(not_ready, failed | silent, advice, listener)
 

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import TypedDict
@@ -11,7 +11,7 @@ from cgroups import processes
 from cgroups.common.waiting import attempts
 from provision.agent import accounts
 from provision.agent.faults.engine import ActiveFault, ListFaults, ended_by_reboot
-from provision.agent.programs import supervisord
+from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
 
@@ -66,6 +66,21 @@ class FindOverloadedPorts(Request[list[int]]):
             ]
 
 
+class FindListeningPrograms(Request[list[str]]):
+    """Return the programs among `names` that are listening on a TCP port."""
+
+    names: Sequence[str]
+
+    def run(self, folder: str) -> list[str]:
+        sockets = {socket for socket, _, _ in _listening()}
+        return [
+            name
+            for name in self.names
+            if (pid := supervisord.info(folder, name)["pid"])
+            and _holder(sockets, process_tree.descendants(pid))
+        ]
+
+
 def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
     """Return the address, process and working directory of each listener on a port.
 
@@ -73,7 +88,10 @@ def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
     In that case, this function waits for the process to exit.
     """
     for _ in attempts(ENDING_SECONDS, POLL_SECONDS):
-        rows = [(*found, _holder(name)) for name, found in _sockets(address, port).items()]
+        rows = [
+            (*found, _holder({name}, processes.all_processes()))
+            for name, found in _sockets(address, port).items()
+        ]
         if not any(not holder and os.geteuid() in (0, user) for _, user, holder in rows):
             break
     return [(at, *(holder or (f"a process owned by user {uid}", ""))) for at, uid, holder in rows]
@@ -87,27 +105,34 @@ def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
     number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
     names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
     found = {}
-    for table in filter(os.path.exists, ("/proc/net/tcp", "/proc/net/tcp6")):
-        with open(table) as lines:
-            for _, local, _, state, _, _, _, user, _, inode, *_ in map(str.split, lines):
-                where, _, there = local.partition(":")
-                if state == LISTENING and there == f"{port:04X}" and where in names:
-                    found[f"socket:[{inode}]"] = names[where], int(user)
+    for socket, local, user in _listening():
+        where, _, there = local.partition(":")
+        if there == f"{port:04X}" and where in names:
+            found[socket] = names[where], user
     return found
 
 
-def _holder(socket: str) -> tuple[str, str] | None:
-    """Return the process that owns a socket, along with the process's working directory.
+def _listening() -> Iterator[tuple[str, str, int]]:
+    """Yield the name, hexadecimal ADDRESS:PORT and owner UID of each listening TCP socket."""
+    for table in filter(os.path.exists, ("/proc/net/tcp", "/proc/net/tcp6")):
+        with open(table) as lines:
+            for _, local, _, state, _, _, _, user, _, inode, *_ in map(str.split, lines):
+                if state == LISTENING:
+                    yield f"socket:[{inode}]", local, int(user)
 
-    Return None if no visible process owns the socket.
+
+def _holder(sockets: set[str], candidates: Iterable[processes.Process]) -> tuple[str, str] | None:
+    """Return the first candidate that owns one of the sockets, along with its working directory.
+
+    Return None if no visible candidate owns one.
     """
-    for process in processes.all_processes():
+    for process in candidates:
         with suppress(OSError):  # it has exited, or belongs to another user
             owner = os.stat(folder := f"/proc/{process.pid}")
             # In a container, root has to switch to a process's user in order to inspect it.
             is_visible = os.access(f"{folder}/cwd", os.F_OK)
             with nullcontext() if is_visible else accounts.acting_as(owner.st_uid, owner.st_gid):
-                if socket in map(_link, Path(folder, "fd").iterdir()):
+                if sockets.intersection(map(_link, Path(folder, "fd").iterdir())):
                     return f"{process.name} (pid {process.pid})", os.readlink(f"{folder}/cwd")
     return None
 

@@ -29,6 +29,7 @@ from provision.host import (
     operations,
     program_files,
     server_commands,
+    start_order,
     supervision,
 )
 from provision.host.config_files import render
@@ -203,15 +204,21 @@ class Site:
                 facts = replace(facts, programs=facts.programs | {REDIS: "STOPPED"})
             saved = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
             yield from operations.quarantine_data(f"{self.folder}/redis/{saved}")
-        yield from supervision.supervised(
-            replace(facts, pending=_pending(facts)),
-            self.folder,
-            [self.inventory.worker_user, self.inventory.redis_user],
-            layout.program_names(self.inventory, self.host),
-            self._unit(facts),
-            self._save_redis(),
-            self.own_programs,
+        starts = list(
+            supervision.supervised(
+                replace(facts, pending=_pending(facts)),
+                self.folder,
+                [self.inventory.worker_user, self.inventory.redis_user],
+                layout.program_names(self.inventory, self.host),
+                self._unit(facts),
+                self._save_redis(),
+                self.own_programs,
+            )
         )
+        deferrals = start_order.deferrals(self.inventory, self.own_programs)
+        if deferrals and any(isinstance(action, Command) for action in starts):
+            yield supervision.defer(self.folder, deferrals)
+        yield from starts
         if not self.inventory.redis.tls:
             yield from host_tls.remove(facts, self.folder)
         yield from supervision.no_stale_faults(facts, self.folder)

@@ -8,9 +8,10 @@ run is interrupted in between, the next run performs the remaining restarts.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from provision.agent.faults.engine import EndFaults
+from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import EXTRA_WORKERS
@@ -45,6 +46,12 @@ def terminate(python: str, folder: str, users: list[str], *, now: bool = False) 
 def kill(folder: str, name: str) -> Command:
     """Return a command that kills a program and keeps supervisord from restarting it."""
     return Command(f"stop {name}", agent.shell_command(folder, KillPrograms(names=[name])))
+
+
+def defer(folder: str, seconds: Mapping[str, float]) -> Command:
+    """Return a command that makes programs wait for their turn the next time they start."""
+    command = agent.shell_command(folder, DeferPrograms(seconds=seconds))
+    return Command(f"make {', '.join(seconds)} wait for earlier programs", command)
 
 
 def supervised(

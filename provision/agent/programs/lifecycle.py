@@ -12,7 +12,7 @@ supervisord has accepted the request. A paused process can neither exit nor hand
 import os
 import signal
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from cgroups import processes
 from cgroups.common.waiting import attempts
 from provision.agent.fault_records import Record, Records
 from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import Request
 
@@ -63,6 +64,7 @@ class RestartPrograms(Request[None]):
     awaited: Sequence[str] = ()
     empty: bool = False
     stop_group: str = ""  # a supervisord group to stop as well, without starting it again
+    deferrals: Mapping[str, float] | None = None  # see DeferPrograms
 
     def run(self, folder: str) -> None:
         if ALL_PROGRAMS in map(kept_down_by, Records(folder).all()):
@@ -72,6 +74,7 @@ class RestartPrograms(Request[None]):
         stop(folder, [*others, *self.names], kill=self.empty)
         for name in self.names if self.empty else ():
             _delete_data(folder, name)
+        DeferPrograms(seconds=self.deferrals or {}).run(folder)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)
 
     def timeout(self) -> float:

@@ -2,6 +2,8 @@
 
     python -m provision.agent.programs.prepare STATE ARCHIVE [INIT...]
 
+Nothing happens while the program is deferred (see deferral.py).
+
 The program may modify its files, so a file is only unpacked again when its version in ARCHIVE
 changes. The INIT command runs on each start until it succeeds, provided that the program has not
 written any data yet. If INIT fails or is killed, the directory is emptied before the next attempt.
@@ -24,9 +26,11 @@ from typing import TypedDict
 from zlib import crc32
 
 from cgroups.common import atomic_file
+from provision.agent.programs.deferral import is_deferred
 
 #: A marker file, created if INIT leaves the directory empty so that it does not run again.
 INITIALIZED = ".initialized"
+POLL_SECONDS = 0.02
 
 
 class Preparation(TypedDict):
@@ -44,6 +48,8 @@ class Preparation(TypedDict):
 
 
 def main(state: str, archive: str, *words: str) -> int:
+    while is_deferred(str(Path(archive).parent.parent), Path(archive).stem):  # FOLDER/etc/NAME.tar
+        time.sleep(POLL_SECONDS)
     path, init = Path(state, "record.json"), list(words)
     with tarfile.open(archive) as tar:
         record: Preparation = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)

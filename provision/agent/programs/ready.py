@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs.deferral import is_deferred
 from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.protocol import Request
 
@@ -95,6 +96,8 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
         begun = os.lstat(f"{folder}/programs/{name}.state").st_mtime
     if not pid:
         reason = "does not run"
+    elif begun < start and is_deferred(folder, name):
+        reason = "is waiting for the programs that are listed before it"
     elif begun < start:
         reason = "is still unpacking files or running init"
     elif check:
