@@ -3,8 +3,10 @@
 from collections.abc import Sequence
 from typing import TypedDict
 
+from provision.agent.programs.supervisord import short_name
 from provision.connect.hosts import Hosts, split_results
 from provision.host import start_order
+from provision.host.layout import program_names
 from provision.host.readiness import Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
@@ -26,10 +28,26 @@ class Readiness(TypedDict):
 
 
 def wait_ready(
-    inventory: Inventory, timeout: float | None, listener: Listener
+    inventory: Inventory,
+    hosts: Sequence[Host],
+    processes: Sequence[str],
+    timeout: float | None,
+    listener: Listener,
 ) -> Result[Readiness]:
+    """Wait for the named processes on `hosts`, or for all of them if `processes` is empty."""
+    names = {short_name(name) for host in hosts for name in program_names(inventory, host)}
+    for process in processes:
+        if process not in names:
+            where = ", ".join(host.name for host in hosts)
+            raise UsageError(
+                f"--process must be a program on {where}, got {process!r}."
+                f" {nearest(process, names)}"
+            )
     with Hosts(inventory) as cluster:
-        return _readiness(*wait(cluster, inventory.hosts, timeout, every=True), listener)
+        result = _readiness(*wait(cluster, hosts, timeout, every=True, only=processes), listener)
+    if result.answer["ready"] and (processes or len(hosts) < len(inventory.hosts)):
+        return Result(result.answer, ["The selected programs are ready."])
+    return result
 
 
 def restart(

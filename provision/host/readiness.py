@@ -12,11 +12,12 @@ import math
 import re
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.programs.ready import AwaitReady, NotReady
+from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
@@ -50,13 +51,14 @@ def wait(
     timeout: float | None = None,
     *,
     every: bool = False,
+    only: Collection[str] = (),
     steady: bool = False,
 ) -> tuple[Reasons, dict[str, Exception], str]:
     """Wait for the programs on `hosts` to become ready.
 
     Stop waiting if a program turns out to be broken or the timeout expires, which by default takes
     `ready_seconds`. If `steady` is set, each program must also stay up for a second. This detects
-    programs that daemonize.
+    programs that daemonize. If `only` has any names, all other programs are ignored.
 
     Return two dicts and a hint. The first dict gives a reason for each program that is not ready,
     including the tail of its log if it exited or timed out. The second gives the error for each
@@ -65,12 +67,24 @@ def wait(
     inventory = cluster.inventory
     seconds = inventory.cluster.ready_seconds if timeout is None else timeout
     deadline = time.monotonic() + seconds
-    waiting, watch = list(hosts), Watch([p.name for p in inventory.programs], time.monotonic())
+    waiting, names = list(hosts), [program.name for program in inventory.programs]
+    selected = {host.name for host in waiting}
+    ignored = [
+        program.name
+        for program in inventory.programs
+        if (only and program.name not in only) or (every and not selected >= set(program.hosts))
+    ]
+    watch = Watch(names, time.monotonic(), ignored)
     errors: dict[str, Exception] = {}
 
     def ask(host: Host) -> dict[str, NotReady]:
         always = dict.fromkeys(program_names(inventory, host) if every else (), "")
-        if not (checks := always | readiness_checks(inventory, host)):
+        checks = {
+            name: check
+            for name, check in (always | readiness_checks(inventory, host)).items()
+            if not only or short_name(name) in only
+        }
+        if not checks:
             return {}
         left = min(ROUND_SECONDS, max(0.0, deadline - time.monotonic()))
         return cluster.call(host, AwaitReady(checks=checks, seconds=left, steady=steady))
@@ -104,10 +118,12 @@ def wait(
 class Watch:
     """Decides whether a program that is not ready is broken or just waiting for a peer.
 
-    `ends` maps each (host, program) pair to the times at which the program exited.
+    `ends` maps each (host, program) pair to the times at which the program exited. The `ignored`
+    programs are not checked, so we assume that they are still starting.
     """
 
-    def __init__(self, programs: Iterable[str], now: float) -> None:
+    def __init__(self, programs: Iterable[str], now: float, ignored: Iterable[str] = ()) -> None:
+        self._ignored = set(ignored)
         self._order = {name: number for number, name in enumerate(programs)}
         self.ends: dict[tuple[str, str], set[int]] = defaultdict(set)
         self._waiting: set[tuple[str, str]] = set()
@@ -132,7 +148,7 @@ class Watch:
             key
             for key in just_ended
             if len(self.ends[key]) >= ENDS
-            and now - self._progress >= self._grace_period(key[1], starting)
+            and now - self._progress >= self._grace_period(key[1], starting | self._ignored)
         }
 
     def _grace_period(self, name: str, starting: set[str]) -> float:

@@ -39,6 +39,13 @@ def test_a_crashing_program_gets_more_time_while_a_peer_is_starting(
     assert next(filter(is_broken, range(60)), None) == broken_at
 
 
+def test_a_crashing_program_is_not_broken_if_an_earlier_one_is_not_being_checked() -> None:
+    watch = Watch(["before", "node"], 0, ignored=["before"])
+    for now in STARTS:
+        down = NotReady(reason="down", ended_at=1 + now, is_final=False)
+        assert not watch.broken({"h1": {"node": down}}, now)
+
+
 def test_a_missing_command_is_fatal_only_after_a_new_attempt_has_failed() -> None:
     """The user may have installed the command since the attempt that was seen first."""
     watch = Watch(["node"], 0)
