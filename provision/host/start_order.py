@@ -2,8 +2,8 @@
 
 The order is only a hint, because an earlier program may need a later one: a proxy may be listed
 before its backend, and the members of one cluster may be separate programs. So we do not wait for a
-program that refers to a later one, and we stop waiting for a program that has stalled. The order
-never causes a failure. readiness.py decides afterwards whether the programs are ready.
+program that refers to a later one, and if a program stalls, we start all the rest at once. The
+order never causes a failure. readiness.py decides afterwards whether the programs are ready.
 
 Callers first defer the programs (provision/agent/programs/deferral.py), then have supervisord start
 them all, and then call `release`.
@@ -72,16 +72,17 @@ def release(
     not waited for.
     """
     errors: dict[str, Exception] = {}
-    awaited: set[str] = set()
+    pending = {name for names in starting.values() for name in names}
 
     def hosts_of(name: str) -> list[Host]:
         return [host for host in starting if name in starting[host] and host.name not in errors]
 
     for name, earlier in list(prerequisites(cluster.inventory).items())[1:]:
         for other in earlier if hosts_of(name) else ():
-            if other not in awaited and not _await_program(cluster, other, hosts_of(other), errors):
-                warn(f"{other} is not ready yet. Starting {name} anyway, in case {other} needs it.")
-            awaited.add(other)
+            if other in pending and not _await_program(cluster, other, hosts_of(other), errors):
+                warn(f"{other} is not ready. Starting the later programs, in case it needs them.")
+                pending.clear()
+            pending.discard(other)
         request = DeferPrograms(seconds={name: 0})
         results = cluster.each(partial(cluster.call, request=request), hosts_of(name))
         errors |= split_results(results)[1]
@@ -95,8 +96,8 @@ def _await_program(
 
     A host that fails is added to `errors`, and is not waited for.
     """
-    inventory, progress = cluster.inventory, time.monotonic()
-    deadline = progress + PATIENCE * inventory.cluster.ready_seconds
+    inventory = cluster.inventory
+    deadline = time.monotonic() + PATIENCE * inventory.cluster.ready_seconds
     first_exits: dict[Host, int] = {}
     stalled: set[Host] = set()
 
@@ -111,12 +112,11 @@ def _await_program(
         return not found
 
     while True:
-        had_stalled = stalled.issuperset(hosts)
         answers, failed = split_results(cluster.each(is_ready, hosts))
         errors |= failed
         if not (hosts := [host for host in hosts if not answers.get(host.name, True)]):
             return True
-        if not had_stalled:
-            progress = time.monotonic()
-        if time.monotonic() >= min(deadline, progress + STALLED_SECONDS):
+        if stalled.issuperset(hosts):  # a standby may exit only because its primary is starting
+            deadline = min(deadline, time.monotonic() + STALLED_SECONDS)
+        if time.monotonic() >= deadline:
             return False

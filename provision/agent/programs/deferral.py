@@ -31,7 +31,7 @@ class DeferPrograms(Request[None]):
 
 
 def is_deferred(folder: str, name: str) -> bool:
-    with suppress(FileNotFoundError):
+    with suppress(OSError):
         return time.time() < _path(folder, name).stat().st_mtime
     return False
 
