@@ -119,6 +119,14 @@ def test_only_the_unsafe_variant_of_an_example_fails(example, unsafe_test, findi
     assert "= 1 failed, 1 passed" in output
 
 
+@pytest.mark.needs("postgresql")
+def test_the_shop_charges_twice_only_without_an_idempotency_key(tmp_path):
+    output = run_example("shop", tmp_path)
+    assert "FAILED test_shop.py::test_a_retry_charges_once[without_key]" in output
+    assert re.search(r"\ninvalid: .*charges.* duplicated", output)
+    assert "= 1 failed, 2 passed" in output
+
+
 def test_only_a_power_cut_reveals_a_missing_fsync(tmp_path):
     require_disks()
     output = run_example("fsync", tmp_path, timeline=True)
