@@ -12,7 +12,7 @@ def test_a_retry_charges_once(faultline_cluster, use_key):
     def customer(history, host):
         url = f"http://{host.addresses['h1']}:8000/charges"
         web = requests.Session()
-        web.mount("http://", HTTPAdapter(max_retries=Retry(10, allowed_methods=["POST"])))
+        web.mount("http://", HTTPAdapter(max_retries=Retry(20, allowed_methods=["POST"])))
         for order in history.values():
             headers = {"Idempotency-Key": order} if use_key else {}
             with history.add("charges", order):
