@@ -1,4 +1,4 @@
-"""Isolate and kill each etcd node in turn. The test passes because etcd stays linearizable."""
+"""Break etcd on a fixed plan, then at random. The tests pass because etcd stays linearizable."""
 
 import time
 
@@ -24,3 +24,14 @@ def test_etcd_is_linearizable(faultline_cluster):
                 time.sleep(2)
             cluster.wait_ready()
     assert history.judge()
+
+
+def is_leader(host):
+    status = Etcd3Client(host.address, timeout=1).status()
+    return status.get("leader") == status["header"]["member_id"]
+
+
+def test_etcd_survives_anything(faultline_cluster):
+    assert faultline_cluster.chaos(
+        clients=client, leader=is_leader, runs=10, no_answer=exceptions.Etcd3Exception
+    )

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
-from faultline.tasks.option_types import Duration, Hosts, Job, Limit, Number, Text
+from faultline.tasks.option_types import Duration, Hosts, Job, Limit, Names, Number, Text
 from provision.inventory import units
 from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
@@ -112,6 +112,8 @@ class HostCommands(Commands):
     def wait_ready(
         self,
         *,
+        process: Annotated[Names, "Wait only for these programs (default: all)."] = None,
+        host: Annotated[Hosts, "Wait only on these hosts (default: all)."] = None,
         timeout: Annotated[
             Duration,
             "Maximum time to wait, such as 90s or 20m (default: the inventory's ready_seconds).",
@@ -126,7 +128,9 @@ class HostCommands(Commands):
         from provision.restart import wait_ready
 
         seconds = units.duration(0).optional("--timeout", timeout, None)
-        return wait_ready(self._open(), seconds, self._listener)
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--host", host)
+        return wait_ready(inventory, hosts, units.listed(process), seconds, self._listener)
 
     @command
     def restart(

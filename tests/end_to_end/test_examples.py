@@ -25,11 +25,14 @@ RELEASED = "0c88351"
 #: How long the released etcd example runs. It injects at most one fault per second, and the fourth
 #: kills the leader. If the clients stop just after that, the verdict is rightly "unknown".
 SECONDS = "3"
-#: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second.
+#: A conftest.py for the examples. It saves CPU time by limiting clients to 10 iterations a second,
+#: and chaos tests to one short run.
 CONFTEST = """
 import functools, faultline
 
 faultline.Cluster.clients = functools.partialmethod(faultline.Cluster.clients, rate=10)
+chaos, short = faultline.Cluster.chaos, {"runs": 1, "duration": 2, "seed": 1, "rate": 10}
+faultline.Cluster.chaos = lambda self, **options: chaos(self, **options | short)
 """
 #: An addition to CONFTEST that skips drawing the timeline, which takes over a second for each test.
 NO_TIMELINE = """
@@ -77,7 +80,7 @@ def add_released_test(released: Path, folder: Path) -> None:
 @pytest.mark.xdist_group("examples-with-released-versions")
 def test_etcd_is_linearizable_in_the_current_and_released_examples(released_examples, tmp_path):
     add_released_test(released_examples / "etcd", tmp_path)
-    assert "= 2 passed in" in run_example("etcd", tmp_path)
+    assert "= 3 passed in" in run_example("etcd", tmp_path)
     assert list(tmp_path.glob("runs/etcd-*/samples.csv"))
 
 
@@ -117,6 +120,14 @@ def test_only_the_unsafe_variant_of_an_example_fails(example, unsafe_test, findi
     assert f"FAILED test_{example}.py::{unsafe_test}" in output
     assert f"\ninvalid: {finding}" in output
     assert "= 1 failed, 1 passed" in output
+
+
+@pytest.mark.needs("postgresql")
+def test_the_shop_charges_twice_only_without_an_idempotency_key(tmp_path):
+    output = run_example("shop", tmp_path)
+    assert "FAILED test_shop.py::test_a_retry_charges_once[without_key]" in output
+    assert re.search(r"\ninvalid: .*charges.* duplicated", output)
+    assert "= 1 failed, 2 passed" in output
 
 
 def test_only_a_power_cut_reveals_a_missing_fsync(tmp_path):

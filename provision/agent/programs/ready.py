@@ -10,6 +10,7 @@ from typing import TypedDict
 
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.capture import unstamped
+from provision.agent.programs.deferral import is_deferred
 from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.protocol import Request
 
@@ -96,6 +97,8 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
         begun = os.lstat(f"{folder}/programs/{name}.state").st_mtime
     if not pid:
         reason = "does not run"
+    elif begun < start and is_deferred(folder, name):
+        reason = "is waiting for the programs that are listed before it"
     elif begun < start:
         reason = "is still unpacking files or running init"
     elif check:
