@@ -23,8 +23,9 @@ from faultline.faults.injection import end
 from faultline.faults.kind import HOST, LINKS
 from faultline.faults.registry import KINDS, ended_by
 from faultline.history import operation as history
+from faultline.history.availability import AVAILABILITY, judge_availability
 from faultline.history.checker import judge
-from faultline.history.verdict import INVALID, VALID, Verdict
+from faultline.history.verdict import INVALID, VALID, Circumstances, Verdict
 from faultline.runs.moment import moment
 from faultline.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
 from faultline.tasks.command import Error
@@ -96,6 +97,8 @@ def chaos(
             judgements.append(judgement | {"seed": seed})
             if listener.is_person:
                 listener.say("\n".join(lines(judgements[-1])))
+                for line in moment(runner.runs.find(judgement["run"])):
+                    listener.say(Verbatim(line))
     bad = [one for one in judgements if one["verdict"] != VALID]
     wrong = [one["reason"] for one in bad if one["verdict"] == INVALID]
     worst = Verdict.of(wrong, [one["reason"] for one in bad])
@@ -127,12 +130,16 @@ def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[C
     run = find_run(name, open_inventory) if name else _latest(open_inventory())
     recorded = _file(run, HISTORY)
     if run.facts["kind"] == "history":
-        verdict = judge(history.read(recorded, HISTORY), **run.facts.get("given", {}))
+        operations, given = history.read(recorded, HISTORY), run.facts.get("given", {})
+        verdict = judge(operations, **given)
+        if verdict.verdict != INVALID and (arguments := run.saved_verdict.get(AVAILABILITY)):
+            verdict = judge_availability(operations, Circumstances(**given), **arguments)
         answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
         around = moment(run) if verdict.verdict == INVALID else []
         return verdict.result(cast(Checked, answer), [text, *map(Verbatim, around)])
     found = judged(run.name, recorded)
-    return Verdict(found["verdict"], found["reason"]).result(found, ["\n".join(lines(found))])
+    report = ["\n".join(lines(found)), *map(Verbatim, moment(run))]
+    return Verdict(found["verdict"], found["reason"]).result(found, report)
 
 
 def _latest(inventory: Inventory) -> Run:

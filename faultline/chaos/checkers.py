@@ -54,12 +54,20 @@ class Check:
     """The result of one checker.
 
     ``wrong`` lists the violations, ``seen`` is the number of comparisons made, and ``unseen``
-    explains any comparisons that could not be made.
+    explains any comparisons that could not be made. ``witness`` has the reads that prove the first
+    violation, if any can.
     """
 
     wrong: list[str] = field(default_factory=list)
     seen: int = 0
     unseen: list[str] = field(default_factory=list)
+    witness: tuple[Operation, ...] = ()
+
+    def add(self, violation: str, *reads: tuple[Operation, str]) -> None:
+        """Record a violation. Each of its ``reads`` comes with a summary of what it returned."""
+        self.wrong.append(violation)
+        guilty = tuple(replace(read, kind="read", value=summary) for read, summary in reads)
+        self.witness = self.witness or guilty
 
 
 def _of(history: Sequence[Operation], kind: str) -> list[Operation]:
@@ -108,9 +116,11 @@ def lost_splits(history: Sequence[Operation]) -> Check:
         for final in (final for final in finals if final.of == job):
             for origin, seq in sorted(seen.keys() - _dots(final.value)):
                 read = seen[origin, seq]
-                check.wrong.append(
+                check.add(
                     f"{job}: split {origin}/{seq} was counted at {read.ended:.1f} s on"
-                    f" {read.process}, but is missing from the final result on {final.process}"
+                    f" {read.process}, but is missing from the final result on {final.process}",
+                    (read, f"split {origin}/{seq} is counted"),
+                    (final, f"split {origin}/{seq} is missing"),
                 )
     return check
 
@@ -134,9 +144,11 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
             check.seen += 1
             if vanished := _dots(earlier.value) - _dots(read.value):
                 origin, seq = min(vanished)
-                check.wrong.append(
+                check.add(
                     f"{job}: {replica} had split {origin}/{seq} at {earlier.ended:.1f} s but"
-                    f" not at {read.ended:.1f} s, although no fault affected its Redis"
+                    f" not at {read.ended:.1f} s, although no fault affected its Redis",
+                    (earlier, f"split {origin}/{seq} is counted"),
+                    (read, f"split {origin}/{seq} is missing"),
                 )
     return check
 
@@ -156,9 +168,10 @@ def impossible_counts(history: Sequence[Operation]) -> Check:
         check.seen += 1
         for word, count in read.value["words"].items():
             if not 0 < count <= finals[read.of].get(word, 0):
-                check.wrong.append(
+                check.add(
                     f"{read.of}: {read.process} reported a count of {count} for {word!r} at"
-                    f" {read.ended:.1f} s, but the final count is {finals[read.of].get(word, 0)}"
+                    f" {read.ended:.1f} s, but the final count is {finals[read.of].get(word, 0)}",
+                    (read, f"{word} has a count of {count}"),
                 )
     return check
 
@@ -313,8 +326,9 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
         ],
         f"the cluster recovered, but {caveat}" if caveat else "all checks passed",
     )
+    witness = next((check.witness for check in checks.values() if check.witness), ())
     return {
-        **replace(verdict, evidence=replace(evidence, notes=notes)).as_json(),
+        **replace(verdict, witness=witness, evidence=replace(evidence, notes=notes)).as_json(),
         "caveat": caveat,
         "findings": {name: check.wrong for name, check in checks.items()},
         "seen": {name: check.seen for name, check in checks.items()},
@@ -399,7 +413,9 @@ def lines(judged: Judgement) -> list[str]:
             if len(reasons) > SHOWN:
                 texts.append(f"           and {len(reasons) - SHOWN} more")
     if judged["caveat"]:
-        texts.append("  skipped  what your clients saw (check it with `fab record-history`)")
+        texts.append(
+            "  skipped  what your clients saw (check it with `chaos(clients=...)` in a test)"
+        )
     if has_work:
         texts += Evidence.of_json(judged["evidence"]).lines(0)
     else:

@@ -31,6 +31,7 @@ from faultline.history.shrinking import shrink
 from faultline.history.verdict import INVALID
 from faultline.runs.run_folders import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.tasks.command import Error
+from faultline.testing.saved_runs import read_logs
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.build.cache import version
 from provision.inventory.schema import Host, Inventory
@@ -75,8 +76,9 @@ class Runner:
         self, plan: Scenario, show: Show, *, shrinks: bool = False, seed: int | None = None
     ) -> Judgement:
         """Run and record a scenario. Set ``shrinks`` to minimize the scenario if it fails."""
-        name, began = f"chaos-{secrets.token_hex(2)}", time.time()
-        history = ChaosRun(self.inventory, name, self.listener, show).play(plan, self.files).lines()
+        name = f"chaos-{secrets.token_hex(2)}"
+        recorded = ChaosRun(self.inventory, name, self.listener, show).play(plan, self.files)
+        history, began = recorded.lines(), time.time() - recorded.now()
         found = judged(folder_name(name, began), history)
         facts = {
             "name": name,
@@ -92,6 +94,9 @@ class Runner:
         }
         verdict = {key: value for key, value in found.items() if key != "run"}
         files = {SCENARIO: plan.dump(), HISTORY: history, VERDICT: json.dumps(verdict, indent=1)}
+        if found["verdict"] == INVALID:
+            cluster = CoreCluster(self.inventory.path)
+            files |= read_logs(cluster, self.inventory, began, word_count=True)
         path = self.runs.add(facts, files, keep=0)
         # A user program that failed may have left bad state on disk, which would affect a rerun.
         can_repeat = plan.workload != NONE and not found["findings"].get(READY)

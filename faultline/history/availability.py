@@ -16,7 +16,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from faultline.history.inconclusive import LAST_TRIES, format_clients, vanished_faults
-from faultline.history.operation import OK, Operation
+from faultline.history.operation import OK, READS, Operation
 from faultline.history.verdict import (
     INVALID,
     UNKNOWN,
@@ -33,6 +33,8 @@ from faultline.history.verdict import (
 START, HEAL = "start", "heal"
 #: Selects more than half of the clients. They can be different clients for each fault.
 MAJORITY = "majority"
+#: If a run's verdict.json describes an outage, this key has the arguments of the check.
+AVAILABILITY = "availability"
 
 
 class _Period(NamedTuple):
@@ -98,6 +100,12 @@ def judge_availability(
             unknown += (one.reason for one in found.values() if one.verdict == UNKNOWN)
         elif sum(not one or bool(one.reason) for one in found.values()) > spare:
             caveats += (one.reason for one in found.values() if one and one.reason)
+    updates = [one for one in history if one.kind not in READS]
+    if not (violations or unknown) and len(updates) < len(history):
+        names = [client.name for client in selected]
+        alone = judge_availability(updates, replace(given, clients=names), within, after, clients)
+        if alone.verdict == INVALID:
+            caveats.append(f"not counting reads, {alone.reason}")
     who = format_clients([client.name for client in selected])
     who = f"a majority of {who}" if spare else who
     since = "started" if after == START else "was healed"

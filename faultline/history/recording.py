@@ -230,10 +230,11 @@ class History:
         given = replace(self._circumstances(operations), clients=sorted(self._clients))
         verdict = judge_availability(operations, given, within, after, clients)
         if verdict.witness:
-            self._keep_outage(verdict)
+            names = clients if isinstance(clients, str | None) else sorted(clients)
+            self._keep_outage(verdict, {"within": within, "after": after, "clients": names})
         return _logged(verdict)
 
-    def _keep_outage(self, verdict: Verdict) -> None:
+    def _keep_outage(self, verdict: Verdict, arguments: Mapping[str, object]) -> None:
         """Show an outage in the saved run, if there is one and it has no violation yet."""
 
     def _judge(self, kinds: tuple[str, ...], seconds: float = 60) -> Verdict:

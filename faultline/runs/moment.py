@@ -7,24 +7,24 @@ and if few lines like it, or from the same log, are shown already.
 
 from __future__ import annotations
 
-import json
 import math
 import re
 from bisect import bisect
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
 from cgroups.common.wording import plural
+from faultline.history.availability import AVAILABILITY
 from faultline.history.operation import OK, Operation
 from faultline.history.verdict import INVALID, During, Evidence
 from faultline.runs.host_logs import EXITS
 from faultline.runs.log_lines import Line, continued, display_text, escaped, row, split_time
-from faultline.runs.run_folders import VERDICT, Run, RunFolders
+from faultline.runs.run_folders import Run, RunFolders
 
 #: The most rows in the list around a violation, and in the list of the last lines.
 ROWS, LAST_ROWS = 55, 20
@@ -87,12 +87,17 @@ def moment(run: Run) -> list[str]:
     Every *.log file in the run's directory is merged in. Raises RunError if one cannot be read.
     """
     with RunFolders(run.path).as_owner():
-        verdict = json.loads((run.path / VERDICT).read_text()) if run.verdict == INVALID else {}
+        verdict = run.saved_verdict if run.verdict == INVALID else {}
         if not (witness := [Operation(**one) for one in verdict.get("witness", ())]):
             return []
-        zero, guilty = run.facts["start"], _first_violation(witness)
-        start, end = guilty[0].began - BEFORE_SECONDS, max(one.ended for one in guilty)
         faults = Evidence.of_json(verdict["evidence"]).faults if "evidence" in verdict else ()
+        zero, origin = run.facts["start"], "the first operation"
+        if run.facts["kind"] == "chaos":  # its history does not use Unix times, as the logs do
+            origin = "the start of the run"
+            witness = [replace(o, began=zero + o.began, ended=zero + o.ended) for o in witness]
+            faults = [f._replace(began=zero + f.began, ended=zero + (f.ended or 0)) for f in faults]
+        guilty = witness if AVAILABILITY in verdict else _first_violation(witness)
+        start, end = guilty[0].began - BEFORE_SECONDS, max(one.ended for one in guilty)
         faults = [one for one in faults if one.began <= end and (one.ended or end) >= start]
         nearest = sorted(faults, key=lambda fault: _gap(fault, guilty))[:FAULTS]
         rows = [*_fault_rows(nearest, zero, end + AFTER_SECONDS), *_guilty_rows(guilty, zero)]
@@ -106,8 +111,7 @@ def moment(run: Run) -> list[str]:
     }
     left_out = ", ".join(plural(number, unit) for unit, number in counts.items() if number)
     return [
-        f"Around the violation, in seconds since the first operation ({GUILTY} marks the guilty"
-        " operations):",
+        f"Around the violation, in seconds since {origin} ({GUILTY} marks the guilty operations):",
         *_formatted([*rows, *lines], window),
         *([f"Left out: {left_out}."] if left_out else []),
         f"The full history and logs are in {run.path.absolute()}",

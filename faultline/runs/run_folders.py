@@ -53,14 +53,19 @@ class Run:
         return self.path.name
 
     @property
+    def saved_verdict(self) -> dict[str, Any]:
+        """The contents of verdict.json, or {} if the run has not been verified."""
+        return _json(self.path / VERDICT)
+
+    @property
     def verdict(self) -> str:
         """The verdict ("valid", "invalid" or "unknown"), or an empty string if not verified."""
-        return str(_json(self.path / VERDICT).get("verdict", ""))
+        return str(self.saved_verdict.get("verdict", ""))
 
     @property
     def reason(self) -> str:
         """The reason for the verdict, or an empty string."""
-        return str(_json(self.path / VERDICT).get("reason", ""))
+        return str(self.saved_verdict.get("reason", ""))
 
     @property
     def unseen(self) -> list[str]:
@@ -73,7 +78,7 @@ class Run:
             texts.append("recorded while still running")
         elif not self.facts.get("figures", {}).get("complete", True):
             texts.append("not all splits were counted")
-        verdict = _json(self.path / VERDICT)
+        verdict = self.saved_verdict
         if caveat := verdict.get("caveat"):
             texts.append(caveat)
         without = verdict.get("without")

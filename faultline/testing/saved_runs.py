@@ -11,6 +11,8 @@ from faultline.history.recording import LOG, wall_clock
 from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
 from faultline.runs.log_lines import Line
 from faultline.tasks.command import Error
+from provision.agent.programs.supervisord import short_name
+from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
 
 
@@ -31,20 +33,30 @@ def save_run(cluster: CoreCluster, inventory: Inventory, file: Path, since: floa
         return None
 
 
-def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float = 0) -> None:
+def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float) -> None:
     """Copy the programs' logs and unexpected exits to a directory, from the Unix time ``since``."""
+    for name, text in read_logs(cluster, inventory, since).items():
+        Path(folder, name).write_text(text, "utf-8")
+
+
+def read_logs(
+    cluster: CoreCluster, inventory: Inventory, since: float, *, word_count: bool = False
+) -> dict[str, str]:
+    """Return the programs' logs and unexpected exits from the Unix time ``since``, by file name."""
+    logs = {}
     for host in inventory.hosts:
-        for program in inventory.programs_of(host):
+        names = [program.name for program in inventory.programs_of(host)]
+        for name in map(short_name, program_names(inventory, host) if word_count else names):
             try:
-                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
+                log = cluster.logs(host=host.name, process=name, lines=KEPT_LINES)
                 text = saved_log(map(Line, log["times"], log["lines"]), since)
             except Error as error:
                 text = unread_log(error)
-            Path(folder, f"{host.name}-{program.name}.log").write_text(text, "utf-8")
-    last = max(0, wall_clock() - since) + 60 if since else 86_400
+            logs[f"{host.name}-{name}.log"] = text
+    last = max(0, wall_clock() - since) + 60
     past = cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
     ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
-    Path(folder, EXITS).write_text(saved_log(sorted(map(exit_line, ended)), since), "utf-8")
+    return logs | {EXITS: saved_log(sorted(map(exit_line, ended)), since)}
 
 
 def run_name(function: object) -> str:

@@ -63,6 +63,22 @@ def test_a_correct_history_is_valid() -> None:
     assert list(judged["seen"].values()) == [2, 1, 2, 1, 1, 1]
 
 
+def test_fab_check_lists_the_logs_around_a_lost_split(tmp_path: Path) -> None:
+    history = run(*READS, KILLED, snapshot(8, "h1", "80", "final", the=5))
+    files = {
+        "history.jsonl": "".join(f"{one.line()}\n" for one in history),
+        "verdict.json": json.dumps(judge(history)),
+        "h1-redis.log": "1800000002.5 DB loaded from disk\n",
+    }
+    facts = {"name": "chaos", "kind": "chaos", "start": 1.8e9, "versions": {"faultline": "1"}}
+    path = RunFolders(tmp_path).add(facts, files, keep=0)
+    expected = (
+        r">>> +1\.500 s .*h1/1 is counted.*\n! +2\.000 s .*kill-redis\n"
+        r" +2\.500 s +h1-redis +DB loaded from disk\n>>> +8\.000 s .*h1/1 is missing"
+    )
+    assert re.search(expected, COMMANDS["check"].reply(None, {"run": str(path)}).reason)
+
+
 def test_losing_splits_is_not_a_violation_if_redis_was_killed() -> None:
     assert judge(run(*READS, KILLED, snapshot(4, "h1", "80"), FINAL))["verdict"] == "valid"
 

@@ -39,6 +39,13 @@ def test_scenarios_include_bridges_and_one_way_partitions():
     assert {"--groups h2,h1|h2,h3", "--one-way h1:h2"} <= shapes
 
 
+@pytest.mark.parametrize("fault", ["delay", "loss", "reset"])
+def test_scenarios_can_degrade_any_link(fault):
+    steps = random_steps("job", fault)
+    assert all(f"--{fault}" in words for words in steps)
+    assert {"h1", "h2", "h3", "h1:h2"} <= {words[2] for words in steps}
+
+
 @pytest.fixture
 def nemesis(cluster):
     history = History()

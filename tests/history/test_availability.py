@@ -140,3 +140,10 @@ def test_a_history_is_checked_against_the_faults_of_the_test(
     with history.write("x", 1):
         pass
     assert "for 7.00 s" in history.judge_availability(within=5).reason
+
+
+def test_a_valid_verdict_says_if_only_reads_succeeded() -> None:
+    reads = [Operation("h1", "read", "x", ZERO + n + 0.5, ZERO + n + 0.6, OK) for n in range(40)]
+    verdict = check(client(down=range(10, 20)) + reads, FAULT)
+    assert verdict
+    assert "but not counting reads, h1 had no successful operation for 10.25 s" in verdict.reason

@@ -119,6 +119,8 @@ def test_clients_run_inside_their_hosts(inventory: Path) -> None:
     outage = history.judge_availability(within=0.1, clients="h2")
     assert outage.verdict == "invalid"
     assert "had no successful operation" in (history.run / "timeline.html").read_text()
+    with pytest.raises(faultline.Error, match=r"(?s)had no successful operation.*>>>"):
+        cluster.check(run=history.run)
 
 
 def test_a_hung_client_is_killed_along_with_its_children(

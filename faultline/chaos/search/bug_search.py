@@ -92,7 +92,7 @@ class Search:
     shrink_seconds: float
 
     def run(self) -> list[Finding]:
-        """Make runs until one is invalid, and return them all."""
+        """Play the runs until one is invalid, and return them all."""
         __tracebackhide__ = True
         inventory, cluster = self.inventory, ForkingCluster(self.inventory.path)
         if not inventory.programs:
@@ -103,7 +103,8 @@ class Search:
         found: list[Finding] = []
         began = clock()
         with self._folders.holding(inventory.runs.keep), watch or nullcontext() as watched:
-            player = Player(cluster, inventory, self.clients, watched)
+            is_strict = bool(written) and not self.options.replay
+            player = Player(cluster, inventory, self.clients, watched, is_strict)
             for number, drawn in enumerate(self.options.seeds, 1):
                 seed = None if written else drawn
                 title = f"run {number} of {len(self.options.seeds)}"
@@ -113,11 +114,11 @@ class Search:
                 except Error as error:
                     error.add_note(f"This happened in {title}.")
                     raise
-                _say(f"{title}: {played.verdict!r}")
+                path = self._save(played, seed)
+                _say(f"{title} is {played.verdict.verdict}, saved in {path}")
                 story = f"{title.capitalize()} was {played.verdict.verdict}"
                 story += f", {clock() - began:.0f} s into the search."
-                path = self._save(played, seed)
-                found.append(Finding(played.scenario, played.verdict, seed, path, story))
+                found.append(Finding.of(played, seed, path, story))
                 if played.is_invalid:
                     found[-1] = self._shrink(found[-1], played, player)
                     break
@@ -175,13 +176,12 @@ class Search:
             with self._folders.as_owner():
                 found.path.rename(path / ORIGINAL)
         story = f"{found.story} {minimizer.summary(len(played.scenario.steps))}"
-        return Finding(
-            smallest.scenario, smallest.verdict, found.seed, path, story, minimizer.replays
-        )
+        shrunk = Finding.of(smallest, found.seed, path, story)
+        return shrunk._replace(replays=minimizer.replays, error=minimizer.error)
 
     def _save(self, played: Played, seed: int | None) -> Path:
         name, test = run_name(self.clients.function), current_test()
-        files = played.logs | {SCENARIO: played.scenario.dump()}
+        files = {**played.logs, SCENARIO: played.scenario.dump()}
         return keep_history(
             self.inventory, name, played.operations, played.verdict, files,
             seed=seed, test=test.test if test else "",

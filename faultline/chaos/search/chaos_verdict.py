@@ -6,7 +6,7 @@ import inspect
 import json
 import textwrap
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
@@ -14,8 +14,9 @@ from typing import NamedTuple
 from cgroups.common.wording import plural
 from faultline.chaos.chaos_commands import replay_command
 from faultline.chaos.scenario import Scenario
+from faultline.chaos.search.client_runs import Played
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.history.verdict import VALID, Verdict
+from faultline.history.verdict import INVALID, VALID, Verdict, abridged
 from faultline.runs.moment import last_lines, moment
 from faultline.runs.run_folders import Run, RunFolders
 from faultline.tasks.command import Error
@@ -41,7 +42,7 @@ class ChaosVerdict:
     - ``run``: its directory.
     - ``seed``: its seed, or None if the schedule was not random.
     - ``schedule``: the smallest schedule that is known to fail, as (seconds, command) pairs.
-    - ``replays``: for each replay of that schedule, True if it failed too.
+    - ``replays``: the verdict of each replay of that schedule.
     """
 
     verdict: str
@@ -50,8 +51,8 @@ class ChaosVerdict:
     run: Path | None = None
     seed: int | None = None
     schedule: Sequence[tuple[float, str]] = ()
-    replays: Sequence[bool] = ()
-    _report: Sequence[str] = field(default=())
+    replays: Sequence[str] = ()
+    _report: Sequence[str] = ()
 
     def __bool__(self) -> bool:
         return self.verdict == VALID
@@ -60,18 +61,25 @@ class ChaosVerdict:
         return f"{self.verdict}: {self.reason}"
 
     def __str__(self) -> str:
-        return "\n".join(self._report) or repr(self)
+        return "\n".join(self._report)
 
 
 class Finding(NamedTuple):
-    """A run and its directory. ``story`` says how it was found and shrunk."""
+    """A run and its directory. ``story`` says how it was found and shrunk (see `Minimizer`)."""
 
     scenario: Scenario
     verdict: Verdict
     seed: int | None
     path: Path
     story: str
-    replays: Sequence[bool] = ()
+    replays: Sequence[str] = ()
+    error: str = ""
+
+    @classmethod
+    def of(cls, played: Played, seed: int | None, path: Path, story: str) -> Finding:
+        """Describe a run. If it is invalid, leave out the steps that did not take effect."""
+        steps = (s for s in played.scenario.steps if not (played.is_invalid and s in played.missed))
+        return cls(replace(played.scenario, steps=tuple(steps)), played.verdict, seed, path, story)
 
 
 def conclude(
@@ -84,8 +92,11 @@ def conclude(
         operations = plural(sum(sum(run.verdict.evidence.total) for run in runs), "operation")
         faults = plural(sum(len(run.verdict.evidence.faults) for run in runs), "fault")
         reason = f"no violations found in {plural(len(runs), 'run')} ({operations}, {faults})"
-        return ChaosVerdict(VALID, reason, paths)
-    scenario, verdict, seed, path, story, replays = failed[0]
+        notes = abridged([note for run in runs for note in run.verdict.evidence.notes])
+        reason += f", but {notes[0]}" if notes else ""
+        report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
+        return ChaosVerdict(VALID, reason, paths, _report=report)
+    scenario, verdict, seed, path, story, replays, shrinking_error = failed[0]
     run = RunFolders(path.parent).find(path.name)
     try:
         timeline = f"The timeline is {cluster.timeline(run=path)['html']}"
@@ -99,6 +110,7 @@ def conclude(
         *("", "To replay it:", "", f"    {replay_command(run)}", ""),
         *("To keep it as a regression test:", "", *_regression_test(scenario, arguments, replays)),
     ]
+    report += ["", "The error while shrinking:", shrinking_error] if shrinking_error else []
     schedule = [(step.at, step.run) for step in scenario.steps]
     return ChaosVerdict(
         verdict.verdict, verdict.reason, paths, path, seed, schedule, replays, report
@@ -111,13 +123,13 @@ def _end_of_logs(run: Run) -> list[str]:
 
 
 def _regression_test(
-    scenario: Scenario, arguments: Mapping[str, object], replays: Sequence[bool]
+    scenario: Scenario, arguments: Mapping[str, object], replays: Sequence[str]
 ) -> list[str]:
     """Return a statement that plays a scenario with the original test's ``arguments``."""
     client = inspect.unwrap(getattr(arguments["clients"], "func", arguments["clients"]))  # type: ignore[arg-type]
     names = getattr(client, "__globals__", {})
     given = {name: _source(value, names) for name, value in arguments.items()}
-    given["runs"] = str(RELIABLE_RUNS if replays and all(replays) else UNRELIABLE_RUNS)
+    given["runs"] = str(RELIABLE_RUNS if {*replays} == {INVALID} else UNRELIABLE_RUNS)
     if not scenario.steps or Scenario.of(scenario.steps) != scenario:
         given["duration"] = f"{scenario.seconds:g}"
     return [
@@ -132,7 +144,7 @@ def _regression_test(
 
 def _source(value: object, names: Mapping[str, object]) -> str:
     """Return an expression for a value, using the global ``names`` of the test where possible."""
-    if isinstance(value, tuple) and any(map(callable, value)):
+    if isinstance(value, tuple | list) and any(map(callable, value)):
         return f"({', '.join(_source(item, names) for item in value)},)"
     if not callable(value):
         return repr(value)
@@ -145,4 +157,4 @@ def _source(value: object, names: Mapping[str, object]) -> str:
             return f"{name}.{own}"
     if isinstance(value, type) and value.__module__ != "builtins":
         return f"{value.__module__}.{value.__qualname__}"
-    return own if own.isidentifier() else "..."  # a lambda or a partial
+    return own if own.isidentifier() else "YOUR_FUNCTION"  # a lambda or a partial

@@ -5,9 +5,9 @@ from __future__ import annotations
 import tempfile
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from cgroups.common.waiting import wait_until
@@ -20,10 +20,11 @@ from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
 from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID, Verdict, abridged
+from faultline.runs.host_logs import EXITS
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
 from faultline.testing.fixture_environment import current_test
-from faultline.testing.saved_runs import copy_logs
-from provision.agent.programs.capture import stamped
+from faultline.testing.saved_runs import read_logs
+from provision.agent.programs.capture import stamped, unstamped
 from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_not_ready
 
@@ -41,15 +42,17 @@ class Played:
     """The outcome of playing a scenario.
 
     ``effective`` lists the steps that took effect before the violation, if there was one, and
-    ``suspects`` lists those that overlap with it. ``logs`` maps file names to their contents.
+    ``suspects`` lists those that overlap with it. ``missed`` lists the steps that failed or were
+    skipped. ``logs`` maps file names to their contents.
     """
 
     scenario: Scenario
     operations: Sequence[Operation]
     verdict: Verdict
-    effective: Sequence[Step]
-    suspects: Sequence[Step]
-    logs: dict[str, str]
+    effective: Sequence[Step] = ()
+    suspects: Sequence[Step] = ()
+    missed: Collection[Step] = ()
+    logs: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def is_invalid(self) -> bool:
@@ -58,10 +61,13 @@ class Played:
 
 @dataclass(frozen=True)
 class Player:
+    """Plays scenarios. If ``is_strict`` is set, a run is only valid if every step took effect."""
+
     cluster: CoreCluster
     inventory: Inventory
     clients: ClientPlan
     leaders: Leaders | None
+    is_strict: bool
 
     def play(self, scenario: Scenario) -> Played:
         """Play a scenario. Raises Error if the programs do not start, or if a client fails."""
@@ -81,22 +87,29 @@ class Player:
                 finally:
                     self.cluster.heal(all=True)
                 gaps = self._recover(history)
-            copy_logs(self.cluster, self.inventory, Path(name), since)
             logs = {log.name: log.read_text(errors="replace") for log in Path(name).iterdir()}
+        logs |= read_logs(self.cluster, self.inventory, since)
         if self.leaders:
             self.leaders.check()
             self.leaders.update()
             logs["leader.log"] = "".join(
                 stamped(at, f"{host} is now the leader\n") for at, host in self.leaders.elections
             )
-        if scenario.steps and all(one.result != OK for _, one in taken):
-            gaps.append("no fault took effect")
-        verdict = _judge(history, operations := read(history.lines()), taken, gaps)
+        missed = _missed(scenario, taken)
+        if self.is_strict:
+            gaps += missed.values()
+        elif scenario.steps and all(step in missed or step.is_end for step in scenario.steps):
+            gaps += ["no fault took effect", *missed.values()]
+        # A random fault can race with another one, and not every fault causes an election.
+        notes = [missed[step] for step, _ in taken if step in missed]
+        notes += unstamped(logs[EXITS]).splitlines()
+        verdict = _judge(history, operations := read(history.lines()), gaps, notes)
         start = min((one.began for one in verdict.witness), default=0)
         end = max((one.ended for one in verdict.witness), default=wall_clock())
         hits = [(step, one) for step, one in taken if one.result == OK and one.began < end]
         suspects = [step for step, one in hits if one.ended + step.until - step.at > start]
-        return Played(scenario, operations, verdict, [step for step, _ in hits], suspects, logs)
+        effective = [step for step, _ in hits]
+        return Played(scenario, operations, verdict, effective, suspects, missed.keys(), logs)
 
     def _inject(self, scenario: Scenario, history: History) -> list[tuple[Step, Operation]]:
         """Start the steps in order, and return those that were not skipped, with their outcomes.
@@ -161,21 +174,25 @@ class Player:
         ]
 
 
+def _missed(scenario: Scenario, taken: Sequence[tuple[Step, Operation]]) -> dict[Step, str]:
+    """Explain each step that did not take effect."""
+    missed = {}
+    for step in scenario.steps:
+        outcomes = [one for same, one in taken if same is step]
+        if not outcomes:
+            missed[step] = f"`{step.run}` was skipped because no new leader was elected"
+        elif outcomes[0].result != OK:
+            missed[step] = f"`{step.run}` failed: {outcomes[0].value['error']}"
+    return missed
+
+
 def _judge(
-    history: Clients,
-    operations: Sequence[Operation],
-    taken: Sequence[tuple[Step, Operation]],
-    gaps: list[str],
+    history: Clients, operations: Sequence[Operation], gaps: Sequence[str], notes: Sequence[str]
 ) -> Verdict:
-    """Check a history, and add a note for each step that failed."""
-    failed = [
-        f"`{step.run}` had no effect: {one.value['error']}"
-        for step, one in taken
-        if one.result != OK
-    ]
+    """Check a history. ``gaps`` keep it from being valid, whereas ``notes`` are only reported."""
     given = history._circumstances(operations)
     verdict = judge(
         operations, faults=given.faults, clients=sorted(history._clients), gaps=[*gaps, *given.gaps]
     )
-    notes = [*verdict.evidence.notes, *abridged(failed)]
+    notes = [*verdict.evidence.notes, *abridged(notes)]
     return replace(verdict, evidence=replace(verdict.evidence, notes=notes))

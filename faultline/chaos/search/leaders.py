@@ -68,18 +68,22 @@ class Leaders:
     answers: TextIO
     check: Callable[[], None]
     elections: list[tuple[float, str]] = field(default_factory=list)
-    _believed: dict[str, str | None] = field(default_factory=dict)
-    _error: str = ""
+    _believed: dict[str, str | None] = field(default_factory=dict)  # each host's last answer
+    _errors: dict[str, str] = field(default_factory=dict)  # "" for a host that is responding
     _unread: str = ""
 
     def update(self) -> list[str]:
         """Read the latest answers, and return ``hosts``."""
         *lines, self._unread = (self._unread + self.answers.read()).split("\n")
-        for at, host, leader, error in map(json.loads, lines):
-            self._believed[host], self._error = leader, error or self._error
-            votes = [*self._believed.values()].count
+        for at, host, answer, error in map(json.loads, lines):
+            self._errors[host] = error
+            if error or self._believed.get(host) == answer:  # a paused host resumes as it was
+                continue
+            self._believed[host] = answer
             # A deposed leader may keep naming itself, so a new answer wins a tie.
-            if leader and leader != self.hosts[0] and votes(leader) >= votes(self.hosts[0]):
+            contenders = [answer, *self.hosts] if answer else self.hosts
+            leader = max(contenders, key=[*self._believed.values()].count)
+            if leader != self.hosts[0]:
                 others = (one for one in (*self.hosts[1:], self.hosts[0]) if one != leader)
                 self.hosts = [leader, *others]
                 self.elections.append((at, leader))
@@ -90,18 +94,22 @@ class Leaders:
 
         def agree() -> bool:
             self.check()
-            return {self.update()[0], None} == {*self._believed.values(), None}
+            leader = self.update()[0]
+            named = {name for host, name in self._believed.items() if not self._errors[host]}
+            return named - {None} == {leader}
 
         return wait_until(agree, seconds, POLL_SECONDS / 5)
 
     def await_first(self, seconds: float) -> None:
         """Wait for the first leader of a run. Raises Error if there is none in time."""
         if not self.await_agreement(seconds):
-            said = ", ".join(f"{host} says {self._believed.get(host)}" for host in self.hosts)
-            error = f" The last error was {self._error}." if self._error else ""
+            said = (
+                f"\n  {host}: {self._errors.get(host) or self._believed.get(host) or 'no leader'}"
+                for host in sorted(self.hosts)
+            )
             raise Error(
-                f"The hosts did not agree on a leader within {seconds:g} s ({said}).{error} Check"
-                " your programs' logs and the `leader` function."
+                f"The hosts did not agree on a leader within {seconds:g} s. Check your programs'"
+                f" logs and the `leader` function, whose last results were:{''.join(said)}"
             )
         self.elections = [(wall_clock(), self.hosts[0])]
 

@@ -15,6 +15,8 @@ from faultline.chaos.search.aiming import START_SECONDS
 from faultline.chaos.search.client_runs import Played
 from faultline.history.recording import clock
 from faultline.history.shrinking import shrink
+from faultline.history.verdict import INVALID, UNKNOWN, VALID
+from faultline.tasks.command import Error
 
 #: How many times a schedule must pass before we believe that it does. Most bugs fail every time, so
 #: the first round tries each schedule only once.
@@ -34,8 +36,8 @@ class Minimizer:
     """Shrinks the scenario of ``smallest``, which is always the smallest failure found so far.
 
     ``pause`` is the longest time without a fault that a schedule keeps, in seconds. Afterwards,
-    ``is_minimal`` says whether there was time to try removing every step, and ``replays`` says
-    which replays of the result failed.
+    ``is_minimal`` says whether there was time to try removing every step, ``replays`` has the
+    verdict of each replay of the result, and ``error`` is the error that ended a run, if any.
     """
 
     smallest: Played
@@ -43,7 +45,8 @@ class Minimizer:
     pause: float
     now: Callable[[], float] = clock
     is_minimal: bool = False
-    replays: list[bool] = field(default_factory=list)
+    replays: list[str] = field(default_factory=list)
+    error: str = ""
     _passes: Counter[Scenario] = field(default_factory=Counter)
     _overhead: float = 0.0  # how much longer the last run took than its scenario
 
@@ -51,22 +54,38 @@ class Minimizer:
         """Shrink the scenario and measure how often it fails, taking up to ``seconds`` in all."""
         __tracebackhide__ = True
         deadline = self.now() + seconds
-        stop_shrinking = deadline - seconds * REPLAY_SHARE
-        with suppress(OutOfTimeError):
-            # Most bugs need only one fault, which is usually active during the violation.
-            suspects = self.smallest.suspects[:GUESSES]
-            guesses = [*([_stretched(step)] for step in suspects), self.smallest.suspects]
-            any(self._fails(1, stop_shrinking, steps) for steps in guesses if steps)
-            for tries in TRIES:
-                fails = partial(self._fails, tries, stop_shrinking)
-                steps = self.smallest.effective
-                if len(kept := shrink(steps, fails)) == len(steps):
-                    fails(kept)  # the steps may all be needed, but the pauses may not
-            self.is_minimal = True
-        with suppress(OutOfTimeError):
-            # The runs so far do not count, because the result was selected for having failed.
-            while len(self.replays) < REPLAYS:
-                self.replays.append(self._play(self.smallest.scenario, deadline).is_invalid)
+        try:
+            with suppress(OutOfTimeError):
+                self._shrink(deadline - seconds * REPLAY_SHARE)
+            with suppress(OutOfTimeError):
+                self._replay(deadline)
+        except Error as error:  # it must not hide the failure that has already been found
+            self.error = str(error)
+
+    def _shrink(self, deadline: float) -> None:
+        __tracebackhide__ = True
+        # Most bugs need only one fault, which is usually active during the violation.
+        if len(self.smallest.scenario.steps) > 1:
+            suspects = self.smallest.suspects
+            guesses = [*([_stretched(step)] for step in suspects[:GUESSES]), suspects]
+            any(self._fails(1, deadline, steps) for steps in guesses if steps)
+        for tries in TRIES:
+            fails, steps = partial(self._fails, tries, deadline), self.smallest.effective
+            if len(kept := shrink(steps, fails)) == len(steps):
+                fails(kept)  # the steps may all be needed, but the pauses may not
+        self.is_minimal = True
+
+    def _replay(self, deadline: float) -> None:
+        """Measure how often the result fails. Earlier runs are biased, so they do not count."""
+        __tracebackhide__ = True
+        has_stretched = False
+        while len(self.replays) < REPLAYS:
+            self.replays.append(self._play(self.smallest.scenario, deadline).verdict.verdict)
+            if self.replays.count(VALID) == 2 and not has_stretched:  # longer faults may do better
+                has_stretched, unreliable = True, self.smallest
+                self._fails(2, deadline, [*map(_stretched, unreliable.scenario.steps)])
+                if self.smallest is not unreliable:
+                    self.replays.clear()
 
     def summary(self, before: int) -> str:
         """Say how far ``before`` faults were shrunk, and how reliably the result fails."""
@@ -76,13 +95,16 @@ class Minimizer:
             sentences.append("The test also fails without any faults.")
         elif after < before:
             sentences.append(f"Its {before} faults shrank to {after}.")
-        if after > 1 and not self.is_minimal:
+        if self.error:
+            sentences.append("An error ended the attempt to shrink and replay it (see below).")
+        elif after > 1 and not self.is_minimal:
             sentences.append("Shrinking ran out of time, so a longer `shrink_for` may help.")
         elif after == before > 1:
             sentences.append(f"None of its {before} faults could be removed.")
         if self.replays:
-            replays = plural(len(self.replays), "replay")
-            sentences.append(f"The schedule below failed in {sum(self.replays)} of {replays}.")
+            rate = f"{self.replays.count(INVALID)} of {plural(len(self.replays), 'replay')}"
+            unknown = f" ({n} unknown)" if (n := self.replays.count(UNKNOWN)) else ""
+            sentences.append(f"The schedule below failed in {rate}{unknown}.")
         return " ".join(sentences)
 
     def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:

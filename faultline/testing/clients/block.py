@@ -27,6 +27,7 @@ from cgroups import dispositions
 from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
+from faultline.history.availability import AVAILABILITY
 from faultline.history.operation import read
 from faultline.history.recording import LOG, Environment, History, NoAnswer, clock, wall_clock
 from faultline.history.verdict import INVALID, Verdict
@@ -74,12 +75,12 @@ class Clients(History):
         self._environment, self._clients = cluster_environment(cluster), names
         self._cluster = cluster
 
-    def _keep_outage(self, verdict: Verdict) -> None:
+    def _keep_outage(self, verdict: Verdict, arguments: Mapping[str, object]) -> None:
         run = self.run and Run.load(self.run)
         if run and run.verdict != INVALID:
             try:
-                saved = {VERDICT: json.dumps(verdict.as_json(), indent=1)}
-                RunFolders(run.path.parent).write(run.name, saved)
+                text = json.dumps(verdict.as_json() | {AVAILABILITY: arguments}, indent=1)
+                RunFolders(run.path.parent).write(run.name, {VERDICT: text})
                 self._cluster.timeline(run=run.path)
             except (CommandError, Error) as error:
                 LOG.warning("could not add the outage to the run: %s", error)

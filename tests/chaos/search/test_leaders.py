@@ -37,11 +37,21 @@ def test_a_new_leader_is_recognized_while_the_deposed_one_still_claims_to_lead(s
 
 def test_one_host_with_an_outdated_answer_does_not_change_the_leader(say):
     assert say(h1="h3", h3="h3", h2="h2").update()[0] == "h3"
-    assert say(h1=None, h3=None).update()[0] == "h3"
+    assert say("TimeoutError", h1=None, h3=None).update()[0] == "h3"
+
+
+def test_a_paused_leader_does_not_become_the_leader_again_when_it_resumes(say):
+    say(h1="h1", h2=None, h3=None).await_first(0)
+    say("TimeoutError", h1=None)
+    say(h2="h2")
+    say(h1="h1")
+    leaders = say(h1=None)
+    assert leaders.await_agreement(0)
+    assert [leader for _, leader in leaders.elections] == ["h1", "h2"]
 
 
 def test_a_run_does_not_start_without_a_leader(say):
-    with pytest.raises(Error, match=r"h1 says None.* last error was ConnectionRefusedError"):
+    with pytest.raises(Error, match=r"h1: ConnectionRefusedError\n  h2: no leader"):
         say("ConnectionRefusedError", h1=None).await_first(0)
 
 

@@ -2,6 +2,7 @@
 
 from itertools import cycle
 
+from faultline import Error
 from faultline.chaos.scenario import Scenario, Step
 from faultline.chaos.search.client_runs import Played
 from faultline.chaos.search.minimize import Minimizer
@@ -12,9 +13,8 @@ GUILTY = [STEPS[3].run, STEPS[8].run]
 
 
 def outcome(scenario, fails, suspects=()):
-    return Played(
-        scenario, [], Verdict("invalid" if fails else "valid", ""), scenario.steps, suspects, {}
-    )
+    verdict = Verdict({True: "invalid", False: "valid", None: "unknown"}[fails], "")
+    return Played(scenario, [], verdict, scenario.steps, suspects)
 
 
 def minimize(fails, seconds=100_000, steps=STEPS, suspects=()):
@@ -75,3 +75,24 @@ def test_a_bug_that_needs_no_faults_shrinks_to_an_empty_schedule():
     minimizer, _ = minimize(lambda _: True)
     assert minimizer.smallest.scenario.steps == ()
     assert "also fails without any faults" in minimizer.summary(12)
+
+
+def test_faults_are_made_longer_if_the_result_rarely_fails():
+    minimizer, _ = minimize(lambda runs: "--for 4" in str(runs), steps=STEPS[:1])
+    assert minimizer.smallest.scenario.steps == (Step(1, "pause --host h0 --for 4"),)
+    assert minimizer.replays == ["invalid"] * 5
+
+
+def test_replays_with_an_unknown_verdict_are_not_reported_as_passes():
+    minimizer, _ = minimize(lambda _: None, steps=STEPS[:1])
+    assert "failed in 0 of 5 replays (5 unknown)" in minimizer.summary(1)
+
+
+def test_an_error_while_shrinking_keeps_the_smallest_failure_so_far():
+    def fails(runs):
+        if len(runs) < 6:
+            raise Error("Client h1 failed.")
+        return True
+
+    minimizer, _ = minimize(fails)
+    assert (len(minimizer.smallest.scenario.steps), minimizer.error) == (6, "Client h1 failed.")

@@ -1,0 +1,129 @@
+"""`chaos(clients=...)`, against a Redis server that loses its data whenever it is killed."""
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import textwrap
+from types import SimpleNamespace
+
+import pytest
+
+import faultline
+from tests.netns import CHECKOUT, netns_cluster
+from tests.testing.user_pytest import PYTEST_COMMAND
+
+REDIS = "redis-server --protected-mode no --port 7000 --save ''"
+PROGRAMS = [{"name": "store", "command": REDIS, "hosts": ["h1"], "ready": "tcp:7000"}]
+CLIENT = """
+import redis
+from redis import exceptions
+
+def client(history, host):
+    store = redis.Redis(host.addresses["h1"], 7000, retry=None)
+    for value in history.values():
+        with history.add("s", value):
+            store.sadd("s", value)
+    with history.read_all("s") as read:
+        read.value = store.smembers("s")
+
+def find_leader(host):
+    return host.address
+"""
+TEST = """
+def test_survives(faultline_cluster, monkeypatch):
+    monkeypatch.setattr("faultline.chaos.search.minimize.REPLAYS", 1)
+    assert faultline_cluster.chaos(
+        clients=client, leader=find_leader, hosts="h2", rate=10, no_answer=exceptions.RedisError,
+        runs=5, seed=1, faults="kill", duration=3, interval=0.5, shrink_for="1h",
+    )
+"""
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("bug-search")]
+
+
+def run_pytest(folder, *words):
+    output = subprocess.run(
+        [*PYTEST_COMMAND, *words],
+        cwd=folder,
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    ).stdout
+    print(output)
+    return output
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    """A user's directory with a running cluster, and the names that their test file defines."""
+    folder = tmp_path_factory.mktemp("search")
+    tables = {"programs": PROGRAMS, "runs": {"folder": str(folder / "runs")}}
+    with netns_cluster(folder, 2, **tables) as hosts:
+        hosts.edit(lambda document: document["cluster"].update(counting=False))
+        hosts.fab("provision")
+        (folder / "pytest.ini").write_text(f"[pytest]\nfaultline_inventory = {hosts.path}\n")
+        (folder / "test_store.py").write_text(CLIENT + TEST)
+        exec(CLIENT, names := {})
+        yield SimpleNamespace(folder=folder, cluster=faultline.Cluster(hosts.path), names=names)
+
+
+@pytest.fixture(scope="module")
+def report(project):
+    return run_pytest(project.folder)
+
+
+@pytest.fixture(scope="module")
+def failed_run(project, report):
+    (run,) = project.folder.glob("runs/test_survives-*")
+    assert f"The full history and logs are in {run}\n" in report
+    return run
+
+
+def test_the_first_invalid_run_is_shrunk_and_explained(report, failed_run):
+    story = " ".join(report.split())
+    assert re.search(r"Run 1 of 5 \(seed 1\) was invalid.* faults shrank to 1\.", story)
+    assert "failed in 1 of 1 replay." in story
+    assert "run 2 of 5" not in report
+    assert re.search(r"\n! .* h1 store killed", report)
+    assert "Ready to accept connections" in report
+    assert "faults during the test" not in report
+
+    for run in (failed_run, failed_run / "original"):
+        assert json.loads((run / "run.json").read_text())["seed"] == 1
+        files = {"scenario.toml", "history.jsonl", "verdict.json", "h1-store.log", "leader.log"}
+        assert files <= {file.name for file in run.iterdir()}
+
+
+def test_the_command_in_the_report_replays_the_run(project, report, failed_run):
+    (command,) = re.findall(r"\n    (pytest .*)", report)
+    with pytest.raises(faultline.Error, match=r"without its clients.*--faultline-replay"):
+        project.cluster.chaos(replay=failed_run)
+    output = run_pytest(project.folder, *shlex.split(command)[1:])
+    assert "Run 1 of 5 was invalid" in output
+    assert "shrinking" not in output
+
+
+def test_the_schedule_in_the_report_is_a_failing_regression_test(project, report):
+    (code,) = re.findall(r"(?s)regression test:\n\n(.*?\n    \))\n", report)
+    assert "--host {leader}" in code
+    with pytest.raises(AssertionError):
+        exec(textwrap.dedent(code), project.names | {"faultline_cluster": project.cluster})
+
+
+def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project):
+    verdict = project.cluster.chaos(
+        clients=project.names["client"],
+        leader=project.names["find_leader"],
+        hosts="h2",
+        rate=10,
+        runs=2,
+        schedule=[
+            (0, "pause --process client --host h2 --for 0.5"),
+            (0, "kill --host {new_leader}"),
+        ],
+    )
+    assert (bool(verdict), verdict.verdict, len(verdict.runs)) == (False, "unknown", 2)
+    assert "was skipped because no new leader was elected" in verdict.reason

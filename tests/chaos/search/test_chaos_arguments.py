@@ -1,0 +1,31 @@
+"""The arguments of `chaos(clients=...)`."""
+
+import pytest
+
+import faultline
+from tests.netns import write_inventory
+
+PROGRAMS = [{"name": "store", "command": "./store", "hosts": ["h1"]}]
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"clients": None, "leader": print}, "leader requires a client function"),
+        ({"leader": lambda: "h1"}, r"leader must be a function that takes \(host\)"),
+        ({"faults": "kil"}, "must be one of .*delay, loss, reset"),
+        ({"rnus": 2}, "No such option: rnus"),
+        ({"workload": "job"}, "workload cannot be used with clients"),
+        ({"shrink_for": "long"}, "shrink_for must be a duration"),
+        ({"schedule": [(1, "kill")], "seed": 1}, "seed cannot be used with schedule"),
+        ({"schedule": [(5, "kill")], "duration": 2}, "longer `duration`"),
+        ({"schedule": ["kill"]}, "step 1: Expected a pair"),
+        ({"schedule": [(1, "kill --host {leader}")]}, "needs the `leader` function"),
+        ({"schedule": [(1, "kill --host {follower2}")], "leader": print}, "step 1: .*follower2"),
+    ],
+)
+def test_invalid_arguments_are_refused_before_anything_runs(tmp_path, options, message):
+    cluster = {"name": "unused", "connection": "netns", "counting": False}
+    hosts = write_inventory(tmp_path / "inventory.toml", {"cluster": cluster, "programs": PROGRAMS})
+    with pytest.raises(faultline.Error, match=message):
+        faultline.Cluster(hosts.path).chaos(**{"clients": lambda history, host: None} | options)
