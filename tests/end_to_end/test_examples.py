@@ -31,7 +31,7 @@ CONFTEST = """
 import functools, faultline
 
 faultline.Cluster.clients = functools.partialmethod(faultline.Cluster.clients, rate=10)
-chaos, short = faultline.Cluster.chaos, {"runs": 1, "duration": 2, "seed": 1, "rate": 10}
+chaos, short = faultline.Cluster.chaos, {"runs": 1, "duration": 2, "seed": 5, "rate": 10}
 faultline.Cluster.chaos = lambda self, **options: chaos(self, **options | short)
 """
 #: An addition to CONFTEST that skips drawing the timeline, which takes over a second for each test.

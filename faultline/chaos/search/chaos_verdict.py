@@ -97,7 +97,7 @@ def conclude(
         report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
         return ChaosVerdict(VALID, reason, paths, _report=report)
     scenario, verdict, seed, path, story, replays, shrinking_error = failed[0]
-    run = RunFolders(path.parent).find(path.name)
+    run, original = RunFolders(path.parent).find(path.name), path.absolute() / ORIGINAL
     try:
         timeline = f"The timeline is {cluster.timeline(run=path)['html']}"
     except Error as error:
@@ -106,6 +106,7 @@ def conclude(
         *(str(verdict), ""),
         *(*textwrap.wrap(story, WIDTH), ""),
         *(moment(run) or _end_of_logs(run)),
+        *([f"The run before shrinking is in {original}"] if original.exists() else ()),
         timeline,
         *("", "To replay it:", "", f"    {replay_command(run)}", ""),
         *("To keep it as a regression test:", "", *_regression_test(scenario, arguments, replays)),
@@ -119,7 +120,11 @@ def conclude(
 
 def _end_of_logs(run: Run) -> list[str]:
     lines = last_lines(run.path.glob("*.log"), run.facts["start"])
-    return ["The end of the logs:", *lines, f"The full history and logs are in {run.path}"]
+    return [
+        "The end of the logs:",
+        *lines,
+        f"The full history and logs are in {run.path.absolute()}",
+    ]
 
 
 def _regression_test(
