@@ -153,10 +153,10 @@ def _gap(fault: During, guilty: Sequence[Operation]) -> float:
 def _guilty_rows(guilty: Sequence[Operation], zero: float) -> Iterator[Row]:
     for one in guilty:
         source = f"client {one.process}"
-        outcome = "" if one.result == OK else "refused, " if one.was_refused else "no response, "
-        yield Row(one.began, source, f"{one} ({outcome}until {one.ended - zero:.3f} s)", GUILTY)
+        outcome = "succeeded" if one.result == OK else "refused" if one.was_refused else "gave up"
+        yield Row(one.began, source, f"{one} ({outcome} at {one.ended - zero:.3f} s)", GUILTY)
         if one.ended - one.began > LONG_SECONDS:
-            yield Row(one.ended, source, f"end of {one}", GUILTY)
+            yield Row(one.ended, source, f"{outcome}: {one}", GUILTY)
 
 
 def _fault_rows(faults: Sequence[During], zero: float, end: float) -> Iterator[Row]:

@@ -83,7 +83,7 @@ def test_the_election_before_a_stale_read_is_listed_however_chatty_the_programs_
         r"16.000 s  exits +h3 node ended",
         r"17.500 s  h2-node +became leader of term 2",
         r"18.000 s  h3-node +compacted",
-        r">>> +20.000 s  client h2 +write 'x' 'new' \(until 20.010 s\)",
+        r">>> +20.000 s  client h2 +write 'x' 'new' \(succeeded at 20.010 s\)",
         r">>> +21.000 s  client h1 +read 'x': 'old'",
         r"Left out: [\d,]+ log lines",
         r"/runs/test-",

@@ -154,7 +154,7 @@ def test_an_invalid_history_is_reported_as_one_list_on_the_clock_of_its_verdict(
     ended = re.search(r" 0.000 to (\S+) s  MainThread  write", report)[1]
     killed = re.search(r"\n(\S+) s  h2 redis: killed by SIGKILL", report)[1]
     rows = [
-        rf">>> +0.000 s  client MainThread +write 'x' 'a' \(until {ended} s\)",
+        rf">>> +0.000 s  client MainThread +write 'x' 'a' \(succeeded at {ended} s\)",
         rf"! +{killed} s  fault +h2 redis killed by SIGKILL",
         r" s  h2-redis +an old file",
         r">>> .* read 'x': None",

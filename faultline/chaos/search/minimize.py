@@ -104,7 +104,7 @@ class Minimizer:
         if self.replays:
             rate = f"{self.replays.count(INVALID)} of {plural(len(self.replays), 'replay')}"
             unknown = f" ({n} unknown)" if (n := self.replays.count(UNKNOWN)) else ""
-            sentences.append(f"The schedule below failed in {rate}{unknown}.")
+            sentences.append(f"The schedule below reproduced the bug in {rate}{unknown}.")
         return " ".join(sentences)
 
     def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:

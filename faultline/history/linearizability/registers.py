@@ -65,7 +65,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
     lost = (step for step in certain if step.ended < emptied and step.makes)
     part = [*part, *heapq.nlargest(1, lost, key=by_end)]
     part = _smallest([s for s in _with_writes(part, steps) if s.ended < math.inf], checker)
-    return _invalid(name, part, steps, operations)
+    return _invalid(name, _earliest(part, certain, checker), steps, operations)
 
 
 def _smallest(part: Sequence[RegisterStep], checker: Checker) -> Sequence[RegisterStep]:
@@ -82,6 +82,26 @@ def _smallest(part: Sequence[RegisterStep], checker: Checker) -> Sequence[Regist
             changes = [step for step in part if step.makes]
             shrink([step for step in part if not step.makes], partial(fails, changes))
         shrink(sorted(part, key=by_begin), partial(fails, []))
+    return part
+
+
+def _earliest(
+    part: Sequence[RegisterStep], certain: Sequence[RegisterStep], checker: Checker
+) -> Sequence[RegisterStep]:
+    """If ``part`` ends with a stale read, replace it with the first read that was just as stale.
+
+    A value can stay stale for a long time, and the cause is easier to see where that began.
+    """
+    *rest, last = sorted(part, key=by_begin)
+    if last.makes or not rest:
+        return part
+    same = (step for step in certain if (step.expects, step.makes) == (last.expects, ""))
+    reads = sorted(
+        (step for step in same if rest[-1].ended < step.began < last.began), key=by_begin
+    )
+    with suppress(TimeoutError, MemoryError):
+        if reads and checker([*rest, reads[0]]):
+            return _smallest([*rest, reads[0]], checker)
     return part
 
 

@@ -85,7 +85,7 @@ def failed_run(project, report):
 def test_the_first_invalid_run_is_shrunk_and_explained(report, failed_run):
     story = " ".join(report.split())
     assert re.search(r"Run 1 of 5 \(seed 1\) was invalid.* faults shrank to 1\.", story)
-    assert "failed in 1 of 1 replay." in story
+    assert "reproduced the bug in 1 of 1 replay." in story
     assert "run 2 of 5" not in report
     assert re.search(r"\n! .* h1 store killed", report)
     assert "Ready to accept connections" in report

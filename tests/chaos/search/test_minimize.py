@@ -41,7 +41,7 @@ def test_a_schedule_shrinks_to_the_faults_that_matter_without_long_pauses():
     minimizer, _ = minimize(needs_both)
     assert minimizer.smallest.scenario == Scenario.of([Step(1, GUILTY[0]), Step(5.5, GUILTY[1])])
     assert minimizer.summary(12) == (
-        "Its 12 faults shrank to 2. The schedule below failed in 5 of 5 replays."
+        "Its 12 faults shrank to 2. The schedule below reproduced the bug in 5 of 5 replays."
     )
 
 
@@ -61,7 +61,7 @@ def test_an_intermittent_failure_is_retried_and_its_rate_is_reported():
     luck = cycle([False, False, True])
     minimizer, _ = minimize(lambda runs: needs_both(runs) and next(luck))
     assert [step.run for step in minimizer.smallest.scenario.steps] == GUILTY
-    assert "failed in 1 of 5 replays" in minimizer.summary(12)
+    assert "reproduced the bug in 1 of 5 replays" in minimizer.summary(12)
 
 
 def test_shrinking_stays_within_its_time_and_says_if_it_did_not_finish():
@@ -85,7 +85,7 @@ def test_faults_are_made_longer_if_the_result_rarely_fails():
 
 def test_replays_with_an_unknown_verdict_are_not_reported_as_passes():
     minimizer, _ = minimize(lambda _: None, steps=STEPS[:1])
-    assert "failed in 0 of 5 replays (5 unknown)" in minimizer.summary(1)
+    assert "reproduced the bug in 0 of 5 replays (5 unknown)" in minimizer.summary(1)
 
 
 def test_an_error_while_shrinking_keeps_the_smallest_failure_so_far():

@@ -219,3 +219,11 @@ def test_running_out_of_memory_makes_the_verdict_unknown(monkeypatch: pytest.Mon
     monkeypatch.setattr(search, "MEMORY", 2000)
     verdict = check_register("x", simulated.history(1000, 10, 0, 20), math.inf)
     assert repr(verdict).startswith("unknown: ran out of memory while checking 1,000 operations")
+
+
+def test_the_witness_shows_the_first_of_many_stale_reads() -> None:
+    writes = [
+        Operation("a", "write", "x", at, at + 0.5, OK, value) for at, value in ((0, 1), (3, 2))
+    ]
+    reads = [Operation("b", "read", "x", at, at + 0.5, OK, 1) for at in range(1, 20)]
+    assert [one.began for one in judge(writes + reads).witness] == [0, 3, 4]
