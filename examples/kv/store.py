@@ -80,9 +80,11 @@ class Requests(BaseHTTPRequestHandler):
         """Disable request logging."""
 
     def answer(self, text: str) -> None:
+        body = text.encode()
         self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))  # so that a cut-off reply is an error
         self.end_headers()
-        self.wfile.write(text.encode())
+        self.wfile.write(body)
 
 
 threading.Thread(target=follow, daemon=True).start()
