@@ -21,7 +21,7 @@ from faultline.tasks.command import Error
 #: How many times a schedule must pass before we believe that it does. Most bugs fail every time, so
 #: the first round tries each schedule only once.
 TRIES = 1, 3
-#: How many faults are tried on their own before the systematic search starts.
+#: How many of the most suspicious faults are tried before the systematic search starts.
 GUESSES = 3
 #: How many times the smallest schedule is replayed, and the share of the time that is left for it.
 REPLAYS, REPLAY_SHARE = 5, 0.3
@@ -64,11 +64,10 @@ class Minimizer:
 
     def _shrink(self, deadline: float) -> None:
         __tracebackhide__ = True
-        # Most bugs need only one fault, which is usually active during the violation.
-        if len(self.smallest.scenario.steps) > 1:
-            suspects = self.smallest.suspects
-            guesses = [*([_stretched(step)] for step in suspects[:GUESSES]), suspects]
-            any(self._fails(1, deadline, steps) for steps in guesses if steps)
+        # Most bugs need only the first fault that is active during the violation, or a few more.
+        if len(self.smallest.scenario.steps) > 1 and (suspects := self.smallest.suspects[:GUESSES]):
+            first, *others = ([_stretched(step)] for step in suspects)
+            any(self._fails(1, deadline, steps) for steps in (first, suspects, *others))
         for tries in TRIES:
             fails, steps = partial(self._fails, tries, deadline), self.smallest.effective
             if len(kept := shrink(steps, fails)) == len(steps):
