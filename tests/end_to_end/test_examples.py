@@ -99,7 +99,7 @@ def test_the_current_and_released_kv_examples_both_lose_writes(released_examples
         "verdict (times are from the first operation)",
         "faults during the test (times are from the first operation)",
     ]
-    assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", report)
+    assert re.search(r" s  client_2 +write 'h3' \d+\n.* s  MainThread +read 'h3': None\n", report)
 
 
 def test_a_sentinel_failover_loses_writes(tmp_path):
