@@ -35,7 +35,7 @@ from provision.inventory.schema import Inventory
 from provision.inventory.units import duration, one_of
 from provision.reporting.exit_codes import UsageError
 
-#: The defaults, in seconds, for the length of a run, the time between faults, and shrinking.
+#: The defaults, in seconds, for the length of a run and of a fault, and for shrinking.
 RUN_SECONDS, INTERVAL, SHRINK_SECONDS = 20.0, 2.5, 180.0
 
 
