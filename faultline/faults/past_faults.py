@@ -15,6 +15,7 @@ from provision.agent.history import Lost, parse
 from provision.agent.history import since as faults_since
 from provision.connect import agent
 from provision.connect.contract import Connector
+from provision.connect.host_clock import seconds_ahead
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.formats import format_list
@@ -80,24 +81,37 @@ def history(connector: Connector, folder: str, since: float) -> list[dict[str, A
 
 
 def checked_history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
-    """Like `history`, but first have the host confirm that its active faults are in place."""
-    faults = history(connector, folder, since)
-    if all(fault["ended"] for fault in faults):
-        return faults
-    from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
+    """Like `history`, but first have the host confirm that its active faults are in place.
 
-    with agent.ignore_unprovisioned():
-        agent.call(connector, folder, CheckFaults())
-    return history(connector, folder, since)
+    All times are on the controller's clock, so that they can be compared with a client's history.
+    """
+    ahead = seconds_ahead(connector)
+    faults = history(connector, folder, since + ahead)
+    if not all(fault["ended"] for fault in faults):
+        from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
+
+        with agent.ignore_unprovisioned():
+            agent.call(connector, folder, CheckFaults())
+        faults = history(connector, folder, since + ahead)
+    for fault in faults:
+        fault["began"] -= ahead
+        if fault["ended"]:
+            fault["ended"] -= ahead
+        if "vanished" in fault:
+            fault["vanished"]["until"] -= ahead
+    return faults
 
 
 def exits(connector: Connector, folder: str, since: float) -> tuple[list[Exit], list[Exit]]:
     """List the program exits on a host at or after ``since``, oldest first.
 
-    Return the unexpected exits, and separately those that a full disk may have caused.
+    Return the unexpected exits, and separately those that a full disk may have caused. All times
+    are on the controller's clock.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
+    ahead = seconds_ahead(connector)
+    since += ahead
     recent = (one for one in parse(_read(connector, folder, "exits")) if one["at"] >= since)
     found = [cast(Exit, {"host": connector.host.name} | one) for one in recent]
     faults = history(connector, folder, since - FULL_SECONDS) if found else []
@@ -107,6 +121,8 @@ def exits(connector: Connector, folder: str, since: float) -> tuple[list[Exit], 
         if fault["fault"] == "fill-disk"
     ]
     while_full = [one for one in found if any(begin <= one["at"] <= end for begin, end in full)]
+    for one in found:
+        one["at"] -= ahead
     return [one for one in found if one not in while_full], while_full
 
 

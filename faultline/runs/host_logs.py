@@ -9,10 +9,10 @@ from datetime import datetime
 from shlex import quote
 from typing import Any
 
-from faultline.history.recording import wall_clock
 from faultline.runs.log_lines import Line, continued, split_time
 from provision.agent.programs.capture import STAMP, stamped
 from provision.connect.contract import Connector
+from provision.connect.host_clock import seconds_ahead
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
@@ -43,7 +43,7 @@ class HostLog:
             raise UsageError(f'There is no log for "{program}" on {host.name}. {hint}')
         self._connector, self._path = connector, quote(f"{folder}/{program}.log")
         self._zone = datetime.strptime(zone, "%z").tzinfo
-        self._ahead = 0.0 if connector.is_local else _seconds_ahead(connector)
+        self._ahead = seconds_ahead(connector)
 
     def last(self, count: int) -> list[Line]:
         """Return the last ``count`` lines, even if the log has just been rotated."""
@@ -63,14 +63,6 @@ class HostLog:
         """Parse a line. Our timestamp is removed from the text, but a program's own is kept."""
         at, rest = split_time(text, self._zone)
         return Line(at and at - self._ahead, rest if _STAMP.match(text) else text)
-
-
-def _seconds_ahead(connector: Connector) -> float:
-    """Return how far a host's clock is ahead of ours, or 0 if a round trip shows no difference."""
-    before = wall_clock()
-    theirs = float(connector.run("date +%s.%N").stdout)
-    after = wall_clock()
-    return 0.0 if before <= theirs <= after else theirs - (before + after) / 2
 
 
 def saved_log(lines: Iterable[Line], since: float = 0, until: float = math.inf) -> str:

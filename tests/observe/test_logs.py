@@ -8,7 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from faultline.faults import past_faults
 from faultline.observe import logs
+from provision.agent import history
 from provision.agent.programs.capture import stamped
 from provision.connect import hosts
 from provision.connect.contract import ConnectionFailed
@@ -81,3 +83,17 @@ def test_following_shows_new_lines_from_every_reachable_host(inventory):
 
     assert "h3" in logs.follow(inventory, inventory.hosts, "node", 100, Reader()).failed
     assert {"two", "three", "four", "five"} <= set(shown)
+
+
+def test_faults_and_exits_are_on_the_same_clock_as_the_logs(inventory):
+    host, theirs = inventory.hosts[1], (ours := time.time()) + 3600
+    (folder := inventory.folder(host) / "run").mkdir()
+    vanished = {"reason": "its rules were removed", "until": theirs + 200}
+    for name, at in (("too early", theirs - 1800), ("recent", theirs)):
+        fault = {"id": name, "fault": "partition", "began": at, "ended": at + 100}
+        history.add(folder.parent, fault | ({"vanished": vanished} if name == "recent" else {}))
+        history.add(folder.parent, {"process": "node", "at": at, "text": name}, "exits")
+    place = Remote(host), folder.parent, ours - 600
+    (fault,), ((ended,), _) = past_faults.checked_history(*place), past_faults.exits(*place)
+    times = fault["began"], fault["ended"], fault["vanished"]["until"], ended["at"]
+    assert times == pytest.approx((ours, ours + 100, ours + 200, ours), rel=0, abs=40)

@@ -1,0 +1,20 @@
+"""Compare a host's clock with the controller's, so that their events can be put in order."""
+
+from __future__ import annotations
+
+import time
+
+from provision.connect.contract import Connector
+
+
+def seconds_ahead(connector: Connector) -> float:
+    """Return how far a host's clock is ahead of ours, or 0 if a round trip shows no difference.
+
+    Raises ConnectorError if the host is unreachable.
+    """
+    if connector.is_local:
+        return 0.0
+    before = time.clock_gettime(time.CLOCK_REALTIME)  # unlike time.time(), tests cannot freeze it
+    theirs = float(connector.run("date +%s.%N").stdout)
+    after = time.clock_gettime(time.CLOCK_REALTIME)
+    return 0.0 if before <= theirs <= after else theirs - (before + after) / 2
