@@ -100,8 +100,8 @@ class Operation:
         return json.dumps(fields | {"value": plain(self.value)})
 
 
-def shortened(value: str) -> str:
-    return value if len(value) <= SHOWN else f"{value[:SHOWN]}..."
+def shortened(value: str, length: int = SHOWN) -> str:
+    return value if len(value) <= length else f"{value[:length]}..."
 
 
 class _Line(msgspec.Struct, gc=False):

@@ -21,6 +21,8 @@ from provision.reporting.result import Result
 Fault = Mapping[str, Any]
 #: How many clients and faults the table lists before it summarizes the rest.
 ROWS = 6
+#: The table cuts the description of a fault after this many characters.
+TITLE_CHARACTERS = 120
 #: Matches a word that contains a digit, such as a port number, a UUID or "h1-35".
 _ID = re.compile(r"(?<![\w-])[\w-]*\d[\w-]*")
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
@@ -113,7 +115,7 @@ def _sum(tallies: Iterable[Tally]) -> Tally:
 
 
 def _title(fault: During, zero: float) -> str:
-    began, text = f"{fault.began - zero:.1f}", shortened(fault.text)
+    began, text = f"{fault.began - zero:.1f}", shortened(fault.text, TITLE_CHARACTERS)
     if fault.ended == fault.began:
         return f"after {text}, at {began} s"
     if fault.ended is None:
@@ -171,17 +173,24 @@ def _spans(faults: Sequence[Fault]) -> list[During]:
         parts[fault["id"] if fault["target"] == fault.get("id") else place].append(fault)
     spans = []
     for key, own in parts.items():
-        widest = max(own, key=lambda part: len(part["text"]))  # picks a partition's isolated host
-        host, target, text = (widest[name] for name in ("host", "target", "text"))
-        where = (host, target)
-        if key == target and (kind := widest.get("fault", "partition")):
-            hosts = host if kind == "partition" else ", ".join(part["host"] for part in own)
-            where = (f"{kind},", f"{hosts}:")
+        host, target, text = (own[0][name] for name in ("host", "target", "text"))
+        words = [host, target, text]
+        if key == target and (kind := own[0].get("fault", "partition")):
+            words = [f"{kind},", _effects(own)]
         began, ends = max(part["began"] for part in own), [part["ended"] for part in own]
         early = [max(began, part["ended"]) for part in own if "vanished" in part]
         ended = min(early) if early else None if None in ends else max(ends)
-        spans.append(During(" ".join(filter(None, (*where, text))), began, ended, Tally()))
+        spans.append(During(" ".join(filter(None, words)), began, ended, Tally()))
     return sorted(spans, key=lambda span: span.began)
+
+
+def _effects(parts: Sequence[Fault]) -> str:
+    """Describe a fault's effect on every host. An isolated host comes first."""
+    hosts = defaultdict(list)
+    for part in parts:
+        hosts[part["text"]].append(part["host"])
+    texts = sorted(hosts, key=lambda text: len(hosts[text]))
+    return "; ".join(f"{', '.join(hosts[text])}: {text}" for text in texts)
 
 
 def quote_errors(operations: Sequence[Operation]) -> str:

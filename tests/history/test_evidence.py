@@ -162,9 +162,8 @@ def test_the_verdict_is_valid_with_a_note_if_the_run_ended_too_early_to_test_a_f
 
 
 def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
-    """Both hosts report the same partition, but it gets only one row."""
     cut = fault(2, 4, "no packets from h2") | {"id": "p", "target": "p"}
-    faults = [cut, cut | {"host": "h2"}, fault(8, 8, "killed")]
+    faults = [cut, fault(8, 8, "killed")]
     others = [done(2.2, "write", "no", FAIL, "b"), *outage(range(3, 4), client="b")]
     verdict = judge([*HEALTHY, *others, done(9.7, "read", 9, client="b")], faults=faults)
     assert str(verdict).splitlines() == [
@@ -179,6 +178,18 @@ def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
     assert (evidence["answered"], evidence["refused"], evidence["unanswered"]) == (21, 1, 2)
     assert evidence["clients"]["b"] == {"answered": 1, "refused": 1, "unanswered": 2}
     assert [(one["began"], one["answered"]) for one in evidence["faults"]] == [(2, 4), (8, 5)]
+
+
+def test_a_partition_gets_one_row_that_shows_every_direction_that_was_cut() -> None:
+    senders = {"h1": "h3", "h2": "h3", "h3": "h1, h2"}
+    parts = [
+        fault(2, 4, f"no packets from {names}") | {"id": "p", "target": "p", "host": host}
+        for host, names in senders.items()
+    ]
+    assert str(judge(HEALTHY, faults=parts)).endswith(
+        "0  a\n         4         0           0  during partition, h3: no packets from h1, h2;"
+        " h1, h2: no packets from h3, 2.0 to 4.0 s"
+    )
 
 
 @pytest.mark.parametrize(
