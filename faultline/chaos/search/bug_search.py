@@ -115,6 +115,9 @@ class Search:
                     error.add_note(f"This happened in {title}.")
                     raise
                 path = self._save(played, seed)
+                if played.error:
+                    played.error.add_note(f"This happened in {title}, which is saved in {path}")
+                    raise played.error
                 _say(f"{title} is {played.verdict.verdict}, saved in {path}")
                 story = f"{title.capitalize()} was {played.verdict.verdict}"
                 story += f", {clock() - began:.0f} s into the search."

@@ -21,7 +21,7 @@ from faultline.history.operation import OK, Operation, read
 from faultline.history.recording import History, wall_clock
 from faultline.history.verdict import INVALID, Verdict, abridged
 from faultline.runs.host_logs import EXITS
-from faultline.testing.clients.block import ClientPlan, Clients, run_clients
+from faultline.testing.clients.block import ClientError, ClientPlan, Clients, run_clients
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import read_logs
 from provision.agent.programs.capture import stamped, unstamped
@@ -43,7 +43,8 @@ class Played:
 
     ``effective`` lists the steps that took effect before the violation, if there was one, and
     ``suspects`` lists those that overlap with it. ``missed`` lists the steps that failed or were
-    skipped. ``logs`` maps file names to their contents.
+    skipped. ``logs`` maps file names to their contents. If a client failed, ``error`` says how, and
+    should be raised once the run has been saved.
     """
 
     scenario: Scenario
@@ -53,6 +54,7 @@ class Played:
     suspects: Sequence[Step] = ()
     missed: Collection[Step] = ()
     logs: Mapping[str, str] = field(default_factory=dict)
+    error: ClientError | None = None
 
     @property
     def is_invalid(self) -> bool:
@@ -70,7 +72,7 @@ class Player:
     is_strict: bool
 
     def play(self, scenario: Scenario) -> Played:
-        """Play a scenario. Raises Error if the programs do not start, or if a client fails."""
+        """Play a scenario. Raises Error if the programs do not start."""
         __tracebackhide__ = True
         self.cluster.heal(all=True)
         since = wall_clock()
@@ -80,13 +82,17 @@ class Player:
         if self.leaders:
             self.leaders.await_first(self.inventory.cluster.ready_seconds)
         history = Clients(self.cluster, self.clients.places, self.clients.no_answer)
+        taken, error = [], None
         with tempfile.TemporaryDirectory(prefix="faultline-") as name:
-            with run_clients(self.cluster, self.inventory, self.clients, history, Path(name)):
-                try:
-                    taken = self._inject(scenario, history)
-                finally:
-                    self.cluster.heal(all=True)
-                gaps = self._recover(history)
+            try:
+                with run_clients(self.cluster, self.inventory, self.clients, history, Path(name)):
+                    try:
+                        taken = self._inject(scenario, history)
+                    finally:
+                        self.cluster.heal(all=True)
+                    gaps = self._recover(history)
+            except ClientError as failure:
+                gaps, error = ["a client failed"], failure
             logs = {log.name: log.read_text(errors="replace") for log in Path(name).iterdir()}
         logs |= read_logs(self.cluster, self.inventory, since)
         if self.leaders:
@@ -95,7 +101,7 @@ class Player:
             logs["leader.log"] = "".join(
                 stamped(at, f"{host} is now the leader\n") for at, host in self.leaders.elections
             )
-        missed = _missed(scenario, taken)
+        missed = {} if error else _missed(scenario, taken)
         if self.is_strict:
             gaps += missed.values()
         elif scenario.steps and all(step in missed or step.is_end for step in scenario.steps):
@@ -109,7 +115,7 @@ class Player:
         hits = [(step, one) for step, one in taken if one.result == OK and one.began < end]
         suspects = [step for step, one in hits if one.ended + step.until - step.at > start]
         effective = [step for step, _ in hits]
-        return Played(scenario, operations, verdict, effective, suspects, missed.keys(), logs)
+        return Played(scenario, operations, verdict, effective, suspects, {*missed}, logs, error)
 
     def _inject(self, scenario: Scenario, history: History) -> list[tuple[Step, Operation]]:
         """Start the steps in order, and return those that were not skipped, with their outcomes.

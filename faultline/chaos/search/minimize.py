@@ -122,6 +122,8 @@ class Minimizer:
         if (began := self.now()) + scenario.seconds + self._overhead > deadline:
             raise OutOfTimeError
         played = self.play(scenario)
+        if played.error:
+            raise played.error
         self._overhead = self.now() - began - scenario.seconds
         return played
 

@@ -6,6 +6,7 @@ import re
 import shlex
 import subprocess
 import textwrap
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -127,3 +128,21 @@ def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project):
     )
     assert (bool(verdict), verdict.verdict, len(verdict.runs)) == (False, "unknown", 2)
     assert "was skipped because no new leader was elected" in verdict.reason
+
+
+def test_a_run_is_saved_if_a_client_fails(project):
+    def client(history, _host):
+        for value in history.values():
+            with history.add("s", value):
+                pass
+        raise ValueError("a bug in the client")
+
+    with pytest.raises(faultline.Error, match="ValueError: a bug in the client") as raised:
+        project.cluster.chaos(
+            clients=client, hosts="h2", rate=10, seed=7, faults="loss", duration=1
+        )
+    run = Path(raised.value.__notes__[-1].partition("(seed 7), which is saved in ")[2])
+    assert json.loads((run / "verdict.json").read_text())["verdict"] == "unknown"
+    assert "a bug in the client" in (run / "client-h2.log").read_text()
+    assert "--loss" in (run / "scenario.toml").read_text()
+    assert (run / "history.jsonl").stat().st_size
