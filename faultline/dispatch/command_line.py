@@ -52,6 +52,8 @@ MEANT = {
 }  # fmt: skip
 #: The options that a stray number may have been meant for, most likely first.
 NUMBERS = ("--cpu", "--worker", "--for", "--limit")
+#: The options whose lists are most likely to be typed with spaces instead of commas.
+LISTS = ("--between", "--isolate", "--one-way", "--links", "--faults")
 UNKNOWN_WORD = re.compile(r"No idea what '(.*)' is!")
 WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
 
@@ -198,10 +200,18 @@ def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: l
     similar = _close(word, tasks)
     if not task or similar:
         return f"No such command: {word}.{similar}"
-    likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
+    return f"Unexpected argument {word!r}. {_meant(word, argv, task, options)}"
+
+
+def _meant(word: str, argv: list[str], task: str, options: list[str]) -> str:
+    """Suggest the option that a stray argument was meant for."""
+    is_number = word[:1].isdigit()
+    for option, value, after in zip(argv, argv[1:], argv[2:], strict=False):
+        if option in LISTS and after == word and not is_number:
+            return f"Did you mean {option} {shlex.quote(f'{value},{word}')}?"
+    likely = (*NUMBERS, *SELECTORS) if is_number else (MEANT.get(task, ""), *SELECTORS)
     option = next((name for name in likely if name in options), "")
-    hint = f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
-    return f"Unexpected argument {word!r}. {hint}"
+    return f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
 
 
 def _close(word: str, names: Iterable[str]) -> str:
