@@ -52,8 +52,11 @@ MEANT = {
 }  # fmt: skip
 #: The options that a stray number may have been meant for, most likely first.
 NUMBERS = ("--cpu", "--worker", "--for", "--limit")
-#: The options whose lists are most likely to be typed with spaces instead of commas.
-LISTS = ("--between", "--isolate", "--one-way", "--links", "--faults")
+#: An example for each option whose value is likely to be typed with spaces.
+LISTS = {
+    "--between": "h1:h2", "--one-way": "h1:h2", "--links": "h1:h2",
+    "--isolate": "h1,h2", "--faults": "delay,loss",
+}  # fmt: skip
 UNKNOWN_WORD = re.compile(r"No idea what '(.*)' is!")
 WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
 
@@ -197,21 +200,17 @@ def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: l
         synonym = SYNONYMS.get(word.partition("=")[0], "")
         meant = f" Did you mean {synonym}?" if synonym in options else _close(word, options)
         return f"No such option: {word}.{meant}"
-    similar = _close(word, tasks)
+    before_value = argv[argv.index(word, 2) - 2] if word in argv[2:] else ""
+    example = "" if word[:1].isdigit() else LISTS.get(before_value)
+    similar = "" if example else _close(word, tasks)
     if not task or similar:
         return f"No such command: {word}.{similar}"
-    return f"Unexpected argument {word!r}. {_meant(word, argv, task, options)}"
-
-
-def _meant(word: str, argv: list[str], task: str, options: list[str]) -> str:
-    """Suggest the option that a stray argument was meant for."""
-    is_number = word[:1].isdigit()
-    for option, value, after in zip(argv, argv[1:], argv[2:], strict=False):
-        if option in LISTS and after == word and not is_number:
-            return f"Did you mean {option} {shlex.quote(f'{value},{word}')}?"
-    likely = (*NUMBERS, *SELECTORS) if is_number else (MEANT.get(task, ""), *SELECTORS)
+    likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
     option = next((name for name in likely if name in options), "")
-    return f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
+    hint = f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
+    if example:
+        hint = f"Write the value without spaces, as in {before_value} {example}."
+    return f"Unexpected argument {word!r}. {hint}"
 
 
 def _close(word: str, names: Iterable[str]) -> str:

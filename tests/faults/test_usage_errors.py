@@ -29,7 +29,8 @@ ERRORS = {
     "kill-redis --off --every 2": "--off can only be combined",
     "kill-redis --host h1,h2": "--host h2 cannot be used",
     "wipe-redis --yes --host h9": 'no host "h9"',
-    "partition --between h1 h2": "Did you mean --between h1,h2?",
+    "partition --one-way h1 h2": "as in --one-way h1:h2.",
+    "chaos --faults delay loss": "as in --faults delay,loss.",
     "power-cut": 'disk = "2GiB" under [cluster]',
     "fill-disk": 'disk = "2GiB" under [cluster]',
 }
