@@ -1,5 +1,5 @@
 # Run a cluster in a container. The hosts use network namespaces if you pass the flags listed in
-# docs/hosts.md, and run as plain processes otherwise.
+# docs/how-to/hosts.md, and run as plain processes otherwise.
 FROM docker.io/library/debian:12-slim
 COPY . /faultline
 WORKDIR /faultline

@@ -223,7 +223,7 @@ def _root() -> Iterator[Finding]:
     missing = placement.missing_capabilities()
     if os.geteuid() == 0 and missing:
         problem = f"missing capabilities ({', '.join(missing)})"
-        fix = "Start the container with the flags listed in docs/hosts.md."
+        fix = "Start the container with the flags listed in docs/how-to/hosts.md."
     yield _finding(os.geteuid() == 0 and not missing, "root", text, problem, fix)
 
 

@@ -212,7 +212,7 @@ def _creation_error(reason: str) -> NoNamespaces:
 
 def remedy() -> str:
     """Return advice on enabling unprivileged user namespaces on this machine."""
-    engine = "Containers often block namespaces. See docs/hosts.md for the flags that allow them."
+    engine = "Containers often block namespaces. See docs/how-to/hosts.md for the required flags."
     return forbidding_setting() or engine
 
 

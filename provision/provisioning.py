@@ -275,7 +275,7 @@ class _Provisioning:
         for consequence, names in affected.items():
             self.reporter.note(
                 f"Your programs on {format_list(names)} {consequence}. In a container, use the"
-                " flags listed in docs/hosts.md."
+                " flags listed in docs/how-to/hosts.md."
             )
 
     def _install_software(self, host: Host, facts: Facts) -> None:

@@ -88,7 +88,7 @@ CONDA_REDIS = (
     "You can install Redis with `micromamba create -y -p DIR -c conda-forge redis-server` and set"
     ' [redis] server = "DIR/bin/redis-server" in the inventory.'
 )
-NEEDS_LINUX = "Local hosts require Linux. Use a container or SSH hosts (see docs/hosts.md)."
+NEEDS_LINUX = "Local hosts require Linux. Use a container or SSH hosts (see docs/how-to/hosts.md)."
 
 
 def is_linux() -> bool:

@@ -15,7 +15,7 @@ from faultline.observe import timeline_chart
 from faultline.observe.timeline_chart import Timeline
 
 Yes = Literal["higher", "lower", "right"]
-#: A run is "disturbed" if other programs use more than this fraction of the CPU (docs/labs.md).
+#: A run is "disturbed" if other programs use more than this fraction of the CPU.
 BUSY = 0.1
 #: For each experiment, regular expressions that match whole arm labels, and their replacements.
 ARMS = {

@@ -134,7 +134,7 @@ def read(text: str, file: str = "history", *, strict: bool = False) -> list[Oper
         try:
             operations.append(_operation(line, strict))
         except (ValueError, RecursionError) as error:
-            message = f"{file}, line {number}: {sentence(error)} See docs/formats.md."
+            message = f"{file}, line {number}: {sentence(error)} See docs/reference/formats.md."
             raise UsageError(message) from None
     return operations
 

@@ -195,7 +195,7 @@ def _require_supported(inventory: Inventory, options: Mapping[str, object]) -> N
 def _require_sorted_set_commits(inventory: Inventory, variant: str, publish: object) -> None:
     """Raise UsageError unless workers can add their counts directly to the sorted set of results.
 
-    That is what a naive program would do, and --commit offers it for comparison (docs/labs.md).
+    That is what a naive program would do, and --commit offers it for comparison.
     """
     if (mode := inventory.redis.replication) != "single":
         raise UsageError(

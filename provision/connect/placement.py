@@ -31,7 +31,7 @@ KINDS = {NETNS: "network namespaces", LOOPBACK: "plain processes"}
 FOR_NAMESPACES = {12: "NET_ADMIN", 19: "SYS_PTRACE", 21: "SYS_ADMIN"}
 FOR_USERS = {0: "CHOWN", 1: "DAC_OVERRIDE", 3: "FOWNER", 5: "KILL", 6: "SETGID", 7: "SETUID"}
 #: The hint to show when a feature is unavailable with plain processes.
-REMEDY = 'Use hosts in network namespaces or over SSH (see "What works where" in docs/hosts.md).'
+REMEDY = "Use hosts in network namespaces or over SSH (see docs/reference/platforms.md)."
 
 
 def placed(inventory: Inventory) -> Inventory:

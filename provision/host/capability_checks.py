@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from provision.host import server_commands
 from provision.inventory.schema import Inventory
 
-MODULE = "Load the kernel module. In a container, see docs/hosts.md for the required flags."
+MODULE = "Load the kernel module. In a container, see docs/how-to/hosts.md for the required flags."
 LOOP = "Run as root on a machine with loop devices, or remove [cluster] disk from the inventory."
 OTHERS = "Other faults are not affected."
 HTB = (
@@ -75,7 +75,7 @@ CGROUPS = CapabilityCheck(
 def inventory_checks(inventory: Inventory) -> Iterator[CapabilityCheck]:
     """Yield the checks for Raft and disk images, if the inventory uses them."""
     if server_commands.is_raft(inventory):
-        fix = "Use Redis 7.2 and a RedisRaft module built for it (see docs/replication.md)."
+        fix = "Use Redis 7.2 and a RedisRaft module built for it (docs/explanation/replication.md)."
         yield CapabilityCheck("raft", server_commands.trial(inventory), True, fix)
     if inventory.cluster.disk:
         mount = (

@@ -229,7 +229,7 @@ def _check_raft(redis: Values, hosts: list[Values], problems: list[str]) -> None
             problems.append(
                 f'[redis] {key} is required with replication = "raft". Set it to the path of the'
                 f" {file} on the hosts. There is no Debian package for it"
-                " (see docs/replication.md)."
+                " (see docs/explanation/replication.md)."
             )
     if redis.get("durability"):
         problems.append(

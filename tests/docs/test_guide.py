@@ -48,7 +48,10 @@ def test_the_output_comparison_ignores_only_numbers_and_omitted_text():
     assert matches("h1: why", "h1: ...")
 
 
-@pytest.mark.parametrize("pages", [["docs/guide.md"], ["README.md", "docs/guide.md"]])
+@pytest.mark.parametrize(
+    "pages",
+    [["docs/tutorials/break-the-cluster.md"], ["README.md", "docs/tutorials/break-the-cluster.md"]],
+)
 def test_each_example_names_the_sample_job_that_was_started_last(pages):
     """Sample jobs are numbered per cluster, and `matches` cannot tell their numbers apart."""
     started = 0

@@ -96,7 +96,7 @@ def test_a_document_has_no_broken_references(document: Path) -> None:
 
 def test_the_reference_check_reports_only_broken_references() -> None:
     text = """
-Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.md#first-count),
+Read [this](docs/nowhere.md), [that](docs/tutorials/break-the-cluster.md#nothing), [here](docs/tutorials/break-the-cluster.md#first-count),
 `wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,
 `faultline.jobs.submit_job.submit`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
 
@@ -108,7 +108,7 @@ Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.m
         "wc.config",
         "nothing.h",
         "docs/nowhere.md",
-        "#nothing in docs/guide.md#nothing",
+        "#nothing in docs/tutorials/break-the-cluster.md#nothing",
     ]
 
 
@@ -124,7 +124,7 @@ def test_the_contributing_guide_describes_every_package() -> None:
 
 
 def test_the_glossary_defines_each_term_once() -> None:
-    lines = (CHECKOUT / "docs/glossary.md").read_text().splitlines()
+    lines = (CHECKOUT / "docs/reference/glossary.md").read_text().splitlines()
     cells = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
     terms = [term for cell in cells for term in cell.split(", ") if term not in ("term", "---")]
     assert len(terms) > 50
@@ -132,7 +132,7 @@ def test_the_glossary_defines_each_term_once() -> None:
 
 
 def test_the_python_manual_lists_the_keys_of_every_result() -> None:
-    text = (CHECKOUT / "docs/python.md").read_text()
+    text = (CHECKOUT / "docs/reference/python.md").read_text()
     rows = dict(re.findall(r"^\| [^|]+ \| `(\w+)` \| (.+) \|$", text, re.MULTILINE))
     for command in COMMANDS.values():
         for name in re.findall(r"(?:Result\[|\| )(\w+)", command.body.__annotations__["return"]):

@@ -1,4 +1,4 @@
-"""Each `durability` setting preserves as much data as docs/replication.md promises.
+"""Each `durability` setting preserves as much data as docs/explanation/replication.md promises.
 
 The cluster has a single host, so repair cannot hide a loss. The tests are ordered so that the
 setting changes as rarely as possible.

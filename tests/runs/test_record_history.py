@@ -71,7 +71,7 @@ def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
         found.value = None
     file = history.save(tmp_path / "kv.jsonl")
     cluster = faultline.Cluster(inventory)
-    with pytest.raises(faultline.Error, match=r"inventory.toml, line 1: .*docs/formats"):
+    with pytest.raises(faultline.Error, match=r"inventory.toml, line 1: .*formats.md"):
         cluster.record_history(inventory)
 
     recorded = cluster.record_history(file)

@@ -6,7 +6,7 @@ can carry on with the other replicas. Writes are idempotent, so calls are safe t
 
 Sizes are in bytes and times are in seconds. A dot is an (origin, seq) pair that identifies a split,
 and sets of dots are stored as bitmaps (`wc.core.bitmap`). A delta holds a split's packed counts
-(docs/formats.md).
+(docs/reference/formats.md).
 """
 
 from __future__ import annotations

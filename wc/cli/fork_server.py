@@ -1,6 +1,6 @@
 """A fork server (wc/core/forks.py) that speeds up `python -m wc` commands.
 
-Commands run with the same code and privileges as they would on their own (docs/design.md). Only the
+Commands run with the same code and privileges as they would on their own. Only the
 server's user and root can access the socket. If the server is down, commands run without it.
 """
 

@@ -5,8 +5,8 @@ produce the same bytes on every host. This lets replicas compare deltas by diges
 was counted twice. To enforce this, `unpack` rejects anything that `pack` would not have produced.
 
 Words are sorted by the platform-independent `word_hash`, with ties broken by their bytes. The
-hashes are evenly distributed, so the C code can sort without comparing words. See docs/formats.md
-for the exact layout.
+hashes are evenly distributed, so the C code can sort without comparing words. See
+docs/reference/formats.md for the exact layout.
 """
 
 import struct

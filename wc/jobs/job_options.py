@@ -23,7 +23,7 @@ Number = float | str | None
 Duration = float | str | timedelta | None
 File = str | os.PathLike[str] | None
 
-#: Ways to commit a split's counts (docs/labs.md). All but "delta" add them to the published
+#: Ways to commit a split's counts (docs/how-to/labs.md). All but "delta" add them to the published
 #: sorted set directly.
 COMMITS = ("delta", "fcall", "pipeline", "per-word")
 #: The default limit on the number of published words.

@@ -6,7 +6,8 @@ module does not use Redis.
 
 The reader treats the file as untrusted. It requires an exact schema match and reads one row at a
 time. The ``sums`` table stores a row count and checksum for every other table. These are verified
-before any rows are yielded, so a corrupt or truncated file is rejected outright (docs/formats.md).
+before any rows are yielded, so a corrupt or truncated file is rejected outright. The
+format is described in docs/reference/formats.md.
 """
 
 from __future__ import annotations
@@ -122,7 +123,7 @@ class DeadSplit(NamedTuple):
 Record = JobRecord | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit
 
 _KEY = "job TEXT, origin TEXT"
-#: The columns of each table, in the order in which the tables are merged (docs/formats.md).
+#: The columns of each table, in the order in which the tables are merged.
 TABLES = {
     "jobs": "job TEXT, spec TEXT",
     "seals": f"{_KEY}, total INTEGER, revision INTEGER, retracted INTEGER",

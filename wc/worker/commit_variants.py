@@ -1,4 +1,4 @@
-"""Count a split with the kernel, and commit its counts in one of several ways (docs/labs.md).
+"""Count a split with the kernel, and commit its counts in one of several ways.
 
 The default variant stores each split's counts separately, as a delta. This makes commits idempotent
 and replicas mergeable.

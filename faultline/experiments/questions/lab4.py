@@ -22,7 +22,7 @@ def majority() -> dict[str, Any]:
     """Return [redis] settings that require two of the three servers to store each commit.
 
     Use Raft if the default inventory specifies the Raft server and module (see
-    docs/replication.md). Otherwise, use the "wait" replication mode.
+    docs/explanation/replication.md). Otherwise, use the "wait" replication mode.
     """
     redis = open_inventory(None, reaches_hosts=False).redis
     if not (redis.raft_server and redis.raft_module):

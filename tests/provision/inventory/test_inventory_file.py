@@ -316,7 +316,9 @@ def test_all_redis_servers_form_one_replica_in_sentinel_mode(tmp_path: Path) -> 
 def test_the_default_and_documented_inventories_are_valid(tmp_path: Path) -> None:
     root = Path(__file__).parents[3]
     assert len(load(root / "inventory.toml").hosts) == 3
-    example = (root / "docs/inventory.md").read_text().split("```toml\n")[1].split("```")[0]
+    example = (
+        (root / "docs/reference/inventory.md").read_text().split("```toml\n")[1].split("```")[0]
+    )
     for name in ("known_hosts", "id_ed25519"):
         (tmp_path / name).write_text("")
     (tmp_path / "ssh.toml").write_text(example)

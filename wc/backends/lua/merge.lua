@@ -2,7 +2,7 @@
 -- bitmaps are `rebase`, which sets the bits that a base covers, and `forget` and `recheck` in
 -- repair.lua.
 
--- First and last byte of the content checksum in a delta's header (docs/formats.md).
+-- First and last byte of the content checksum in a delta's header (docs/reference/formats.md).
 local SUM_FIRST, SUM_LAST = 5, 20
 local NO_DIGEST = '0000000000000000000000000000000000000000'
 

@@ -29,7 +29,7 @@ Results, stored on every replica:
   {job}:files              hash     ORIGIN -> its manifest, packed; ORIGIN/revision
   {job}:applied:ORIGIN     bitmap   P: bit seq is 1 once the dot (ORIGIN, seq) is applied
   {job}:retracted:ORIGIN   bitmap   N: bit seq is 1 once the dot is retracted
-  {job}:deltas:ORIGIN      hash     seq -> packed counts, optionally compressed (docs/formats.md), for dots that
+  {job}:deltas:ORIGIN      hash     seq -> packed counts, optionally compressed (docs/reference/formats.md), for dots that
                                     the base does not cover
   {job}:base:ORIGIN        string   the sum of dots 1..through without the excluded ones, packed
   {job}:bases              hash     ORIGIN -> "THROUGH DIGEST": the last dot of the base, and the digest of

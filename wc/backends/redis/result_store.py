@@ -31,7 +31,7 @@ from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, JobStatus
 
 #: Deltas of LARGE_BYTES or more are stored with HSETNX to avoid copying them into Lua. The function
-#: only receives the first HEAD_BYTES, which hold the version and checksum (docs/formats.md).
+#: only receives the first HEAD_BYTES, which hold the version and checksum.
 LARGE_BYTES, HEAD_BYTES = 1 << 16, 20
 #: The number of compacted deltas to delete per call.
 TRIM_DOTS = 200
@@ -118,7 +118,7 @@ class ResultStore(Publication):
         """Like ``commit``, but add each new split's counts directly to the published totals.
 
         This makes one atomic call per split. An empty placeholder is stored instead of the split's
-        own counts. See docs/labs.md.
+        own counts. See docs/how-to/labs.md.
         """
         names, empty = [*self.keys.commit(origin), self.keys.counts], kernel.new_tally().pack()
         new = []

@@ -1,4 +1,4 @@
-/* Parse and validate deltas (docs/formats.md). The caller must verify the checksum first. */
+/* Parse and validate deltas (docs/reference/formats.md). The caller must verify the checksum first. */
 #ifndef FAULTLINE_DELTA_H
 #define FAULTLINE_DELTA_H
 

@@ -1,4 +1,4 @@
-/* Serialize a table as a delta (docs/formats.md). The caller adds the checksum.
+/* Serialize a table as a delta (docs/reference/formats.md). The caller adds the checksum.
  *
  * The table is already in delta order except within each cluster of occupied slots, so sorting its words
  * takes linear time. A mixed table (slots.h) needs a full sort, and so does a table for one part, because
