@@ -1,4 +1,4 @@
-"""The result types returned by `faultline.Cluster` methods. See docs/reference/python.md."""
+"""The result types returned by `faultline.Cluster` methods. See docs/reference/results.md."""
 
 from faultline.chaos.chaos_commands import Checked, Judgements
 from faultline.counts.verify import Verdict

@@ -123,7 +123,7 @@ make_environment() {
         [ "$(cat ".venv/made-$group" 2>/dev/null)" = "$stamp" ] || missing=yes
     done
     [ "$missing" = yes ] || return 0
-    say "Installing faultline into $project/.venv (this takes about a minute)"
+    say "Installing faultline into $project/.venv (this can take a minute or two)"
     [ -x .venv/bin/fab ] || rm -f .venv/made-*
     # Environments created by uv do not include pip.
     .venv/bin/python -P -c 'import pip' 2>/dev/null || .venv/bin/python -P -m ensurepip >/dev/null

@@ -221,8 +221,8 @@ class ResultCommands(Commands):
         A merge only adds missing data, so it is safe to repeat. See docs/reference/formats.md for
         the file format.
 
-        Exits with code 1 if the replicas still differ, or if a replica is still missing
-        data from the file.
+        Exits with code 1 if the replicas still differ, or if a replica is still missing data from
+        the file.
 
         Example: fab merge-counters --export h1 --file state.sqlite
         """

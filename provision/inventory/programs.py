@@ -10,29 +10,51 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Any
+from typing import Annotated, Any
 
 from provision.inventory import fields
 from wc.core.requirements import REQUIREMENT
 
 #: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
 BY_HOST = ("command", "init", "ready")
+ByHost = str | dict[str, str]
 OTHERS, RUN = "others", "run:"
 _READY = fields.text(
     r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
     '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
 )
+_FILES = fields.texts("a list of paths relative to the inventory file")
 _PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
-TABLE = {
-    "name": fields.text(fields.NAME, fields.NAME_ALLOWED),
-    "command": fields.or_table(fields.text(r"(?s).*\S.*", "a command line")),
-    "init": fields.or_table(fields.text(r"(?s).*", "a command line")).or_default(""),
-    "ready": fields.or_table(_READY).or_default(""),
-    "hosts": fields.texts("a list of host names").or_default(()),  # default: all hosts
-    "files": fields.texts("a list of paths relative to the inventory file").or_default(()),
-    "environment": fields.variables().or_default(()),
-    "pip": _PIP.or_default(()),
-}
+
+
+class ProgramKeys:
+    """The keys of a [[programs]] table, declared like those in provision/inventory/schema.py."""
+
+    #: The program's name, as shown by `fab status` and used by `--process`. The word count's own
+    #: names, such as `redis` and `worker`, need `counting = false`.
+    name: Annotated[str, fields.text(fields.NAME, fields.NAME_ALLOWED)]
+    #: The command that runs the program in the foreground. It is not passed to a shell. To vary it
+    #: by host, set `command.h1` and `command.others`.
+    command: Annotated[ByHost, fields.or_table(fields.text(r"(?s).*\S.*", "a command line"))]
+    #: A command that initializes the data directory, before the first start and after
+    #: `restart --empty`. It is retried in a clean directory until it succeeds.
+    init: Annotated[ByHost, fields.or_table(fields.text(r"(?s).*", "a command line"))] = ""
+    #: How to tell that the program can serve requests. A `run:` check must exit with code 0 within
+    #: 10 s. By default, a program is ready once it has run for a second.
+    ready: Annotated[ByHost, fields.or_table(_READY)] = ""
+    #: The hosts that run the program. By default, all of them do.
+    hosts: Annotated[tuple[str, ...], fields.texts("a list of host names")] = ()
+    #: Extra files and directories to copy to the hosts, up to 256 MiB in total. A file next to the
+    #: inventory is copied automatically if a command or variable mentions it.
+    files: Annotated[tuple[str, ...], _FILES] = ()
+    #: Environment variables for `command`, `init` and `ready`.
+    environment: Annotated[tuple[tuple[str, str], ...], fields.variables()] = ()
+    #: Python packages to install in a virtual environment for the program. By default, it uses the
+    #: system's `python3`.
+    pip: Annotated[tuple[str, ...], _PIP] = ()
+
+
+TABLE = fields.of_table(ProgramKeys)
 #: The names of the word count's processes, groups and logs. They are free if counting is disabled.
 WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?workers?(-.*)?")
 

@@ -1,9 +1,9 @@
 """The inventory: its tables and keys, and the names and roles that follow from them.
 
-Each key is declared once, as `key: Annotated[TYPE, FIELD] = DEFAULT`. Keys that the word count
-reads on the hosts are declared in wc/core/host_settings.py instead, and are available as
-`Inventory.host_settings`. To also get one of them as an attribute of its table, give the table a
-plain annotation with the key's name.
+Each key is declared once, as `key: Annotated[TYPE, FIELD] = DEFAULT`, below a `#:` comment that
+becomes its entry in the manual. Keys that the word count reads on the hosts are declared in
+wc/core/host_settings.py instead, and are available as `Inventory.host_settings`. To also get one of
+them as an attribute of its table, give the table a plain annotation with the key's name.
 
 The cluster's name appears in the names of its directories, users and namespaces. faultline only
 removes resources that carry this name.
@@ -58,17 +58,28 @@ class ClusterSettings:
     - `written`: the original host addresses, if they were remapped to loopback addresses.
     """
 
+    #: The cluster's name, which appears in the names of its directories, users and namespaces.
+    #: Clusters with different names can run side by side.
     name: Annotated[str, text(fields.NAME, fields.NAME_ALLOWED)]
+    #: The kind of host: network namespaces (`"netns"`), plain processes (`"loopback"`) or remote
+    #: machines (`"ssh"`). `"auto"` uses namespaces if it can, and plain processes otherwise.
     connection: Annotated[str, choice("auto", "netns", "loopback", "ssh")] = "auto"
-    python: Annotated[str, absolute_path()] = ""  # default: detected automatically
+    #: The Python interpreter that the hosts use. By default, faultline looks for a suitable one.
+    python: Annotated[str, absolute_path()] = ""
+    #: The network that contains the hosts' addresses.
     subnet: Annotated[IPv4Network, fields.network()] = IPv4Network("198.18.0.0/24")  # noqa: RUF009
+    #: The file with the public keys of SSH hosts. Unknown or changed keys are rejected.
     known_hosts: Annotated[Path, text(r".+", "a path")] = Path("~/.ssh/known_hosts")
-    # The number of local hosts, as a shorthand for [[hosts]] tables.
+    #: The number of local hosts, named h1, h2 and so on. Use it instead of `[[hosts]]` tables. If
+    #: the inventory has neither, you get three hosts.
     hosts: Annotated[int | None, number(1, 253)] = None
-    # If false, run only user programs, without Redis, workers or drivers.
+    #: Whether to run the word count. If false, the hosts run only your `[[programs]]`, without
+    #: Redis, workers or drivers.
     counting: Annotated[bool, boolean()] = True
-    # The size of each host's disk image in bytes. By default, hosts use the machine's disk.
+    #: The size of a virtual disk for each host, which `power-cut` and `fill-disk` need. By default,
+    #: hosts use the machine's disk.
     disk: Annotated[int, size(64 << 20)] = 0
+    #: How many seconds to wait for your programs to become ready.
     ready_seconds: Annotated[int, number(1, 86400)] = READY_SECONDS
     one_user: bool = False
     fallback: str = ""
@@ -79,16 +90,29 @@ class ClusterSettings:
 class RedisSettings:
     """The [redis] table. `max_memory` is in bytes per server."""
 
+    #: The port on which each host's Redis listens.
     port: Annotated[int, number(1, 65535)] = 6379
+    #: The port of Redis Sentinel, which only runs with `replication = "wait"`.
     sentinel_port: Annotated[int, number(1, 65535)] = 26379
+    #: Whether to encrypt the Redis and Sentinel traffic between hosts.
     tls: Annotated[bool, boolean()] = False
-    server: Annotated[str, absolute_path()] = ""  # default: the system's Redis
+    #: The Redis or Valkey server that the hosts run. By default, faultline looks for one.
+    server: Annotated[str, absolute_path()] = ""
+    #: The Redis 7.2 server to run with `replication = "raft"`, which requires this setting.
     raft_server: Annotated[str, absolute_path()] = ""
+    #: The RedisRaft module to load with `replication = "raft"`, which requires this setting.
     raft_module: Annotated[str, absolute_path()] = ""
-    # Defaults to "aof" in wait mode and "checkpoint" otherwise. Raft mode always uses "log".
+    #: What Redis keeps on disk: periodic snapshots (`"checkpoint"`, the default), a log of all
+    #: writes (`"aof"`), or only the snapshots that you request (`"none"`). `wait` mode always uses
+    #: `"aof"`, and `raft` mode has a log of its own.
     durability: Annotated[str, choice("none", "checkpoint", "aof")] = ""
+    #: The delay between a change and its checkpoint. `"auto"` waits at least 10 s, and longer if
+    #: checkpoints are slow.
     checkpoint_seconds: Annotated[int | str, number(1, 86400, auto=True)] = "auto"
+    #: With `durability = "aof"`, whether to flush the log every second or before every reply.
     aof_fsync: Annotated[str, choice("everysec", "always")] = "everysec"
+    #: The memory limit of each Redis server. `"auto"` divides 60% of a machine's memory among its
+    #: servers.
     max_memory: Annotated[int | str, size(16 << 20, auto=True)] = "auto"
     replication: str
 
@@ -104,6 +128,8 @@ class RepairSettings:
 class WorkerSettings:
     """The [workers] table."""
 
+    #: An existing user, other than root, to run the workers as. By default, faultline creates the
+    #: user `fl-<cluster>`.
     user: Annotated[str, _WORKER_USER] = ""
     per_host: int
     max_per_host: int
@@ -113,14 +139,21 @@ class WorkerSettings:
 
 @dataclass(frozen=True, kw_only=True)
 class JobSettings:
-    """The [job] table, which has the defaults for jobs."""
+    """The [job] table. `input` is left as typed, relative to the inventory's directory."""
 
-    # Unresolved, and relative to the inventory's directory.
+    #: The files to count if `start-job` is given none. By default, it starts the sample job.
     input: Annotated[str, text(r".*", 'a single glob such as "books/*.txt"')] = ""
+    #: How text is divided into words.
     tokenizer: Annotated[str, _TOKENIZER] = "whitespace"
+    #: Whether an invalid byte fails its split, or is replaced with U+FFFD.
     encoding_errors: Annotated[str, choice("strict", "replace")] = "strict"
+    #: How much input each split contains. `"auto"` chooses between 256 KiB and 32 MiB, depending on
+    #: the size of the input.
     split_size: Annotated[int | str, size(auto=True)] = "auto"
+    #: How many of the most frequent words to show when a job ends.
     top: Annotated[int, number(0, 1_000_000)] = 10
+    #: A file with the credentials for an object store such as S3, as `NAME=VALUE` lines. It must
+    #: have mode 600.
     credentials: Annotated[str, text(r".*", "a path")] = ""
     shared_files: bool
     adopt_after: int
@@ -128,27 +161,37 @@ class JobSettings:
 
 @dataclass(frozen=True, kw_only=True)
 class RunSettings:
-    """Where to store recorded runs and how many to keep. If `keep` is 0, all runs are kept."""
+    """The [runs] table."""
 
+    #: The directory in which runs are recorded. Unlike the inventory's other paths, it is relative
+    #: to the current directory.
     folder: Annotated[Path, text(r".+", "a path")] = Path("runs")
+    #: How many runs to keep, or 0 to keep all of them. Invalid runs are always kept, and nothing is
+    #: deleted while `fab chaos` is running.
     keep: Annotated[int, number(0, 1_000_000)] = 50
 
 
 @dataclass(frozen=True)
 class Host:
-    """A host in the inventory. Cluster traffic uses `address`, and SSH uses `ssh_address`.
+    """A [[hosts]] table. Empty SSH settings are left to ssh_config."""
 
-    If `user`, `port`, `identity_file` or `proxy_command` is empty, the value from ssh_config is
-    used.
-    """
-
+    #: The host's name, as used by options such as `--host`. Local hosts cannot use hyphens.
     name: Annotated[str, text(fields.NAME, fields.NAME_ALLOWED)]
+    #: The address that other hosts connect to. It must be in the cluster's `subnet`.
     address: Annotated[str, fields.address()]
+    #: The SSH user, which must be root or have passwordless sudo. The default comes from
+    #: `ssh_config`, and is otherwise root.
     user: Annotated[str, _LOGIN] = ""
+    #: The SSH port. The default comes from `ssh_config`, and is otherwise 22.
     port: Annotated[int, number(1, 65535)] = 0
+    #: The only SSH key to use. By default, `ssh` tries its agent and the keys in `~/.ssh`.
     identity_file: Annotated[str, text(r".+", "a path")] = ""
+    #: A command that connects through a jump host, such as `"ssh -W %h:%p admin@192.0.2.11"`.
     proxy_command: Annotated[str, text(r".+", "a command line without line breaks")] = ""
+    #: The address that the controller connects to, or a name from `ssh_config`. The default is
+    #: `address`.
     ssh_address: Annotated[str, _SSH_ADDRESS] = ""
+    #: The directory for faultline's files on the host, which go in `<data>/<cluster>/<host>`.
     data: Annotated[str, absolute_path()] = DEFAULT_DATA
 
 

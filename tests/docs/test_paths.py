@@ -13,8 +13,6 @@ from pathlib import Path
 import pytest
 
 import fabfile
-from faultline import results
-from faultline.api import COMMANDS
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 DOCUMENTS = (
@@ -37,6 +35,8 @@ USER_FILES = {
     for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
 }
 LINK = re.compile(r"\]\(([^)\s]+)\)")
+#: Marks a page whose headings only exist in the built site, where Sphinx checks the links to them.
+GENERATED = "<!-- generate:"
 #: File extensions. A dotted name that ends in one, such as `inventory.toml`, is not a module.
 SUFFIXES = {"json", "toml", "log", "md", "py"}
 
@@ -78,7 +78,7 @@ def missing(text: str, document: Path) -> list[str]:
             continue
         if not file.exists():
             found.append(target)
-        elif anchor and anchor not in anchors(file):
+        elif anchor and anchor not in anchors(file) and GENERATED not in file.read_text():
             found.append(f"#{anchor} in {target}")
     return found
 
@@ -96,7 +96,7 @@ def test_a_document_has_no_broken_references(document: Path) -> None:
 
 def test_the_reference_check_reports_only_broken_references() -> None:
     text = """
-Read [this](docs/nowhere.md), [that](docs/tutorials/break-the-cluster.md#nothing), [here](docs/tutorials/break-the-cluster.md#first-count),
+Read [this](docs/nowhere.md), [that](docs/index.md#nothing), [here](docs/index.md#tutorials),
 `wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,
 `faultline.jobs.submit_job.submit`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
 
@@ -108,14 +108,18 @@ Read [this](docs/nowhere.md), [that](docs/tutorials/break-the-cluster.md#nothing
         "wc.config",
         "nothing.h",
         "docs/nowhere.md",
-        "#nothing in docs/tutorials/break-the-cluster.md#nothing",
+        "#nothing in docs/index.md#nothing",
     ]
 
 
-def test_readme_lists_every_command() -> None:
-    section = (CHECKOUT / "README.md").read_text().split("## Commands")[1].split("\n## ")[0]
-    rows = re.findall(r"^\| (`.*?`) \|", section, flags=re.MULTILINE)
-    assert {name for row in rows for name in re.findall(r"`([^`]+)`", row)} == TASKS
+def test_messages_and_comments_refer_to_pages_that_exist() -> None:
+    sources = [path for name in PACKAGES if name != "tests" for path in CHECKOUT.glob(f"{name}/**/*")]
+    sources = [path for path in sources if path.suffix in (".py", ".h", ".lua")]
+    sources += [path for path in CHECKOUT.glob("scripts/**/*") if path.suffix in ("", ".sh")]
+    text = "".join(path.read_text() for path in sources if path.is_file())
+    pages = set(re.findall(r"\bdocs/[\w/-]+\.md", text))
+    assert pages
+    assert {page for page in pages if not (CHECKOUT / page).exists()} == set()
 
 
 def test_the_contributing_guide_describes_every_package() -> None:
@@ -129,15 +133,3 @@ def test_the_glossary_defines_each_term_once() -> None:
     terms = [term for cell in cells for term in cell.split(", ") if term not in ("term", "---")]
     assert len(terms) > 50
     assert len(terms) == len(set(terms))
-
-
-def test_the_python_manual_lists_the_keys_of_every_result() -> None:
-    text = (CHECKOUT / "docs/reference/python.md").read_text()
-    rows = dict(re.findall(r"^\| [^|]+ \| `(\w+)` \| (.+) \|$", text, re.MULTILINE))
-    for command in COMMANDS.values():
-        for name in re.findall(r"(?:Result\[|\| )(\w+)", command.body.__annotations__["return"]):
-            if name == "dict":  # `fab experiment` has no result type of its own
-                continue
-            keys = getattr(results, name).__annotations__
-            assert {key for key in keys if f"`{key}`" not in rows[name]} == set(), name
-    assert set(rows) == set(results.__all__)

@@ -1,4 +1,4 @@
-"""An unprivileged user with a fresh clone can follow the README."""
+"""An unprivileged user with a fresh clone can follow the quickstart tutorial."""
 
 import os
 import pwd
@@ -147,7 +147,7 @@ def student():
         shutil.rmtree(folder)
 
 
-def test_the_readme_commands_work_without_root(student):
+def test_the_quickstart_tutorial_works_without_root(student):
     printed = student.run("scripts/quickstart")
     assert "valid: " in printed
     assert "matches an independent recount" in printed
@@ -155,18 +155,19 @@ def test_the_readme_commands_work_without_root(student):
     assert not Path("/var/lib/faultline/lab").exists()
     assert not Path("/run/netns/fl-lab-h1").exists()
 
-    readme = (CHECKOUT / "README.md").read_text()
-    *six, check = shell_blocks("README.md", readme.split("## Six commands")[1].split("\n## ")[0])
+    page = "docs/tutorials/quickstart.md"
+    install, *steps, check = shell_blocks(page, (CHECKOUT / page).read_text())
+    assert install.script == "scripts/quickstart\n"
     # Exit code 1 is allowed, because the sample job is still running and a replica may miss a
     # commit during `read-repair`. The job then needs another repair, so the loop below retries.
-    script = "\n".join([". .venv/bin/activate", *(block.script for block in six)])
+    script = "\n".join(block.script for block in steps)
     assert "before    h1" in student.run(f"{script} || [ $? = 1 ]")
     verify = "until fab verify; do fab read-repair || :; done"
     printed = student.run(f". .venv/bin/activate; {check.script.replace('fab verify', verify)}")
     assert "valid: sample-1" in printed
     assert "runs/sample-1-" in printed
 
-    # Try some faults and commands that the README does not demonstrate.
+    # Try some faults and commands that the tutorial does not demonstrate.
     student.run(".venv/bin/fab kill-worker --host h3 kill-redis --host h1 wait-ready")
     assert "198.18.0.1/24" in student.run(".venv/bin/fab exec --host h1 'ip address'")
     assert "round-trip" in student.run(".venv/bin/fab partition --delay 50ms --for 10m")

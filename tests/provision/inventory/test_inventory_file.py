@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -313,16 +314,18 @@ def test_all_redis_servers_form_one_replica_in_sentinel_mode(tmp_path: Path) -> 
     assert load(write(tmp_path, {})).workers.write_quorum == 1
 
 
-def test_the_default_and_documented_inventories_are_valid(tmp_path: Path) -> None:
+def test_the_default_and_documented_inventories_are_valid(tmp_path, monkeypatch):
     root = Path(__file__).parents[3]
     assert len(load(root / "inventory.toml").hosts) == 3
-    example = (
-        (root / "docs/reference/inventory.md").read_text().split("```toml\n")[1].split("```")[0]
-    )
-    for name in ("known_hosts", "id_ed25519"):
-        (tmp_path / name).write_text("")
-    (tmp_path / "ssh.toml").write_text(example)
-    assert load(tmp_path / "ssh.toml").cluster.connection == "ssh"
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/known_hosts").touch()
+    manual = "".join(page.read_text() for page in root.glob("docs/*/*.md"))
+    connections = set()
+    for example in re.findall(r"```toml\n(\[cluster]\nname = .*?)```", manual, re.DOTALL):
+        (tmp_path / "example.toml").write_text(example)
+        connections.add(load(tmp_path / "example.toml").cluster.connection)
+    assert connections == {"auto", "ssh"}
 
 
 def test_an_inventory_defaults_to_three_local_hosts(tmp_path: Path) -> None:

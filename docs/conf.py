@@ -1,0 +1,29 @@
+"""The Sphinx configuration of the manual. Build it with scripts/docs."""
+
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).with_name("_extensions")))
+
+project = "faultline"
+extensions = ["myst_parser", "sphinx.ext.autodoc", "generated_reference", "navigation"]
+
+# Render the pages as GitHub does, including its anchors for headings.
+myst_heading_anchors = 4
+myst_enable_extensions = ["fieldlist"]
+smartquotes = False
+highlight_language = "none"
+
+default_role = "literal"  # docstrings put code in single backticks
+autodoc_member_order = "bysource"
+python_use_unqualified_type_names = True
+maximum_signature_line_length = 80
+add_module_names = False
+toc_object_entries = False
+
+html_theme = "furo"
+html_title = "faultline"
+html_static_path = ["_static"]
+html_css_files = ["site.css"]
+html_show_copyright = False
+html_copy_source = False

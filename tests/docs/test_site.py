@@ -1,0 +1,68 @@
+"""The manual builds without warnings, its reference is complete, and its search works."""
+
+import html
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.browser import browser, resize  # noqa: F401 - a fixture
+from tests.netns import CHECKOUT, poll
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("site")
+    command = [sys.executable, "-m", "sphinx", "--fail-on-warning", "--quiet", "docs", folder]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return folder
+
+
+def text_of(page: Path) -> str:
+    return " ".join(html.unescape(re.sub(r"<[^>]+>", "", page.read_text())).split())
+
+
+def test_the_reference_has_every_released_command_and_option(site):
+    page = (site / "reference/commands.html").read_text()
+    released = (CHECKOUT / "tests/end_to_end/released.txt").read_text()
+    commands = re.findall(r"^fab (\S+) -> (.*)$", released, re.MULTILINE)
+    assert len(commands) > 50
+    for command, options in commands:
+        assert f'id="{command}"' in page
+        for option in set(re.findall(r"--([\w-]+)", options)) - {"inventory", "json"}:
+            assert f'id="cmdoption-{command}-{option}"' in page
+
+
+@pytest.mark.parametrize(
+    ("page", "entry"),
+    [
+        ("commands", "fab start-job --input '/data/books/**/*.txt'"),
+        ("inventory", "It must be an integer between 1 and 3600. The default is 5."),
+        ("inventory", 'The default is "80MiB".'),
+        ("inventory", "programs.command"),
+        ("python", "Cluster.partition("),
+        ("python", "judge_availability("),
+        ("results", "attached (bool): True if the job already existed."),
+        ("wc", "usage: python -m wc top"),
+    ],
+)
+def test_the_reference_shows_what_the_code_declares(site, page, entry):
+    assert entry in text_of(site / f"reference/{page}.html")
+
+
+@pytest.mark.needs("chromium", "chromium-driver")
+def test_the_search_leads_to_an_option(site, browser):  # noqa: F811
+    browser.get(f"{site.as_uri()}/search.html?q=write-quorum")
+    option = "ul.search a[href$='commands.html#cmdoption-start-job-write-quorum']"
+    poll(lambda: browser.find_elements("css selector", option))
+
+
+@pytest.mark.needs("chromium", "chromium-driver")
+def test_no_page_is_wider_than_a_phone(site, browser):  # noqa: F811
+    resize(browser, 360, 740)
+    for page in [site / "index.html", *site.glob("*/*.html")]:
+        browser.get(page.as_uri())
+        assert browser.execute_script("return document.documentElement.scrollWidth") <= 360, page
