@@ -8,7 +8,8 @@ When a process exits, its CPU time is charged to its parent.
 Background load is the CPU time of all other processes plus hypervisor steal time. We cannot always
 measure it directly. In a container, other processes are hidden. If we are restricted to certain
 cores, we cannot tell how long other processes ran on those cores. In both cases, we estimate the
-load by subtracting idle time and our own time from the total.
+load by subtracting idle time and our own time from the total. This estimate can be too low by up to
+half of the experiment's own CPU time.
 """
 
 from __future__ import annotations

@@ -227,7 +227,7 @@ def _notes(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
         notes["warning"] = (
             f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant "
             "for comparison. If a worker or Redis crashes during a commit, some words will be "
-            "counted twice. Run `fab verify` to check the counts (see docs/how-to/labs.md)."
+            "counted twice. Run `fab verify` to check the counts (see docs/how-to/experiments.md)."
         )
         listener.warn(f"warning: {notes['warning']}")
     return notes | cast(JobResult, input_notes.report(findings, listener))

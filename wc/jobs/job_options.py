@@ -23,8 +23,8 @@ Number = float | str | None
 Duration = float | str | timedelta | None
 File = str | os.PathLike[str] | None
 
-#: Ways to commit a split's counts (docs/how-to/labs.md). All but "delta" add them to the published
-#: sorted set directly.
+#: Ways to commit a split's counts (docs/how-to/experiments.md). All but "delta" add them to the
+#: published sorted set directly.
 COMMITS = ("delta", "fcall", "pipeline", "per-word")
 #: The default limit on the number of published words.
 DEFAULT_PUBLISHED_WORDS = 100_000

@@ -70,10 +70,10 @@ end
 
 -- KEYS results, tasks, started, copies, pace, latency, stats, counts
 -- ARGV origin, seq, entry ('' as in wc_commit), an empty delta, then pairs (count, word).
--- Commits without storing a delta, as a baseline for comparison (docs/how-to/labs.md). Applies the dot
--- with the empty delta and, if it is new, adds the counts to the published sorted set. Returns 1,
--- or 0 for a duplicate. This is the only function that does per-word work, and it blocks all other
--- clients while it runs.
+-- Commits without storing a delta, as a baseline for comparison (docs/how-to/experiments.md).
+-- Applies the dot with the empty delta and, if it is new, adds the counts to the published sorted
+-- set. Returns 1, or 0 for a duplicate. This is the only function that does per-word work, and it
+-- blocks all other clients while it runs.
 local function commit_increments(keys, args)
   local counts = keys[#keys]
   local new = commit(keys, { args[1], args[2], args[3], args[4] })[1]

@@ -118,7 +118,7 @@ class ResultStore(Publication):
         """Like ``commit``, but add each new split's counts directly to the published totals.
 
         This makes one atomic call per split. An empty placeholder is stored instead of the split's
-        own counts. See docs/how-to/labs.md.
+        own counts. See docs/how-to/experiments.md.
         """
         names, empty = [*self.keys.commit(origin), self.keys.counts], kernel.new_tally().pack()
         new = []
