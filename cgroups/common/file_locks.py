@@ -1,4 +1,7 @@
-"""Advisory locks on files and directories. The kernel releases them when their holder dies."""
+"""Advisory locks on files and directories. The kernel releases them when their holder dies.
+
+The filelock package is slow to import and cannot lock a directory, so this calls `flock` directly.
+"""
 
 import fcntl
 import os

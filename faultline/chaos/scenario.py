@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-import toml
+import toml  # only for writing: tomllib cannot write, and toml rejects some valid TOML 1.0
 
 from faultline.faults.kind import ANY, HOST, LINKS, Kind
 from faultline.faults.network import stalls

@@ -1,6 +1,7 @@
 """Count words on Dask, Spark or this machine's cores, for `fab start-job --engine`.
 
 The command plans the job and collects its results. The tasks are in wc/mapreduce/word_count_job.py.
+The command runs in the `fab` process, because starting another Python would slow down every job.
 """
 
 from __future__ import annotations

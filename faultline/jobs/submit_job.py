@@ -257,7 +257,11 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
 
 
 def _is_worth_compressing(inventory: Inventory, input_bytes: int) -> bool:
-    """Return True if a job needs to save memory or bandwidth, even though it will be slower."""
+    """Return True if a job needs to save memory or bandwidth, even though it will be slower.
+
+    Compression halves the traffic and the size of every replica and archive, but can cost a sixth
+    of the speed. Hosts that share a machine have no traffic to save, so their threshold is higher.
+    """
     if input_bytes < COMPRESSED_BYTES:
         return False
     if inventory.cluster.connection == "ssh" or isinstance(inventory.redis.max_memory, int):

@@ -1,7 +1,8 @@
 """Reserve a cluster for one pytest process, so that no other process disturbs its tests.
 
-The first process gets the cluster that the inventory names. Any other process gets a temporary copy
-with a different name, or waits for its turn if a copy would interfere with the original.
+The first process gets the cluster that the inventory names, so that `faultline status` works while
+you debug a test. Any other process gets a temporary copy with a different name, or waits for its
+turn if a copy would interfere with the original.
 
 Lock files coordinate one user's pytest processes on this machine. Unlike sockets and /run, the
 temporary directory looks the same from every namespace, so these locks also work under `fab exec`.

@@ -1,7 +1,7 @@
 """Run `python -m wc` on a local host through its fork server (wc/cli/fork_server.py).
 
 This avoids starting a shell, `runuser` and a new interpreter, which together take longer than most
-commands do.
+commands do. A call to `top` would take three times as long (see wc/core/forks.py for the method).
 """
 
 from __future__ import annotations

@@ -2,5 +2,5 @@
 
 The controller sends one request (protocol.py) and reads the reply (provision/connect/agent.py). The
 agent has to work on broken hosts, so apart from snapshot.py it depends only on the standard library
-and `cgroups`.
+and `cgroups`. It is in provision/ because provisioning also starts programs and heals faults.
 """

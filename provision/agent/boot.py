@@ -14,7 +14,10 @@ from provision.agent.faults.engine import EndFaults, end_earlier_boots
 
 
 def start(folder: str) -> None:
-    """Mount the host's disk, and clear the faults that were active when the machine went down."""
+    """Mount the host's disk, and clear the faults that were active when the machine went down.
+
+    With a mount unit instead, systemd would stop supervisord whenever `power-cut` swaps the image.
+    """
     with (disk := Disk(folder)).lock():
         if disk.image.exists():
             disk.mount()

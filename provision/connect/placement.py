@@ -1,8 +1,10 @@
 """Decide whether local hosts run in network namespaces or as plain processes.
 
-An existing cluster keeps its connection type until it is destroyed. A new cluster with `connection
-= "auto"` uses namespaces if they work on this machine. Plain processes get loopback addresses
-derived from the user ID and the cluster directory, so several clusters can run side by side.
+An existing cluster keeps its connection type until it is destroyed. The type is recorded on disk,
+because the machine's restrictions can change while the cluster runs. A new cluster with
+`connection = "auto"` uses namespaces if they work on this machine. Plain processes get loopback
+addresses derived from the user ID and the cluster directory, so several clusters can run side by
+side.
 """
 
 from __future__ import annotations

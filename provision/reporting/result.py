@@ -1,7 +1,10 @@
 """The interface between an operation and its caller.
 
 An operation reports progress to a `Listener` and returns a `Result`. Printing is left to
-`provision/reporting/printer.py`.
+`provision/reporting/printer.py`, so that `fab`, the Python API, chaos runs and the dashboard can
+share the same operations.
+
+A result's data is a `TypedDict`, because it doubles as the JSON output.
 """
 
 from __future__ import annotations

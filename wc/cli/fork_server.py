@@ -2,6 +2,7 @@
 
 Commands run with the same code and privileges as they would on their own. Only the
 server's user and root can access the socket. If the server is down, commands run without it.
+A call to `top` then takes 17 times as long (see wc/core/forks.py for the method).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from wc.core.config import Config
 
 #: Maximum number of pending connections.
 BACKLOG = 64
-#: How long a child waits for its client's next command.
+#: How long a child waits for its client's next command. This saves most of a job's forks.
 LINGER_SECONDS = 0.5
 #: A module that is slow to import, and that few requests need.
 NOT_PRELOADED = "wc.stream.watched_folder"

@@ -2,7 +2,7 @@
 
 A worker appends one line per batch of splits. To keep the file small, it periodically replaces
 older lines with per-job totals. The log is only informational, so it is never synced to disk and
-errors are ignored.
+errors are ignored. It is a file because Redis would lose the statistics whenever it is killed.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 Compressed deltas are stored on replicas and in archives. Each one keeps its original checksum at
 the same offset, so compression does not affect a replica's digest. A second checksum covers the
-compressed data, so corruption can be detected without decompressing it. See docs/reference/formats.md
-for the layout.
+compressed data, so corruption can be detected without decompressing it. See
+docs/reference/formats.md for the layout.
 """
 
 from __future__ import annotations

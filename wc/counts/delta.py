@@ -5,8 +5,8 @@ produce the same bytes on every host. This lets replicas compare deltas by diges
 was counted twice. To enforce this, `unpack` rejects anything that `pack` would not have produced.
 
 Words are sorted by the platform-independent `word_hash`, with ties broken by their bytes. The
-hashes are evenly distributed, so the C code can sort without comparing words. See
-docs/reference/formats.md for the exact layout.
+hashes are evenly distributed, so the C code can sort without comparing words. The checksum is XXH3,
+which is much faster than BLAKE2b. See docs/reference/formats.md for the exact layout.
 """
 
 import struct
@@ -21,6 +21,9 @@ from operator import eq, lt
 import xxhash
 
 MAGIC = b"FLD"
+#: A new layout needs a new number, and version 2 must then stay readable, because existing archives
+#: contain it. A job must never mix versions, or equal counts would have different checksums.
+#: Version 1 was replaced before the first release, so nothing reads it.
 VERSION = 2
 DIGEST_START, BODY_START, HEADER_BYTES = 4, 20, 40  # the digest covers byte 20 onward
 

@@ -74,6 +74,9 @@ class Tally(Protocol):
     def tsv(self, k: int, /) -> Iterable[bytes]:
         """Yield the same words as `top`, as chunks of whole TSV rows without a header.
 
+        The kernel formats the rows because creating a Python string for each word would take most
+        of an export's time.
+
         Kernels may end their chunks at different rows. Do not modify the tally while iterating.
         """
 

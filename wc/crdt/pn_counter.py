@@ -2,7 +2,8 @@
 
 P maps each applied dot (origin, seq) to that split's word counts, and N is the set of retracted
 dots. A dot's counts never change, so N can refer to the counts in P instead of storing them. A
-word's value is its total over all dots that are in P but not in N.
+word's value is its total over all dots that are in P but not in N. Because N holds no negative
+counts, a retraction can arrive before its split.
 
 Both sets are grow-only and merge by union, so the states form a join-semilattice. Merging is
 commutative, associative and idempotent, and never removes a dot.

@@ -1,6 +1,7 @@
 """Divide CSV or JSON Lines into a job's splits or a stream's batches, and read their records.
 
-For a split, we must find where a record starts without parsing the file from the beginning.
+For a split, we must find where a record starts without parsing the file from the beginning. Finding
+the boundaries during planning instead would require a serial scan of the whole file.
 
 In JSON Lines, every line starts a record. In CSV, a line does so unless it is inside a quoted
 field. Under pandas' quoting rules, that depends only on the runs of consecutive quotes before it:

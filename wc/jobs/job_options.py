@@ -8,8 +8,9 @@ in Python. Map-reduce options also become options of `python -m wc.mapreduce`. F
 With this entry, `fab start-job --pause 2` is validated and stored with the job, and a worker reads
 it as `spec.options["pause"]`. A map-reduce task would read it as `job.options["pause"]`.
 
-Every `fab` command imports this module, so it must only use the standard library. The annotations
-are read at runtime, so their evaluation must not be postponed.
+Every `fab` command imports this module, so it must only use the standard library. The options are
+`TypedDict`s so that mypy can check keyword arguments against them. The annotations are read at
+runtime, so their evaluation must not be postponed.
 """
 
 import os
@@ -26,7 +27,8 @@ File = str | os.PathLike[str] | None
 #: Ways to commit a split's counts (docs/how-to/labs.md). All but "delta" add them to the published
 #: sorted set directly.
 COMMITS = ("delta", "fcall", "pipeline", "per-word")
-#: The default limit on the number of published words.
+#: The default limit on the number of published words. Writing millions of words to a sorted set
+#: takes longer than counting them.
 DEFAULT_PUBLISHED_WORDS = 100_000
 
 

@@ -1,8 +1,8 @@
 """Options for the jobs that run map and reduce tasks.
 
-A map-reduce job runs as two ordinary jobs, one per phase. Each split represents a task, and stores
-the task's statistics in place of word counts. The options are part of the job specification and are
-the same on all hosts.
+A map-reduce job runs as two ordinary jobs, one per phase, so that its tasks get leases and repair.
+Each split represents a task, and stores the task's statistics in place of word counts. The options
+are part of the job specification and are the same on all hosts.
 """
 
 from __future__ import annotations

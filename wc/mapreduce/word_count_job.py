@@ -2,6 +2,9 @@
 
 A map task counts its splits and divides the delta into one hash range per reduce task. A reduce
 task adds up its range of every delta and writes the totals, so it only ever holds its own words.
+
+This is a separate kind of job rather than an app, because an app's pairs pass through Python one at
+a time. Its intermediate files contain deltas, which are already in hash order and have checksums.
 """
 
 from __future__ import annotations
@@ -190,7 +193,8 @@ def map_tasks(
 def reduce_tasks(files: Sequence[InputFile]) -> int:
     """Choose the number of reduce tasks: 8 for 1 GB of text, and twice as many for 4 GB.
 
-    The vocabulary of natural text grows roughly with the square root of its size (Heaps' law).
+    The vocabulary of natural text grows roughly with the square root of its size (Heaps' law). The
+    number depends only on the input, so that every engine and cluster writes the same parts.
     """
     gigabytes = sum(text_bytes(file, file.size) for file in files) / 1e9
     return max(1, math.ceil(8 * math.sqrt(gigabytes)))

@@ -7,6 +7,8 @@ pace, because compaction does not change counts or digests.
 For most jobs, the drivers share the work (``SharedCompaction``). For streams, each driver compacts
 and archives every host's splits, but only on its local replica (``compact``), because any driver
 may have to compute the totals for a time window.
+
+A base always covers a host's splits 1 to n, so of any two bases, one contains the other.
 """
 
 from __future__ import annotations
@@ -53,7 +55,8 @@ class SharedCompaction:
     Each driver adds up the counts of its own splits and installs the sum (the base) on every
     replica. The original counts are archived on the driver's host and backed up on a second host,
     called the *keeper*. The keeper records its progress and a digest of the backup in its local
-    replica. A split is never compacted until the keeper has archived it.
+    replica. A split is never compacted until the keeper has archived it. Two copies are the fewest
+    that still allow a retraction after the loss of one host.
 
     ``own`` is the driver's replica, and its host must be listed in ``origins``. Compaction pauses
     while any replica is unreachable, because repairing that replica may require the uncompacted

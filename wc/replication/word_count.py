@@ -1,4 +1,7 @@
-"""Count one word in exactly the splits that a reading of a replica lists."""
+"""Count one word in exactly the splits that a reading of a replica lists.
+
+A replica's row in the dashboard and its count therefore describe the same moment.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@ sent on standard input. Fields that have their default value are left out, so ad
 not affect hosts that have not been upgraded. The reply is printed as JSON. If `run` returns an
 iterator, each item is printed on a separate line. An item of type `bytes` is written unchanged,
 after a line that holds a NUL and its size. Only a local fork server's client can read such items.
+
+The agent's requests can be JSON, because the controller can send its own agent to a host that has
+not been upgraded. It cannot send the word count.
 """
 
 from __future__ import annotations

@@ -9,7 +9,8 @@
 
 msgspec reads the lines in which the field is a string or is missing, and skips the other fields
 without building them. If it rejects a line, the json module reads that chunk and has the final say.
-The C kernel has a fast path for the same kind of lines (wc/counts/native/json_line.h).
+The C kernel has a fast path for the same kind of lines (wc/counts/native/json_line.h), because
+msgspec takes as long to extract a field as the kernel takes to count its words.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@ r"""Tokenize one column of a CSV file of tweets, matching the pandas C parser.
 This is equivalent to calling `text.split(" ")` on each value in `pandas.read_csv(file,
 lineterminator="\n")["text"]`. Two consecutive spaces produce an empty word, and a newline or \r
 inside a quoted field remains part of its word. A field that is absent or listed in `MISSING`
-becomes the word "nan".
+becomes the word "nan". pandas itself is not used, because it would add 170 MB to each host.
 
 Like pandas:
 - A quote only starts a quoted section if it is the first character of a field. Text between the

@@ -30,7 +30,8 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 
-#: The application ID and format version stored in the database header.
+#: The application ID and format version stored in the database header. Format 1 was replaced before
+#: the first release, so it is only recognized in order to report it.
 APPLICATION, FORMAT = int.from_bytes(b"FLST", "big"), 2
 #: The maximum row size in bytes, which allows for one large value and a few small ones.
 MAX_ROW_BYTES = LARGEST_VALUE + (64 << 20)

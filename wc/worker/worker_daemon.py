@@ -3,6 +3,9 @@
 The worker is stateless, so it can safely be killed at any moment. It cycles through the open jobs
 and processes one batch of splits from each (wc/worker/step.py). With ``--job``, it works on a
 single job and exits with code 0 when no splits remain. Otherwise, it runs until it is stopped.
+
+Workers are long-lived so that jobs start quickly, and serve the jobs in turn so that a large job
+cannot starve a small one.
 """
 
 from __future__ import annotations

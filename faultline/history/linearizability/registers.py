@@ -1,4 +1,8 @@
-"""Check one register for linearizability, and explain any violation."""
+"""Check one register for linearizability, and explain any violation.
+
+faultline has its own checker because Porcupine needs Go and Knossos needs Java. It uses zones.py if
+the values are unique. Otherwise, it falls back to search.py, which can time out.
+"""
 
 from __future__ import annotations
 

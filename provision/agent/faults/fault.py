@@ -7,7 +7,7 @@ from provision.agent.protocol import Message
 
 
 class Fault(Message):
-    """The base class for faults, which are sent to hosts as messages.
+    """The base class for faults, which are sent as data so that nothing has to parse a script.
 
     Each method receives the host's data directory as `folder`, and raises OSError on failure.
     """

@@ -186,7 +186,10 @@ def _leave_state(folder: str, name: str, state: str) -> str:
 
 
 def _kill(folder: str, names: Collection[str]) -> None:
-    """Kill programs while their reapers are paused. The programs run normally until they die."""
+    """Kill programs while their reapers are paused. The programs run normally until they die.
+
+    Their sockets close at once, but supervisord sees each exit only after it is told to stop them.
+    """
     tops = {name: processes.look(supervisord.info(folder, name)["pid"]) for name in names}
     reapers = {name: top for name, top in tops.items() if process_tree.is_reaper(top.pid)}
     try:

@@ -2,7 +2,8 @@
 
 Signalling the process group is not enough, because daemons and PostgreSQL backends leave the group.
 Instead, we search from the program's parent process, the reaper (reaper.py). The reaper adopts
-orphans, so all of the program's processes remain its descendants.
+orphans, so all of the program's processes remain its descendants. Unlike cgroups and PID
+namespaces, this needs no privileges.
 """
 
 from __future__ import annotations

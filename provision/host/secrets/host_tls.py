@@ -2,6 +2,9 @@
 
 Two hosts can only communicate if both use plaintext, or if both trust the same certificate
 authority. Provisioning therefore refuses to switch only some of the hosts.
+
+Every host has the authority's key, just as it has the admin password. The controller therefore
+keeps no state, and any host can be replaced.
 """
 
 from __future__ import annotations

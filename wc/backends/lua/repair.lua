@@ -1,5 +1,6 @@
--- Repairs a replica's own data. Dots with disputed or lost counts are removed from P so that they
--- will be copied or recounted. These are the only exceptions to the rule that P and N never shrink.
+-- Repairs a replica's own data. A dot is removed from P if its counts are disputed or lost, or if
+-- its file was replaced, so that it will be copied or recounted. It is removed from N if its
+-- negative is lost. These are the only exceptions to the rule that P and N never shrink.
 
 -- KEYS deltas; ARGV seqs. Returns each delta's content checksum, or '' if the delta is missing.
 local function checksums(keys, args)
@@ -11,8 +12,9 @@ local function checksums(keys, args)
 end
 
 -- KEYS results, stats; ARGV origin, then seqs.
--- Removes disputed dots from P so that they will be recounted, unless the base covers them. Returns
--- the number of dots removed. Readers restart their sums when the `recounted` statistic changes.
+-- Removes disputed dots, or those of a replaced file, from P so that they will be recounted, unless
+-- the base covers them. Returns the number of dots removed. Readers restart their sums when the
+-- `recounted` statistic changes.
 local function forget(keys, args)
   local r, origin, forgotten = results(keys), args[1], 0
   local through = base_of(r, origin)

@@ -19,7 +19,7 @@ Work in progress, stored on the origin's Redis server and on any host that has a
   {job}:errors             hash     ORIGIN/seq -> last error, JSON; ORIGIN/seq/absent -> hosts that cannot
                                      read its files
   {job}:stats              hash     duplicates, takeovers, speculations, failures, wasted_ms,
-                                    recounted: disputed dots that were removed, to be counted again;
+                                    recounted: dots that were removed, to be counted again;
                                     stopped: set by this host's driver when it stops sending a stream
 
 Results, stored on every replica:
@@ -29,8 +29,9 @@ Results, stored on every replica:
   {job}:files              hash     ORIGIN -> its manifest, packed; ORIGIN/revision
   {job}:applied:ORIGIN     bitmap   P: bit seq is 1 once the dot (ORIGIN, seq) is applied
   {job}:retracted:ORIGIN   bitmap   N: bit seq is 1 once the dot is retracted
-  {job}:deltas:ORIGIN      hash     seq -> packed counts, optionally compressed (docs/reference/formats.md), for dots that
-                                    the base does not cover
+  {job}:deltas:ORIGIN      hash     seq -> packed counts, optionally compressed
+                                    (docs/reference/formats.md), for dots that the base does not
+                                    cover
   {job}:base:ORIGIN        string   the sum of dots 1..through without the excluded ones, packed
   {job}:bases              hash     ORIGIN -> "THROUGH DIGEST": the last dot of the base, and the digest of
                                     dots 1..through

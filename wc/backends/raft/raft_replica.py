@@ -1,4 +1,8 @@
-"""Present a Raft cluster as a single replica."""
+"""Present a Raft cluster as a single replica.
+
+Raft mode has its own client and queue, because RedisRaft has no streams and its functions cannot
+read the clock.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,8 @@ A partition creates an empty file named ADDRESS:PORT_DIRECTION_ID in the host's 
 the direction is `to`, nothing is sent to that server. If it is `from`, the server executes calls
 but its responses are held back. Either direction blocks new connections. A stalled call resumes
 when the partition heals, or fails after its normal timeout.
+
+This is done in the client because a proxy would slow down healthy connections too.
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ _NOT_ALLOWED = re.compile(r"can't run this command|has no permissions|WRONGPASS|
 def options(user: str, password: str, seconds: float) -> dict[str, Any]:
     """Return connection options that disable retries and time out after ``seconds``.
 
-    The timeout is longer on very slow hosts.
+    Each caller decides for itself whether to retry. The timeout is longer on very slow hosts.
     """
     return {
         "username": user,

@@ -20,7 +20,8 @@ from typing import NamedTuple
 from wc.core.errors import WordCountError
 from wc.jobs.manifests.splits import Compression, FileSplit, SharedFile, SharedSplit, Split
 
-#: Maximum size of a shared split, unless the job's split size is smaller.
+#: Maximum size of a shared split, unless the job's split size is smaller. Larger files never share
+#: a split, because retracting one of them would mean recounting the others.
 SHARED_BYTES = 256 * 1024
 
 

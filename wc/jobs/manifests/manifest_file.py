@@ -3,6 +3,8 @@
 The format is JSON lines, with a header followed by one line per entry (manifest.py). The last line
 is a seal that records the split count, so that corruption can be detected. For a stream
 (stream_manifest.py), the header contains the schedule and there is one line per input.
+
+This uses the json module, because msgspec and orjson reject file names that are not UTF-8.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ import msgspec
 
 from wc.core.decoding import decodable
 
-#: The length of a tick in seconds.
+#: The length of a tick in seconds. Every split has a fixed cost, so a tick's small files share one.
 TICK = 0.02
 
 

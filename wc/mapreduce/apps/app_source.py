@@ -92,6 +92,7 @@ class AppSource:
                         f"--arg {name}={value} could mean {here} or {beside}. Use an absolute "
                         "path, or run the command in the app's directory."
                     )
+            # Local engines use a copy too, so that a forgotten file shows up without a cluster.
             return Workspace(is_copy=True)
         mentioned = neighbours.mentioned(self._tree, self.path, directories, arguments.values())
         return Workspace(directories[0], undeclared=tuple(mentioned))

@@ -3,6 +3,8 @@
 A call can be stepped through its Redis commands, so that a fault lands at an exact point. While a
 `Gate` is open, a stepped process connects to it before each command, and sends the command only
 after the grader has closed that connection.
+
+Pausing Redis instead would race with the submission's own timeouts.
 """
 
 from __future__ import annotations

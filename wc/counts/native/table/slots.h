@@ -107,7 +107,8 @@ entry_hash(const Table *table, const Entry *entry)
     return choose(is_far(entry), entry->key.far.hash, short_hash(table->seed, &entry->key));
 }
 
-/* Multiplying by `parts`, modulo 2^32, stretches any one part (deltas/divide.h) over all of the slots. */
+/* Multiplying by `parts`, modulo 2^32, stretches any one part (deltas/divide.h) over all of the
+ * slots. Otherwise, its words would crowd together and look like an attack (see rebuild.h). */
 static inline size_t
 home_of(const Table *table, uint32_t hash)
 {
