@@ -1,4 +1,7 @@
-"""Commands built on top of other commands: experiments, chaos, grading and the dashboard."""
+"""Commands built on top of other commands: experiments, chaos, grading and the dashboard.
+
+Declaring them in faultline/tasks/ would create an import cycle.
+"""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any

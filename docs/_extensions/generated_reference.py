@@ -1,8 +1,9 @@
 """Generate the reference pages from the code.
 
 A page asks for a part with a line such as `<!-- generate: commands -->`, which GitHub does not
-show. The name selects a function in `GENERATORS`, and any further words are its arguments. Each
-function yields paragraphs of MyST Markdown.
+show. The name selects a function in this module, and any further words are its arguments. Each
+function yields paragraphs of MyST Markdown. A quotation that starts with "In the repository" tells
+readers there where to look instead, and is left out of the site.
 
 Commands are described by their help. Settings and the keys of results are described by the `#:`
 comments above them, and the build fails if one has none.
@@ -18,7 +19,7 @@ import subprocess
 import sys
 import types
 import typing
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
 from operator import attrgetter
 from typing import Any
@@ -42,6 +43,7 @@ from wc.requests.word_count_request import COMMANDS as HOST_COMMANDS
 
 LOG = logging.getLogger(__name__)
 MARKER = re.compile(r"^<!-- generate: ([^>]+) -->$", re.MULTILINE)
+REPOSITORY_NOTE = re.compile(r"^> In the repository.*\n(>.*\n)*", re.MULTILINE)
 MIB = 1 << 20
 
 
@@ -76,6 +78,16 @@ def comment(owner: type, name: str) -> str:
     return ""
 
 
+def link(command: str) -> str:
+    return f"[`{command}`](commands.md#fab-{command})"
+
+
+def command_index() -> Iterator[str]:
+    """List the commands by topic."""
+    for group in GROUPS:
+        yield f"**{group.__doc__}:** {', '.join(link(one.name) for one in commands_of(group))}"
+
+
 def commands() -> Iterator[str]:
     """Describe each `fab` command and its options."""
     yield directive("option", "--inventory PATH", markdown(INVENTORY))
@@ -84,7 +96,7 @@ def commands() -> Iterator[str]:
         yield f"## {group.__doc__}"
         for command in commands_of(group):
             description, _, example = inspect.cleandoc(command.doc).partition("Example: ")
-            yield f"### {command.name}"
+            yield f"### fab {command.name}"
             yield markdown(description)
             yield f"```\n{example}\n```"
             yield f"```{{program}} {command.name}\n```"
@@ -111,7 +123,7 @@ def methods() -> Iterator[str]:
         if (method := name.replace("-", "_")) in vars(Cluster):
             continue  # it adds to the command, and has a docstring of its own
         summary = markdown(command.doc.splitlines()[0])
-        details = f"See [`fab {name}`](commands.md#{name})."
+        details = f"See {link(name)}."
         returned = f"Returns {links}." if (links := result_links(command)) else ""
         signature = f"Cluster.{method}({', '.join(command.parameters)})"
         yield directive("py:method", signature, f"{summary} {details} {returned}")
@@ -146,7 +158,7 @@ def result_types() -> Iterator[str]:
         if users := [
             n for n, one in COMMANDS.items() if f"`{result.__name__}`" in result_links(one)
         ]:
-            yield f"Returned by {', '.join(f'[`{n}`](commands.md#{n})' for n in users)}."
+            yield f"Returned by {', '.join(map(link, users))}."
         yield "\n".join(
             f"- `{key}` ({named(hint)}): {' '.join(comment(result, key).split())}"
             for key, hint in typing.get_type_hints(result).items()
@@ -162,7 +174,7 @@ def settings(table: str) -> Iterator[str]:
             field = fields.of_host_setting(key, getattr(HostSettings, attribute))
             keys[key.path.partition(".")[2]] = field, comment(HostSettings, attribute)
     for name, (field, description) in keys.items():
-        values = f"It must be {markdown(field.allowed)}."
+        values = f"The value must be {markdown(field.allowed)}."
         yield directive("confval", f"{table}.{name}", description, f"{values} {default(field)}")
 
 
@@ -195,18 +207,12 @@ def help_text(program: str, *arguments: str) -> Iterator[str]:
     yield f"```\n{done.stdout or done.stderr}```"
 
 
-GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
-    function.__name__: function
-    for function in (commands, methods, api, result_types, settings, host_commands, help_text)
-}
-
-
 def expand(_app: Sphinx, _page: str, source: list[str]) -> None:
     def generate(marker: re.Match[str]) -> str:
         name, *arguments = marker[1].split()
-        return "\n\n".join(GENERATORS[name](*arguments))
+        return "\n\n".join(globals()[name](*arguments))
 
-    source[0] = MARKER.sub(generate, source[0])
+    source[0] = MARKER.sub(generate, REPOSITORY_NOTE.sub("", source[0]))
 
 
 def setup(app: Sphinx) -> None:

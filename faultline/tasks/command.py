@@ -203,7 +203,8 @@ def alias(method: F, name: str, *, process: str, example: str) -> F:
 def own_process(method: F) -> F:
     """Declare that a command must run in a separate process.
 
-    Use this for commands that fork, handle signals or start daemons.
+    Use this for commands that fork, handle signals or start daemons. Faults use it so that
+    `pkill -f pytest` cannot kill their timers.
     """
     method.command.own_process = True  # type: ignore[attr-defined]
     return method

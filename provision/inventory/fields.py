@@ -1,7 +1,8 @@
 """Field types for the inventory, such as strings, numbers, addresses and sizes.
 
 A field consists of a description of the valid values, a validator and a default. A table is a
-dataclass whose attributes are annotated with fields, and `read_table` validates it.
+dataclass whose attributes are annotated with fields, and `read_table` validates it. msgspec is not
+used, because every `fab` command would have to import it, and it reports only the first mistake.
 """
 
 from __future__ import annotations

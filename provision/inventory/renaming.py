@@ -2,6 +2,7 @@
 
 The pytest plugin uses this to give each process its own cluster. The name is passed in an
 environment variable, so that the commands that a test starts reach the same cluster as the test.
+Moving the inventory instead would break its relative paths.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ def test_the_reference_has_every_released_command_and_option(site):
     commands = re.findall(r"^fab (\S+) -> (.*)$", released, re.MULTILINE)
     assert len(commands) > 50
     for command, options in commands:
-        assert f'id="{command}"' in page
+        assert f'id="fab-{command}"' in page
         for option in set(re.findall(r"--([\w-]+)", options)) - {"inventory", "json"}:
             assert f'id="cmdoption-{command}-{option}"' in page
 
@@ -40,7 +40,7 @@ def test_the_reference_has_every_released_command_and_option(site):
     ("page", "entry"),
     [
         ("commands", "fab start-job --input '/data/books/**/*.txt'"),
-        ("inventory", "It must be an integer between 1 and 3600. The default is 5."),
+        ("inventory", "must be an integer between 1 and 3600. The default is 5."),
         ("inventory", 'The default is "80MiB".'),
         ("inventory", "programs.command"),
         ("python", "Cluster.partition("),
