@@ -78,8 +78,11 @@ class Finding:
 
 
 class Findings(TypedDict):
-    """The result of `fab doctor`. Each entry is a serialized `Finding`."""
+    """The result of checking this machine and the hosts."""
 
+    #: The result of each check. Each has a `level` (`ok`, `warning` or `problem`), the `subject`
+    #: that was checked, a `text` that says what was found, and a suggested `fix`, which may be
+    #: empty.
     findings: list[dict[str, str]]
 
 

@@ -16,14 +16,13 @@ from provision.reporting.result import Listener, Result, reasons
 
 
 class Readiness(TypedDict):
-    """The result of waiting for programs to become ready.
+    """The result of waiting for programs to become ready."""
 
-    ``not_ready`` has the form {host: {program: reason}}. ``errors`` maps each unreachable host to
-    its error message.
-    """
-
+    #: True if every selected program is ready and no host failed.
     ready: bool
+    #: Why each remaining program is not ready, as `{host: {program: reason}}`.
     not_ready: dict[str, dict[str, str]]
+    #: The error for each host that was unreachable, or on which the command failed.
     errors: dict[str, str]
 
 

@@ -18,8 +18,13 @@ from provision.reporting.result import Listener, Result
 
 
 class Ran(TypedDict):
+    """The result of running a shell command inside a local cluster."""
+
+    #: The command's exit code.
     exit_code: int
+    #: What the command wrote to standard output.
     output: str
+    #: What the command wrote to standard error.
     errors: str
 
 

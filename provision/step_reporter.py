@@ -38,14 +38,24 @@ STEP_WIDTH, HOST_WIDTH = 18, 12
 
 
 class HostRecap(TypedDict):
+    """What happened on one host."""
+
+    #: The number of actions and checks that found nothing to change.
     ok: int
+    #: The number of changes that were made, or that would be made with `check`.
     changed: int
+    #: The number of failures.
     failed: int
+    #: The message of the first failure. Only present if there was one.
     error: NotRequired[str]
 
 
 class Recap(TypedDict):
+    """The result of provisioning or destroying a cluster."""
+
+    #: What happened on each host, by name.
     hosts: dict[str, HostRecap]
+    #: Messages that do not concern a single host. Only present if there are any.
     notes: NotRequired[list[str]]
 
 

@@ -13,7 +13,7 @@ from typing import TypedDict, cast
 from faultline.chaos import scenario
 from faultline.chaos.aftermath import reason
 from faultline.chaos.chaos_options import ChaosOptions
-from faultline.chaos.checkers import Judgement, judged, lines
+from faultline.chaos.checkers import CheckedRun, Judgement, judged, lines
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
 from faultline.chaos.scenario_runner import SCENARIO, trials
 from faultline.dispatch.command_line import parse
@@ -41,13 +41,17 @@ SCENARIOS = Path(__file__).with_name("scenarios")
 
 
 class Judgements(TypedDict):
+    """The result of `fab chaos`."""
+
+    #: The verdict on each run, in the order in which they ran.
     runs: list[Judgement]
 
 
-class Checked(Judgement):
-    """The result of `fab check`.
+class Checked(CheckedRun):
+    """The result of checking a recorded run again.
 
-    Unless the history comes from a chaos run, only ``run`` and the verdict are set.
+    `run`, `verdict`, `reason`, `witness` and `evidence` are always present. The other keys are only
+    present for chaos runs.
     """
 
 

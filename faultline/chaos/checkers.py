@@ -336,32 +336,59 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     }
 
 
-class Judgement(TypedDict):
-    """The verdict from `judge`, together with a summary of the run.
+class CheckedRun(TypedDict):
+    """The verdict on a recorded run. The optional keys describe a chaos run."""
 
-    - ``caveat``: says that no history was checked, if a program had no clients. Otherwise empty.
-    - ``faults``: how many faults of each kind took effect.
-    - ``failed``: the steps that did not take effect.
-    - ``figures``: statistics for the slow-job workload (see `Work.prove`).
-    - ``smallest``: the path of the minimized scenario.
+    #: The name of the run.
+    run: str
+    #: `valid`, `invalid`, or `unknown` if the run proves neither.
+    verdict: str
+    #: An explanation of the verdict.
+    reason: str
+    #: A few operations that prove a violation, or an empty list. Each has `process` (the client),
+    #: `kind`, `of` (the key or job), `began`, `ended`, `result` (`ok`, `fail` or `unknown`),
+    #: `value`, `error` and `refused`. Times are Unix times, or seconds since the start of a chaos
+    #: run.
+    witness: list[dict[str, Any]]
+    #: How many operations were `answered`, `refused` and `unanswered`. `clients` has these three
+    #: numbers for each client, and `faults` lists them for each fault, with its `text`, `began` and
+    #: `ended`. `notes` lists caveats that did not affect the verdict.
+    evidence: dict[str, Any]
+    #: A warning that no history was checked, if a program had no clients. Otherwise empty.
+    caveat: NotRequired[str]
+    #: The violations that each checker found, by the property that it checks.
+    findings: NotRequired[dict[str, list[str]]]
+    #: How many reads, jobs or hosts each checker examined. The keys are the same as in `findings`.
+    seen: NotRequired[dict[str, int]]
+    #: What each checker could not examine, and why. The keys are the same as in `findings`.
+    unseen: NotRequired[dict[str, list[str]]]
+    #: The names of the jobs that the run started.
+    jobs: NotRequired[list[str]]
+    #: How many faults of each type took effect.
+    faults: NotRequired[dict[str, int]]
+    #: The steps of the scenario that did not take effect, each with its error.
+    failed: NotRequired[list[str]]
+    #: The number of successful reads by the clients.
+    reads: NotRequired[int]
+    #: The number of reads that failed.
+    failed_reads: NotRequired[int]
+    #: Statistics for the `slow-job` workload, and otherwise empty: the job's `splits`, how many
+    #: were counted `before` the scenario started and were still to be counted `after` the partition
+    #: began, the longest partition in `cut_seconds`, and the numbers of `takeovers` and
+    #: `adoptions`.
+    figures: NotRequired[dict[str, float]]
+
+
+class Judgement(CheckedRun):
+    """The verdict on one chaos run, with a summary of what happened.
+
+    Every key except `smallest` is always present.
     """
 
-    run: str
-    verdict: str
-    reason: str
-    caveat: str
-    witness: list[dict[str, Any]]
-    evidence: dict[str, Any]
-    findings: dict[str, list[str]]
-    seen: dict[str, int]
-    unseen: dict[str, list[str]]
-    jobs: list[str]
-    faults: dict[str, int]
-    failed: list[str]
-    reads: int
-    failed_reads: int
-    figures: dict[str, float]
+    #: The seed that generated the scenario, or None with `schedule` or `replay`.
     seed: NotRequired[int | None]
+    #: The path of the smallest scenario that still fails. Only present if the run was invalid and
+    #: its scenario was minimized.
     smallest: NotRequired[str]
 
 

@@ -44,29 +44,48 @@ CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
 
 
 class Verdict(TypedDict, total=False):
-    """The result of verifying a job, in JSON form (see history/verdict.py).
+    """The result of comparing a job's counts or output with an independent recount.
 
-    ``reason`` explains what could not be compared. ``replicas`` gives the number of words compared
-    on each replica. ``differences`` is a list of [replica, form, word, expected, found].
+    `verdict`, `job`, `reason` and `differences` are always present. The other keys depend on what
+    was verified:
 
-    ``created`` (a Unix timestamp) and ``revision`` identify the version of the job that was
-    verified. ``revision`` is 0 if the job was never revised, and None if it has not finished.
-
-    For a map-reduce job, ``output`` is the output path, ``parts`` is the number of output files,
-    and ``differences`` lists the files that differ.
+    - A word count job has `created`, `revision`, `words`, `tokens`, `replicas` and `without`.
+    - A finished map-reduce job has `created`, `revision`, `output` and `parts`.
+    - With `output`, the result has `output`, and also `words`, `tokens` and `parts` if the
+      comparison could be made.
     """
 
+    #: `valid` if everything matches, `invalid` if anything differs, or `unknown` if the comparison
+    #: was not possible.
     verdict: Required[str]
+    #: The name of the job. Empty with `output`.
     job: Required[str]
+    #: What could not be compared and why, or an empty string.
     reason: Required[str]
+    #: The first differences, each as `[replica, source, word, expected, found]`. The source is
+    #: `merged` (the sum of the splits' counts), `published` (the sorted set) or `extent` (the
+    #: recorded size of that set, with a field name in place of the word). With `output`, each is
+    #: `[word, expected, found]`. For a map-reduce job, these are the names of the files that
+    #: differ.
     differences: Required[list[Any]]
+    #: When the job was created, as a Unix time.
     created: float
+    #: The revision that was verified: 0 if no files were ever updated or retracted, and None if the
+    #: job has not finished.
     revision: int | None
+    #: The number of distinct words in the recount, or 0 if there was no recount.
     words: int
+    #: The total number of words in the recount, or 0 if there was no recount.
     tokens: int
+    #: For each replica that was compared, how many words are in its `merged` counts (None if the
+    #: job keeps no counts per split), how many are `published`, and how many counts are
+    #: `different`.
     replicas: dict[str, dict[str, Any]]
+    #: The hosts that were left out with the `without` option.
     without: list[str]
+    #: The directory or URL of the output that was verified.
     output: str
+    #: The number of output files.
     parts: int
 
 

@@ -23,23 +23,31 @@ from wc.requests.word_requests import CountWords
 
 
 class Counts(Words):
-    """Word counts from one replica, plus the job's overall state.
+    """Word counts from one replica, and the state of the job across all replicas.
 
-    The state is described in jobs/progress/job_state.py. If several replicas were queried,
-    ``replicas`` maps each replica's name to its result. A result has the keys "applied" and
-    "words", or the key "error" if the query failed.
-
-    With `--output`, ``words`` is empty and ``rows`` is the number of words written to ``output``.
+    `ended`, `headline` and `needs_repair` are absent if `state` is `unknown`. With `output`, the
+    words are written to that file and `words` is empty.
     """
 
+    #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
+    #: `complete` or `incomplete`. It is `unknown` if no host reported the job's state.
     state: str
+    #: What the job is waiting for, as messages. Empty once it has finished.
     waits_for: list[str]
+    #: The error for each host that is unreachable or whose Redis is down.
     unreachable: dict[str, str]
+    #: True if the job has finished, whether or not it is complete.
     ended: NotRequired[bool]
+    #: The state as it is shown to people, such as `counting` or `streaming for 5 of 60 s`.
     headline: NotRequired[str]
+    #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: NotRequired[bool]
+    #: Each replica's own `words` and number of `applied` splits, or its `error`, by host. Only
+    #: present with `each`, or with several hosts.
     replicas: NotRequired[dict[str, dict[str, Any]]]
+    #: The file that the words were written to. Only present with `output`.
     output: NotRequired[str]
+    #: The number of words that were written. Only present with `output`.
     rows: NotRequired[int]
 
 

@@ -28,6 +28,9 @@ SHUTDOWN_SECONDS = 5
 
 
 class Served(TypedDict):
+    """Where the dashboard is served."""
+
+    #: The dashboard's URL, including its access token.
     address: str
 
 

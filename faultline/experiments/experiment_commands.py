@@ -30,15 +30,44 @@ from provision.system_programs import is_linux
 
 
 class Questions(TypedDict):
-    """The available experiments, each with the keys "name", "lab" and "question"."""
+    """The built-in experiments."""
 
+    #: Each experiment's `name`, the `lab` that it belongs to, and the `question` that it answers.
     experiments: list[dict[str, str]]
 
 
 class Report(TypedDict):
-    """The path of the HTML report, and each experiment's result (see `as_dict`)."""
+    """The result of running all experiments.
 
+    `experiment` returns a single entry of `results`. An arm is one of the configurations that an
+    experiment compares.
+    """
+
+    #: The path of the HTML report.
     page: str
+    #: The result of each experiment, with these keys:
+    #:
+    #: - `name`, `lab`, `question`: the experiment, as `experiments` lists it.
+    #: - `answer`: the conclusion and the median of each arm, as text.
+    #: - `explanation`: the theory and how the measurements compare with it, as text. `why` has only
+    #:   the theory.
+    #: - `agrees`: whether the measurements match the predictions, or None if the runs cannot tell
+    #:   or nothing was predicted.
+    #: - `expected`: the prediction for each arm. Its `kind` is `ratio` (to the baseline) or
+    #:   `figure`, with a range from `low` to `high`, or just the direction `higher` or `lower`.
+    #: - `figures`, `unit`: each arm's measurements, one for each run, and their unit.
+    #: - `base`: the baseline arm that each arm is compared with.
+    #: - `wrong`: a message for each run whose counts were wrong or could not be verified.
+    #: - `compared`: whether the counts were checked against a serial count.
+    #: - `others`: for each figure, the share of the CPU that other programs used, from 0 to 1, or
+    #:   None if it was not measured. `estimated` is True if it was estimated from idle time.
+    #: - `disturbed`, `repeated`: the numbers of runs that had too much background load, and that
+    #:   were repeated because of it.
+    #: - `effects`, `timelines`, `divergence`: for each arm, what the faults did in each run, the
+    #:   file name of its timeline, and how its replicas drifted apart.
+    #: - `runs`, `seed`, `quick`, `scale`, `machine`, `conditions`: the number of runs for each arm,
+    #:   and how and where they ran.
+    #: - `yes`, `speed_up`, `file`: how the experiment was declared, and the file of a custom one.
     results: list[dict[str, Any]]
 
 

@@ -27,20 +27,32 @@ WHILE_FULL = "while the disk was full, which may or may not be the cause"
 
 
 class Exit(TypedDict):
-    """An unexpected exit of a user's program (not caused by a fault or a command)."""
+    """An exit of one of your programs that no fault or command asked for."""
 
+    #: The host that the program ran on.
     host: str
+    #: The name of the program.
     process: str
-    at: float  # seconds since the epoch
-    text: str  # "exited with status 70", "killed by SIGSEGV"
+    #: When the program exited, as a Unix time on this machine's clock.
+    at: float
+    #: How it ended, such as `exited with status 70` or `killed by SIGSEGV`.
+    text: str
 
 
 class Faults(TypedDict):
-    """Recent faults and program exits. A full disk may or may not explain ``exits_while_full``."""
+    """Recent faults and unexpected program exits, oldest first."""
 
+    #: The faults, one for each host that they were on. Each has `id`, `fault` (its type), `host`,
+    #: `target`, `text`, and the Unix times `began` and `ended` (None while it is active, and equal
+    #: to `began` for an instantaneous fault). A power cut also has `lost`, with the number of
+    #: truncated `files` and the `largest` losses as `{path: bytes}`. A fault that disappeared early
+    #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted.
     faults: list[dict[str, Any]]
+    #: The program exits that were not caused by a fault.
     exits: list[Exit]
+    #: The program exits while a disk was full, which may or may not have been the cause.
     exits_while_full: list[Exit]
+    #: The error for each host whose records could not be read.
     errors: dict[str, str]
 
 

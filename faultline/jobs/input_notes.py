@@ -25,30 +25,32 @@ ODD_QUOTES = {
 
 
 class OddQuote(TypedDict):
-    """The line of a file's first stray or escaped quote, and the --quoting that may suit it."""
+    """The first stray or backslash-escaped quote in a CSV file."""
 
+    #: The number of the line that has the quote.
     line: int
+    #: The value of `quoting` that probably suits the file: `none` or `backslash`.
     quoting: str
 
 
 class InputNotes(TypedDict, total=False):
-    """Notes about a job's input. Each key is present only if there is something to report.
+    """Notes about a job's input. Each key is present only if there is something to report."""
 
-    - ``skipped_rows``: the numbers of title rows and empty rows that were ignored, by file.
-    - ``unchecked_ends``: compressed files whose empty rows, if any, are not in ``skipped_rows``.
-    - ``unclear_headers``: the line that was used as the header and another that could be, by file.
-    - ``hint``: a suggestion to use --column, or to check its value.
-    - ``records``, ``missing_values``: the number of records, and how many of them have no value in
-      the chosen field. Present for jobs with --column, except with tweets-csv. None means unknown.
-    - ``odd_quotes``: the first stray or backslash-escaped quote, by file.
-    """
-
+    #: The title rows and empty rows that were ignored, by file.
     skipped_rows: dict[str, SkippedRows]
+    #: The compressed files whose empty rows at the end, if any, are not in `skipped_rows`.
     unchecked_ends: list[str]
+    #: For each file whose header is unclear, the number of the line that was used as the header,
+    #: and of another line that could be it.
     unclear_headers: dict[str, tuple[int, int]]
+    #: A suggestion to use `--column`, or to check its value.
     hint: str
+    #: The number of records, or None if it is unknown. Only present with `column`, unless the
+    #: tokenizer is `tweets-csv`.
     records: int | None
+    #: How many of the `records` have no value in the chosen column, or None if that is unknown.
     missing_values: int | None
+    #: The first stray or backslash-escaped quote, by file.
     odd_quotes: dict[str, OddQuote]
 
 

@@ -20,22 +20,26 @@ from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
 
 
 class JobRow(TypedDict):
-    """One entry in the job list.
+    """One entry in the job list."""
 
-    - ``created`` and ``age``: a Unix timestamp, and the seconds elapsed since then.
-    - ``words``: the number of distinct words, or None until the results are published.
-    - ``memory``: the job's Redis memory usage on each host, in bytes.
-    - ``without``: unreachable hosts, whose input is not included in ``files`` and ``bytes``.
-    """
-
+    #: The name of the job.
     name: str
+    #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
+    #: `complete` or `incomplete`.
     state: str
+    #: When the job was created, as a Unix time.
     created: float
+    #: The number of seconds since the job was created.
     age: float
+    #: The number of input files.
     files: int
+    #: The size of the input in bytes.
     bytes: int
+    #: The number of distinct words, or None until the results are published.
     words: int | None
+    #: How many bytes of Redis memory the job uses, by host.
     memory: dict[str, int]
+    #: The unreachable hosts, whose input is not included in `files` and `bytes`.
     without: list[str]
 
 
@@ -50,19 +54,22 @@ class Listing:
 
 
 class Jobs(TypedDict):
+    """The cluster's jobs."""
+
+    #: The jobs, newest first.
     jobs: list[JobRow]
+    #: The error for each host that did not respond.
     unreachable: dict[str, str]
 
 
 class Deleted(TypedDict):
-    """The result of deleting jobs.
+    """The result of deleting or canceling jobs."""
 
-    ``jobs`` lists the selected jobs, even in a dry run. If a host cannot delete the jobs now,
-    ``later`` maps its name to the reason, and the host deletes them when it recovers.
-    """
-
+    #: The names of the jobs that were deleted. Empty in a dry run.
     deleted: list[str]
+    #: The names of the selected jobs, even in a dry run.
     jobs: list[str]
+    #: The reason for each host that cannot delete the jobs now. It deletes them when it recovers.
     later: dict[str, str]
 
 

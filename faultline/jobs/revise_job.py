@@ -99,7 +99,11 @@ class Revision:
 
 
 class Retried(TypedDict):
+    """The result of retrying a job's failed splits."""
+
+    #: The name of the job.
     job: str
+    #: The number of failed splits that were queued again.
     revived: int
 
 

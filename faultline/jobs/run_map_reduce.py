@@ -22,20 +22,34 @@ from wc.requests.word_count_request import fits_argument, option_name
 
 
 class Output(TypedDict, total=False):
-    """A map-reduce job's output path, task counts and statistics (wc/mapreduce/job_summary.py)."""
+    """The result of a map-reduce job."""
 
+    #: The name of the job. Only present if it ran on the cluster's workers.
     job: str
+    #: The directory or URL of the output.
     output: str
+    #: The number of map tasks.
     maps: int
+    #: The number of reduce tasks.
     reduces: int
+    #: How long the job took, in seconds.
     seconds: float
+    #: The number of lines that were written.
     lines: int
+    #: The number of input records that were read.
     records: int
+    #: The number of bytes that passed from the map tasks to the reduce tasks.
     shuffled: int
+    #: The error message for each bad record that was skipped.
     skipped: list[str]
+    #: The slowest reduce task, as `[name, seconds, median seconds of all reduce tasks]`, or None if
+    #: no reduce task was timed.
     slowest: tuple[str, float, float] | None
+    #: The tasks that ran twice and produced different results.
     differ: list[str]
+    #: The tasks that ran again because their output was missing or corrupt.
     again: list[str]
+    #: Messages about skipped records, slow or nondeterministic tasks, the options and the app.
     warnings: list[str]
 
 

@@ -44,39 +44,59 @@ LAG_SECONDS = 0.25
 
 
 class Trial(TypedDict):
+    """A short stream at a constant rate, in the search for the highest sustainable rate."""
+
+    #: The rate that was tried, in files per second.
     rate: float
+    #: True if the cluster sustained the rate.
     kept_up: bool
+    #: How the cluster fell behind, or an empty string if it kept up.
     why: str
+    #: The 99th percentile of the latency in milliseconds, or None if nothing was measured.
     p99_ms: float | None
 
 
 class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=False):
-    """The result of `fab stream`.
+    """The result of a stream.
 
-    If the command did not wait for the stream to finish, there are no counts or statistics. With
-    `--rate max`, the result contains ``rate`` and ``trials``.
+    With `no_wait`, the result only has `job` and the notes about the input: `skipped_rows`,
+    `unchecked_ends`, `unclear_headers` and `hint`. Those notes and `odd_quotes` are only present if
+    there is something to report. With `rate="max"`, the result only has `rate` and `trials`.
     """
 
+    #: The name of the stream.
     job: str
+    #: The `top` most frequent words, as `[word, count]` pairs.
     words: list[tuple[str, int]]
+    #: The statistics of each worker.
     workers: list[worker_figures.Worker]
+    #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
+    #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
+    #: `replica`.
     repairs: list[dict[str, Any]]
+    #: The directory in which the run was recorded, or None if it could not be recorded.
     run: str | None
+    #: The rates that were tried, in order. Only present with `rate="max"`.
     trials: list[Trial]
 
 
 class EndedStream(TypedDict):
+    """The result of telling a stream to stop sending files."""
+
+    #: The name of the stream.
     job: str
 
 
 class Windows(TypedDict):
-    """A stream's windows (see wc/stream/windows.py).
+    """The most frequent words in each time window of a stream."""
 
-    ``silent`` maps each unreachable host to its error.
-    """
-
+    #: The name of the stream.
     job: str
+    #: The closed windows, oldest first. Each has `from` and `to` in seconds since the stream
+    #: started, `words` as `[word, count]` pairs, and three numbers of files: `inputs` were counted,
+    #: `late` were still uncounted a second after the window ended, and `missing` are not included.
     windows: list[dict[str, Any]]
+    #: The error for each unreachable host. If there are any, some windows may be missing.
     silent: dict[str, str]
 
 

@@ -32,45 +32,72 @@ from wc.jobs.spec import JobSpec
 
 
 class JobResult(Figures, input_notes.InputNotes, total=False):
-    """The result of starting a job.
+    """The result of starting, following or updating a job, or of retracting files from it.
 
-    Counts and statistics are only included if the command waited for the job to finish.
+    Which keys are present depends on the call:
 
-    - ``attached``: True if the job already existed.
-    - ``files``: how many files have changed since they were counted, or None if a host is
-      unreachable.
-    - ``warning``: why the counts may be wrong.
-    - ``run``: the directory in which the run was recorded.
+    - With `no_wait`, and when the sample job starts, there are no counts or statistics. The result
+      has `job` and `attached`, and can have `sample`, `warning`, `files` and the notes about the
+      input.
+    - With `update`, and for `retract`, it has `job`, `files`, any `warning` and the notes. Unless
+      `no_wait` is set, it also has `complete`, `words`, `host`, `applied` and `total`, and `run` if
+      anything changed. For `retract`, `words` is empty.
+    - With `engine`, it has `complete`, `words`, `bytes`, `seconds` and the notes. Only then does it
+      have `engine`, `output`, `distinct`, `tokens`, `maps`, `reduces`, `shuffled` and `warnings`.
 
-    With `engine`, the result has ``complete``, ``words``, ``bytes``, ``seconds`` and the following:
-
-    - ``output``: the directory or URL with all of the counts.
-    - ``distinct`` and ``tokens``: the number of distinct words, and the sum of their counts.
-    - ``maps`` and ``reduces``: the numbers of tasks. ``shuffled`` bytes passed between them.
-    - ``warnings``: a message for each machine whose workers had to count in Python.
+    The notes about the input are `skipped_rows`, `unchecked_ends`, `unclear_headers` and `hint`,
+    and once the job has finished, `records`, `missing_values` and `odd_quotes`. Each is only
+    present if there is something to report.
     """
 
+    #: The name of the job.
     job: str
+    #: True if the job already existed.
     attached: bool
+    #: True if this call started the sample job, and otherwise absent.
     sample: bool
+    #: Why the counts may be wrong. Only present if the job's `commit` mode is not atomic.
     warning: str
+    #: How many files are `new`, `changed`, `deleted` or `maybe_changed` since they were counted, or
+    #: None if that could not be checked. Present if you pass `input` for an existing job. An update
+    #: or a retraction adds the number of `retracted` files, and the numbers of splits to be
+    #: `counted` and of `retracted_splits`.
     files: dict[str, int] | None
+    #: True if every split was counted.
     complete: bool
+    #: The `top` most frequent words, as `[word, count]` pairs.
     words: list[tuple[str, int]]
+    #: The host that `words` was read from.
     host: str
+    #: The number of splits that `words` includes, not counting retracted splits.
     applied: int
+    #: The number of splits in the job, not counting retracted splits, or None if it is unknown.
     total: int | None
+    #: The statistics of each worker. Empty if the hosts no longer have them.
     workers: list[worker_figures.Worker]
+    #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
+    #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
+    #: `replica`.
     repairs: list[dict[str, Any]]
+    #: How the workers wrote their counts to Redis, as chosen with the `commit` option.
     commit: str
+    #: The directory in which the run was recorded, or None if it could not be recorded.
     run: str | None
+    #: The engine that ran the job, such as `dask` or `spark`.
     engine: str
+    #: The directory or URL that has all of the counts.
     output: str
+    #: The number of distinct words.
     distinct: int
+    #: The total number of words.
     tokens: int
+    #: The number of map tasks.
     maps: int
+    #: The number of reduce tasks.
     reduces: int
+    #: The number of bytes that passed from the map tasks to the reduce tasks.
     shuffled: int
+    #: A message for each machine whose workers had to count in Python instead of C.
     warnings: list[str]
 
 

@@ -42,17 +42,24 @@ PROBE_SECONDS = 0.4
 
 
 class HostStatus(TypedDict):
-    """The status of one host.
+    """The status of one host."""
 
-    ``not_ready`` gives the reason for each user program that is not ready, and for any program that
-    keeps exiting. ``idle`` is true if the host is not configured to run any processes.
-    """
-
+    #: The address of the host.
     address: str
+    #: The host's processes. Each has `name`, `state` (supervisord's, such as `RUNNING` or
+    #: `STOPPED`) and the number of `restarts`. A running process has a `pid` and an `uptime` such
+    #: as `0:00:12`, and `detail` describes any other. `cpu` (percent of one core), `cpu_seconds`
+    #: and `memory` (resident bytes) are None if they were not measured.
     processes: list[dict[str, Any]]
+    #: The reason for each of your programs that is not ready, and for any program that keeps
+    #: exiting.
     not_ready: dict[str, str]
+    #: True if the host is not configured to run any processes.
     idle: bool
+    #: Why the host is unreachable, or an empty string.
     error: str
+    #: Whether the host counts words in `c` or in `python`, or None if that is unknown. Absent if
+    #: the host is unreachable.
     kernel: NotRequired[str | None]
 
 
@@ -62,83 +69,123 @@ def is_down(host: HostStatus) -> bool:
 
 
 class ReplicaStatus(TypedDict):
-    """The status of one replica.
+    """The status of one replica, and of the job on that replica."""
 
-    ``applied`` is the number of the job's splits on this replica, and ``missing`` is the number
-    found only on other replicas.
-    """
-
+    #: True if the replica's Redis responded.
     reachable: bool
+    #: The number of the job's splits that this replica has.
     applied: int
+    #: A checksum of the job's counts on this replica, or an empty string if it lacks the job.
     digest: str
+    #: True if the replica has published its current counts in the sorted set.
     published: bool
+    #: The size of the sorted set: it has `words` of the job's `distinct` words, and at most `limit`
+    #: (0 means no limit). None until the results are published.
     extent: dict[str, int] | None
+    #: The server's `version`, `uptime` (seconds), `memory` (bytes), number of `clients`,
+    #: `last_save` (Unix time) and `role`, or None if it is unreachable. With Raft, `raft` has the
+    #: `leader`, the `term` and the state of the `nodes`, and is otherwise None.
     redis: dict[str, Any] | None
+    #: Why the replica could not be read, or an empty string.
     error: str
+    #: Why the replica rejects writes, or an empty string if it accepts them.
     refuses: str
+    #: The abbreviated digest that `fab status` prints, or `-` if there is none.
     short_digest: str
+    #: The number of splits that only other replicas have, or None if that is unknown.
     missing: int | None
 
 
 class JobStatus(StateFigures):
-    """A job's state, with totals from all hosts. ``repair`` is either "auto" or "manual".
+    """A job's state, with totals from all hosts."""
 
-    - ``rows``: which splits each replica has (see faultline/wc_client/split_rows.py).
-    - ``disputed``: True if replicas with the same splits have different digests.
-    - ``restarted``: the replicas whose Redis has restarted, and so may have lost splits, since the
-      job began.
-    - ``copies``: what the latest repair copied (see faultline/wc_client/drift.py).
-    """
-
+    #: The name of the job.
     name: str
+    #: The number of splits in the job, or None until every host has queued all of its splits.
     total: int | None
+    #: The number of splits that have been counted.
     applied: int
+    #: The failed splits, as `{"HOST/NUMBER": {"error": message}}`.
     dead: dict[str, Any]
+    #: For each host that queues splits, how many it has in `total` (None until that is known), how
+    #: many are counted (`applied`) and how many have failed (`dead`).
     origins: dict[str, dict[str, Any]]
+    #: The numbers of `takeovers` (splits taken over from another worker), `speculations` (extra
+    #: copies of slow splits), `duplicates` (results that were discarded) and `failures` (failed
+    #: attempts), and the milliseconds of wasted work in `wasted_ms`.
     stats: dict[str, int]
+    #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
     losses: dict[str, int]
+    #: The progress of a stream, or None if the job is not a stream.
     stream: StreamFacts | None
+    #: How many splits each reachable replica is missing, by host.
     missing: dict[str, int]
+    #: How the job's replicas are repaired: `auto` or `manual`.
     repair: str
+    #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
+    #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
+    #: `replica`.
     repairs: list[dict[str, Any]]
+    #: Which splits each replica has.
     rows: Rows
+    #: True if replicas with the same splits have different counts.
     disputed: bool
+    #: The replicas whose Redis has restarted since the job began, and so may have lost splits.
     restarted: list[str]
+    #: What the latest repair copied. Each entry has the `process`, the `source`, the receiving
+    #: `replica`, the number of `splits` and `seconds_ago`.
     copies: list[dict[str, Any]]
 
 
 class Status(TypedDict):
-    """The cluster's status, combining every host's HostState (see wc/core/replies.py).
+    """The status of the cluster's hosts, replicas, job, faults and network links."""
 
-    - ``servers``: the servers in a multi-server replica, as seen by the host that can reach the
-      most Sentinels. Each entry has "host", "role", "lag" (in bytes) and "sentinel" (whether its
-      Sentinel responds). The role is "primary", "replica" or "away", or "unknown" if no primary
-      responds.
-    - ``converged``: True if all replicas responded and have the same data.
-    - ``in_step``: True if the job is still counting, no replica is missing a split, and replicas
-      with the same splits have the same digest.
-    - ``faults``: the active faults.
-    - ``vanished``: the faults that should be active but have disappeared. Each entry has "id",
-      "host", "text" and "reason".
-    - ``reachability``: {source: {destination: bool}}, measured as the worker user on each reachable
-      host.
-    """
-
+    #: The name of the cluster.
     cluster: str
+    #: The status of each host, by name.
     hosts: dict[str, HostStatus]
+    #: The requested job or the latest one, or None if no reachable replica has a job.
     job: JobStatus | None
+    #: Each worker's statistics for that job.
     workers: list[workers.Worker]
+    #: The status of each replica, by host.
     replicas: dict[str, ReplicaStatus]
+    #: The Redis servers of a cluster that uses Sentinel, as seen by the host that reaches the most
+    #: Sentinels, and otherwise empty. Each has `host`, `role`, `lag` (in bytes, or None) and
+    #: `sentinel` (whether its Sentinel responds). The role is `primary`, `replica` or `away`, or
+    #: `unknown` if no primary responds.
     servers: list[dict[str, Any]]
+    #: The totals of each host's background repair since it started: `rounds`, `bytes`, `seconds`,
+    #: and the splits `compared`, `missing`, `copied` and `dropped` (postponed by the rate limit).
+    #: They are only saved when a round finds something missing. `last` describes that round, and
+    #: `at` is its Unix time.
     repair: dict[str, dict[str, Any]]
+    #: Each host's recent checkpoints, oldest first. Each has `at` (its start as a Unix time),
+    #: `seconds_ago`, `milliseconds` (its duration), `fork_milliseconds` (how long Redis was
+    #: blocked), `bytes` and `error` (empty unless it failed).
     checkpoints: dict[str, list[dict[str, Any]]]
+    #: True if the job is still counting, no replica is missing a split, and replicas with the same
+    #: splits have the same counts.
     in_step: bool
+    #: True if all replicas responded and have the same counts for the job.
     converged: bool
+    #: The reason for each job whose definition could not be read.
     unreadable: dict[str, str]
+    #: The number of files scanned so far for a job that is being planned, or None.
     planning: int | None
+    #: The errors that the hosts got from each replica, as `{replica: {kind: details}}`. The kind is
+    #: a Redis error code, `protocol` or `no answer`. The details are the `count`, and the `text`
+    #: and `seconds_ago` of the latest error.
     errors: dict[str, Any]
+    #: The active faults, one for each host that they are on. Each has `id`, `fault` (its type),
+    #: `host`, `target`, `text`, `seconds_left` and `stale` (True if it is past its deadline or its
+    #: timer has died).
     faults: list[dict[str, Any]]
+    #: The faults that should be active but have disappeared. Each has `id`, `host`, `text` and
+    #: `reason`.
     vanished: list[dict[str, str]]
+    #: Whether each reachable host can connect to each host, as `{source: {destination: bool}}`. It
+    #: is measured as the user that the workers run as.
     reachability: dict[str, dict[str, bool]]
 
 

@@ -28,15 +28,19 @@ WAITING_LINES = 10_000
 
 
 class Log(TypedDict):
-    """The lines of a log, as the program printed them.
+    """The end of a process's log, or the output of a map-reduce job's tasks.
 
-    For a process's log, ``hosts`` has each line's host, and ``times`` has its Unix time on this
-    machine's clock, or None if that is unknown. ``unreachable`` maps hosts to errors.
+    `times` and `hosts` are only present for a process's log. With `follow`, the lines are printed
+    instead, and the result only has an empty `lines`.
     """
 
+    #: The lines, as the program printed them. The logs of several hosts are merged by time.
     lines: list[str]
+    #: The Unix time of each line on this machine's clock, or None if it is unknown.
     times: NotRequired[list[float | None]]
+    #: The host of each line.
     hosts: NotRequired[list[str]]
+    #: The error for each host whose log could not be read.
     unreachable: NotRequired[dict[str, str]]
 
 

@@ -19,13 +19,32 @@ from provision.reporting.result import Listener, Result
 
 
 class Runs(TypedDict, total=False):
+    """The recorded runs. With `delete`, the result has `deleted` instead of `runs`."""
+
+    #: One entry for each run, newest first, with these keys:
+    #:
+    #: - `run`, `name`: the name of the run, and of its job or history.
+    #: - `kind`: `job`, `stream`, `chaos` or `history`.
+    #: - `start`, `end`: Unix times.
+    #: - `inputs`: the number of splits in a job, files in a stream, jobs in a chaos run or
+    #:   operations in a history. `has_all_inputs` is False if that number leaves out a host.
+    #: - `verdict`: `valid`, `invalid` or `unknown`, or an empty string if the run was not verified.
+    #: - `missing`: the error for each host whose data could not be recorded.
+    #: - `unseen`: warnings that the run is incomplete, or that a part of it was not verified.
+    #: - `size`: the size of the run's files in bytes.
     runs: list[dict[str, Any]]
+    #: The name of the run that was deleted.
     deleted: str
 
 
 class Timeline(TypedDict):
+    """The files that show a run's timeline."""
+
+    #: The name of the run.
     run: str
+    #: The absolute path of the image.
     png: str
+    #: The absolute path of the web page.
     html: str
 
 

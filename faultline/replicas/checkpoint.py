@@ -22,10 +22,15 @@ MEANING = {
 
 
 class Checkpoints(TypedDict):
-    """The result of `fab checkpoint`, with statistics or an error message for each host."""
+    """The result of saving Redis's data to disk."""
 
+    #: The checkpoint of each host that saved one. Each has `host`, `at` (its start as a Unix time),
+    #: `seconds_ago`, `milliseconds` (its duration), `fork_milliseconds` (how long Redis was
+    #: blocked) and `bytes` (the file's size, or 0 if unknown).
     checkpoints: dict[str, dict[str, Any]]
+    #: The error for each host that did not save a checkpoint.
     failed: dict[str, str]
+    #: A message that says what the checkpoint protects, given the cluster's `durability`.
     meaning: str
 
 

@@ -20,20 +20,25 @@ USER = "reader"
 
 
 class Place(TypedDict):
-    """Connection details for a host's Redis.
+    """The details for a read-only connection to a host's Redis."""
 
-    ``enter`` is the prefix to put before a command so that the command can reach the Redis server.
-    If the cluster uses TLS, ``tls`` has the paths of the "ca", "certificate" and "key" files that a
-    client needs to connect to ``address``. The socket does not need them.
-    """
-
+    #: The name of the host.
     host: str
+    #: The path of Redis's Unix socket on the host.
     socket: str
+    #: The address of the host.
     address: str
+    #: Redis's TCP port.
     port: int
+    #: The Redis user to log in as, which has read-only access.
     user: str
+    #: The path of the file on the host that contains that user's password.
     password_file: str
+    #: The prefix to put before a shell command so that it can reach the server, such as an
+    #: `nsenter` or `ssh` command.
     enter: str
+    #: The paths of the `ca`, `certificate` and `key` files that a client needs to connect to
+    #: `address`, or None if the cluster does not use TLS. The socket does not need them.
     tls: dict[str, str] | None
 
 

@@ -23,15 +23,29 @@ from wc.requests.replica_requests import ExportState, ImportState
 
 
 class Transfer(TypedDict, total=False):
-    """The result of exporting or importing a state file."""
+    """The result of exporting or importing a state file.
 
+    `file` is always present. An import adds `agreed` and `targets`, and an export adds the other
+    keys.
+    """
+
+    #: The path of the state file.
     file: str
+    #: The replica that was exported.
     replica: str
+    #: The names of the exported jobs.
     jobs: list[str]
+    #: The number of exported splits.
     dots: int
+    #: The size of the file in bytes.
     bytes: int
+    #: The jobs that were skipped because they keep no counts per split.
     without_deltas: list[str]
+    #: True if every target merged the whole file and the targets now have the same counts.
     agreed: bool
+    #: For each target replica, the file's `jobs`, how many splits were `copied`, how many are
+    #: `left` that could not be merged, and the `digests` of its counts by job. A target that failed
+    #: only has `error`.
     targets: dict[str, dict[str, Any]]
 
 

@@ -22,19 +22,19 @@ WIDTH, FEWEST_BOXES = 80, 15
 
 
 class Repair(RepairResult):
-    """The combined result of a read repair.
+    """The result of a read repair, or of a merge between replicas.
 
-    Totals are summed over all hosts that ran the repair. The other fields come from the host that
-    reached the most replicas.
-
-    - ``sides``: the groups of replicas that could be compared with each other.
-    - ``silent``: the replicas that no host could reach.
-    - ``adopting``: the jobs in which other hosts may now take over the unreachable hosts' splits.
-      This only applies to jobs that use manual repair.
+    During a partition, several hosts each repair the replicas that they can reach. The totals are
+    then summed over those hosts, and the other keys come from the host that reached the most
+    replicas.
     """
 
+    #: The groups of replicas that could be compared with each other. A partition gives several.
     sides: NotRequired[list[list[str]]]
+    #: The replicas that no host could reach.
     silent: NotRequired[list[str]]
+    #: The jobs with manual repair in which other hosts may now take over the splits of the hosts in
+    #: `silent`.
     adopting: NotRequired[list[str]]
 
 

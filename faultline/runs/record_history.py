@@ -41,16 +41,23 @@ LATER_SECONDS = 60.0
 
 
 class Recorded(TypedDict):
-    """A recorded history and its verdict.
+    """A recorded history and its verdict."""
 
-    If a host's faults could not be read, ``missing`` maps the host's name to the error.
-    """
-
+    #: The name of the new run.
     run: str
+    #: The error for each host whose faults could not be read.
     missing: dict[str, str]
+    #: `valid`, `invalid`, or `unknown` if the history proves neither.
     verdict: str
+    #: An explanation of the verdict.
     reason: str
+    #: A few operations that prove a violation, or an empty list. Each has `process` (the client),
+    #: `kind`, `of` (the key), the Unix times `began` and `ended`, `result` (`ok`, `fail` or
+    #: `unknown`), `value`, `error` and `refused`.
     witness: list[dict[str, Any]]
+    #: How many operations were `answered`, `refused` and `unanswered`. `clients` has these three
+    #: numbers for each client, and `faults` lists them for each fault, with its `text`, `began` and
+    #: `ended`. `notes` lists caveats that did not affect the verdict.
     evidence: dict[str, Any]
 
 

@@ -37,10 +37,18 @@ Row = dict[str, list[Box]]
 
 
 class Rows(TypedDict):
-    """One row for each replica, and ``union`` for the result of merging them all."""
+    """Which splits each replica has, as the rows of boxes that `fab status` draws.
 
+    A row has a list of boxes for each host that queues splits. A box says how many of its splits
+    are in each state, leaving out zeros: `held`, `missing`, `arriving` (too new to count as
+    missing), `filled` (held now, but missing earlier), `retracted` or `missing_retraction`.
+    """
+
+    #: The number of consecutive splits that one box stands for.
     per_box: int
+    #: The row of each reachable replica, by host.
     replicas: dict[str, Row]
+    #: The row that merging all of these replicas would give.
     union: Row
 
 

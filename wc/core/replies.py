@@ -69,14 +69,13 @@ class OriginFacts(TypedDict):
 
 
 class StreamFacts(TypedDict):
-    """A stream's progress.
+    """A stream's progress."""
 
-    ``passed`` is the elapsed time and ``seconds`` is the planned duration, or 0 if there is none.
-    ``stopped`` is True after `fab end-stream`.
-    """
-
+    #: The number of seconds since the stream started.
     passed: float
+    #: The planned duration in seconds, or 0 if there is none.
     seconds: float
+    #: True if the stream has stopped sending, for example after `fab end-stream`.
     stopped: bool
 
 
@@ -203,77 +202,95 @@ class Snapshot(TypedDict):
 
 
 class Side(TypedDict):
-    """A summary of a replica before or after repair, including the count of one sample word."""
+    """A summary of a job on one replica, before or after a repair."""
 
+    #: The number of splits that the replica has.
     splits: int
+    #: A frequent word that serves as a sample, or None if none was found.
     word: str | None
+    #: The replica's count of that word, or None if it could not be determined cheaply.
     count: int | None
+    #: A checksum of the replica's counts. Replicas with the same counts have the same digest.
     digest: str
 
 
 class RepairResult(TypedDict):
-    """The result of a read repair.
+    """The result of a read repair that one host ran."""
 
-    - ``compared``: the number of splits compared.
-    - ``missing``, ``copied``: how many splits were missing and how many were copied, across all
-      replicas.
-    - ``left``: the number of splits that are still missing from the target replicas.
-    - ``newer``: the number of splits that were counted while the command ran and had not reached
-      every replica yet. They are left out of ``after``, ``converged`` and ``agreed``.
-    - ``lost``: the number of splits whose counts a replica had lost.
-    - ``uncounted``: the number of splits that are not on any replica yet.
-    - ``converged``: whether all replicas reported the same digest and nothing needs recounting.
-    - ``agreed``: whether all source and target replicas reported the same digest.
-    - ``refused``: the replicas that returned an error, as {replica: reason}.
-    - ``disputed``: splits whose counts differ between replicas, as "JOB ORIGIN/seq".
-    - ``disputed_bases``: differences that involve compacted splits, as {"job", "origin", "input"}.
-    - ``before``, ``after``: summaries of the replicas, as {job: {replica: Side}}. They cover the
-      most recent jobs whose replicas differed, or the latest job if there were no differences.
-    - ``dots_before``, ``dots_after``: the splits that those summaries describe, as {job: {replica:
-      dots}} (see JobFacts).
-    - ``copies``: where the copied splits came from and went, as {"source", "replica", "splits"}.
-    """
-
+    #: The names of the jobs that were compared.
     jobs: list[str]
+    #: The number of splits that were compared.
     compared: int
+    #: The number of splits that were found missing, summed over the replicas.
     missing: int
+    #: The number of splits that were copied, summed over the replicas.
     copied: int
+    #: The number of splits that are still missing from the target replicas.
     left: int
+    #: The number of bytes that were fetched from the replicas.
     bytes: int
+    #: How many times the replicas were compared, summed over the jobs.
     rounds: int
+    #: How long the comparing and copying took, in seconds.
     seconds: float
+    #: True if all replicas responded with the same counts and nothing needs to be recounted.
     converged: bool
+    #: True if all source and target replicas responded with the same counts.
     agreed: bool
+    #: The replicas that took part.
     reached: list[str]
+    #: The source and target replicas that could not be reached.
     unreachable: list[str]
+    #: The number of splits that were counted while the command ran and had not reached every
+    #: replica yet. They are left out of `after`, `converged` and `agreed`.
     newer: int
+    #: The number of splits whose counts a replica had lost.
     lost: int
+    #: The number of splits that are not on any replica yet.
     uncounted: int
+    #: The error for each replica that was reached but returned one.
     refused: dict[str, str]
+    #: The splits whose counts differ between replicas, each as `JOB HOST/NUMBER`. They are
+    #: recounted automatically.
     disputed: list[str]
+    #: Differences in splits that were already compacted, which only a new job can fix. Each has the
+    #: `job`, its `input`, and the host that queued the splits as `origin`.
     disputed_bases: list[dict[str, str]]
+    #: The replicas before the repair, as `{job: {replica: summary}}`. It covers up to three recent
+    #: jobs whose replicas differed, or else the latest job.
     before: dict[str, dict[str, Side]]
+    #: The replicas after the repair, in the same form as `before`.
     after: dict[str, dict[str, Side]]
+    #: Which splits each replica in `before` had, as `{job: {replica: {host: bitmap}}}`. Each bitmap
+    #: covers the splits that one host queued, and is zlib-compressed and Base64-encoded. Retracted
+    #: splits have a second bitmap under `HOST/retracted`.
     dots_before: dict[str, dict[str, dict[str, str]]]
+    #: Which splits each replica in `after` has, in the same form as `dots_before`.
     dots_after: dict[str, dict[str, dict[str, str]]]
+    #: How many `splits` were copied from each `source` to each `replica`. An empty source stands
+    #: for a host's archive of compacted splits.
     copies: list[dict[str, Any]]
 
 
 class Words(TypedDict):
-    """Words and their counts, read from one host's replica.
+    """Words and their counts, read from one host's replica."""
 
-    ``applied`` is the number of splits included so far, and ``total`` is the number of splits in
-    the job. Both exclude retracted splits. ``total`` is None until every host has finalized its
-    input file list.
-    """
-
+    #: The name of the job.
     job: str
+    #: True if every split has been counted, so that the counts are final.
     complete: bool
+    #: The number of splits that these counts include, not counting retracted splits.
     applied: int
+    #: The number of splits in the job, not counting retracted splits. None until every host has
+    #: queued all of its splits.
     total: int | None
+    #: The words, as `[word, count]` pairs. `top` lists the most frequent word first.
     words: list[tuple[str, int]]
+    #: The host that the counts were read from.
     host: NotRequired[str]
+    #: The job's tokenizer, such as `whitespace` or `letters`. Only present for `count`.
     tokenizer: NotRequired[str]
+    #: The result of the read repair that ran first. Only present with `repair`.
     repair: NotRequired[RepairResult]
 
 

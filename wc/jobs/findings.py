@@ -10,9 +10,11 @@ from wc.core.decoding import decodable
 
 
 class SkippedRows(TypedDict):
-    """How many rows of a CSV file are ignored, above the header and at the end."""
+    """How many rows of a CSV file are ignored."""
 
+    #: The number of rows above the header.
     title_rows: int
+    #: The number of empty rows at the end of the file.
     empty_rows: int
 
 

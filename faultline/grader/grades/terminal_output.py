@@ -31,19 +31,33 @@ MIN_SUBMISSIONS = 3
 
 
 class Grades(TypedDict):
-    """The result of `fab grade`.
+    """The result of grading submissions."""
 
-    - ``runs``: one row per run, with the keys in FIELDS and the ``measurements`` of lab 5.
-    - ``submissions``: the rows of grades.csv.
-    - ``versions``: the versions of Python, its packages and Redis.
-    - ``common_failure``: a warning if most submissions raised the same exception, otherwise "".
-    - ``caveats``: warnings about checks that were skipped, and results from other versions.
-    """
-
+    #: One entry for each run of a submission, with these keys:
+    #:
+    #: - `submission`, `fault`, `run`: the submission, the test, and the run's number, which is also
+    #:   its seed.
+    #: - `result`: `correct`, `wrong` or `unknown`. `correct` has the same as a boolean, and `cause`
+    #:   explains a result that is not correct.
+    #: - `words`: the verdict so far on whether the submission's counts without faults match the
+    #:   serial count.
+    #: - `wrong_words`, `examples`: the number of words with a wrong count, and a few of them as
+    #:   text.
+    #: - `seconds`, `memory`: the duration, and the peak memory of the submission and Redis in
+    #:   bytes.
+    #: - `broken`: the injected faults and their times, as text.
+    #: - `measurements`: the timings and traffic that were measured for lab 5, by name.
     runs: list[dict[str, Any]]
+    #: The rows of `grades.csv`. Each has `submission`, `result`, the result of each test under its
+    #: name, `cause`, and the path of its `feedback` file. A result is `correct`, `wrong`,
+    #: `unknown`, `unfinished` or `not graded`. If tests have points, there are also `TEST points`
+    #: and the total `points`.
     submissions: Sequence[Mapping[str, Any]]
+    #: The versions of Python, its packages and Redis that the submissions ran with, as text.
     versions: str
+    #: A warning if most submissions raised the same exception, and otherwise empty.
     common_failure: str
+    #: Warnings about checks that were skipped, and about results from other versions.
     caveats: list[str]
 
 

@@ -21,32 +21,38 @@ SHOWN_DEAD = 5
 
 
 class Figures(TypedDict, total=False):
-    """A job's statistics, summed over all hosts.
+    """A job's statistics, summed over all hosts."""
 
-    - ``counted``: seconds until every replica had all counts and a driver had added them up.
-    - ``seconds``: seconds until the last replica had published the results.
-    - ``revised``: True if the job was revised. Both durations then describe the latest revision.
-    - ``revision``: the number of the latest revision. Only present if the job was revised.
-    - ``away``: the hosts that were unavailable when the job finished. Both durations exclude them.
-    - ``includes_away``: True if ``splits`` and ``bytes`` include those hosts' files anyway. Only
-      present if a host was unavailable.
-    - ``later``: the hosts that republished the results afterward, each with a Unix timestamp.
-      Republishing does not extend the durations.
-    - ``published``: the size of the sorted set, as {"words", "distinct", "limit"}.
-    - ``losses``: the numbers of splits "recounted" and "copied" after Redis lost data.
-    """
-
+    #: The number of seconds until the last replica had published the results. With `engine`, the
+    #: duration of the whole job.
     seconds: float
+    #: The number of seconds until every replica had all counts and one host had added them up.
     counted: float
+    #: True if files were updated or retracted. `seconds` and `counted` then describe the latest
+    #: revision.
     revised: bool
+    #: The number of the latest revision. Only present if `revised` is True.
     revision: int
+    #: The hosts that published the results again afterward, each with the Unix time. This does not
+    #: extend `seconds`.
     later: dict[str, float]
+    #: The size of the sorted set in Redis: it has `words` of the job's `distinct` words, and at
+    #: most `limit` (0 means no limit). None if no host reported it.
     published: dict[str, int] | None
+    #: The number of splits in the job.
     splits: int
+    #: The size of the input in bytes.
     bytes: int
+    #: The numbers of `takeovers` (splits taken over from another worker), `speculations` (extra
+    #: copies of slow splits), `duplicates` (results that were discarded) and `failures` (failed
+    #: attempts), and the milliseconds of wasted work in `wasted_ms`.
     stats: dict[str, int]
+    #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
     losses: dict[str, int]
+    #: The hosts that were unavailable when the job finished. `seconds` and `counted` exclude them.
     away: list[str]
+    #: True if `splits` and `bytes` include the files of the hosts in `away`. Only present if there
+    #: are such hosts.
     includes_away: bool
 
 

@@ -35,12 +35,20 @@ STREAM_END = "the end of the stream (now: fab end-stream)"
 class StateFigures(TypedDict):
     """The fields of JobState that appear in JSON output."""
 
+    #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
+    #: `complete`, or `incomplete` if splits failed or files were dropped.
     state: str
+    #: True if the job has finished and every split was counted.
     complete: bool
+    #: True if the job has finished, whether or not it is complete.
     ended: bool
+    #: What the job is waiting for, as messages. Empty once it has finished.
     waits_for: list[str]
+    #: The error for each host that is unreachable or whose Redis is down.
     unreachable: dict[str, str]
+    #: The state as it is shown to people, such as `counting` or `streaming for 5 of 60 s`.
     headline: str
+    #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: bool
 
 

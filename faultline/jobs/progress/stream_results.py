@@ -185,32 +185,40 @@ def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable
 
 
 class StreamFigures(TypedDict, total=False):
-    """A stream's final statistics.
+    """A stream's final statistics."""
 
-    - ``complete``: False if any files failed or were dropped.
-    - ``files``, ``shed`` and ``unsent``: how many files were committed, dropped, or not yet due
-      when the stream ended.
-    - ``seconds``: the time from the first commit to the last.
-    - ``rate``: files per second during the sending period.
-    - ``waited``: the most time that any host spent blocked from sending, in seconds.
-    - ``latency``: end-to-end percentiles and the p99 for each stage, in milliseconds.
-    - ``recoveries``: how the stream recovered from each fault (see runs/recovery.py).
-    - ``unmeasured``: the hosts excluded from these statistics.
-    - ``missing``: the error for each host that did not respond.
-    """
-
+    #: False if any files failed or were dropped.
     complete: bool
+    #: The number of files that were counted.
     files: int
+    #: The number of files that were dropped by the `shed` policy.
     shed: int
+    #: The number of files that were not yet due when the stream ended.
     unsent: int
+    #: The unavailable hosts, whose files are left out of these statistics.
     unmeasured: list[str]
+    #: The number of seconds from the first counted file to the last.
     seconds: float
+    #: The number of files counted per second of sending. With `rate="max"`, the highest rate that
+    #: the cluster sustained, or 0 if it sustained none.
     rate: float
+    #: The longest total time for which any host was blocked from sending, in seconds.
     waited: float
+    #: The time from when a file was due until it was counted, in milliseconds: `p50_ms`, `p90_ms`,
+    #: `p99_ms`, `p99.9_ms` and `max_ms`. Its stages are in `injection_p99_ms`, `queueing_p99_ms`
+    #: and `processing_p99_ms`. A value is None if nothing was measured.
     latency: dict[str, float | None]
+    #: The numbers of `takeovers` (splits taken over from another worker), `speculations` (extra
+    #: copies of slow splits), `duplicates` (results that were discarded) and `failures` (failed
+    #: attempts).
     stats: dict[str, int]
+    #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
     losses: dict[str, int]
+    #: How the stream recovered from each fault. Each entry has the fault's `text`, `at` and `until`
+    #: in seconds since the stream started, the latencies `before_ms` and `peak_ms`, and the
+    #: `seconds` from healing to recovery, or None if no recovery was observed.
     recoveries: list[dict[str, Any]]
+    #: The error for each host whose measurements could not be read.
     missing: dict[str, str]
 
 

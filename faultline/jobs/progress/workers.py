@@ -30,18 +30,25 @@ class Batch(NamedTuple):
 
 
 class Worker(TypedDict):
-    """A worker's statistics for one job. Values that were not measured are None.
+    """A worker's statistics for one job.
 
-    ``speed`` (bytes per second) and ``cpu`` (percent of one core) exclude idle time. ``memory`` is
-    the resident set size in bytes.
+    `speed` and `cpu` describe the last 10 seconds of a running job, or the whole of a finished job.
+    Values that were not measured are None.
     """
 
+    #: The host that the worker runs on.
     host: str
+    #: The name of the worker, such as `worker-0`.
     name: str
+    #: The number of splits that the worker has counted.
     splits: int | None
+    #: The throughput in bytes per second, excluding idle time.
     speed: float | None
+    #: The CPU usage in percent of one core, excluding idle time.
     cpu: float | None
+    #: The resident memory in bytes.
     memory: int | None
+    #: A description of each fault that affects the worker, or that did so during a recorded job.
     faults: list[str]
 
 
