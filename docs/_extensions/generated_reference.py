@@ -22,6 +22,7 @@ import typing
 from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
 from operator import attrgetter
+from textwrap import indent
 from typing import Any
 
 from sphinx.application import Sphinx
@@ -160,7 +161,7 @@ def result_types() -> Iterator[str]:
         ]:
             yield f"Returned by {', '.join(map(link, users))}."
         yield "\n".join(
-            f"- `{key}` ({named(hint)}): {' '.join(comment(result, key).split())}"
+            f"- `{key}` ({named(hint)}): {indent(comment(result, key), '  ').lstrip()}"
             for key, hint in typing.get_type_hints(result).items()
         )
 

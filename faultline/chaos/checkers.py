@@ -262,7 +262,10 @@ def _applicable_checkers(kinds: set[str]) -> dict[str, NamedChecker]:
 
 
 def _caveat(kinds: set[str]) -> str:
-    """Say what the verdict does not cover. A chaos run has clients only for the word count."""
+    """Say what the verdict does not cover. A chaos run has clients only for the word count.
+
+    A run without clients can still be valid, because scripts use it to check recovery.
+    """
     if NONE in kinds:
         return "no history was checked"
     return "no history was checked for your programs" if "ready" in kinds else ""

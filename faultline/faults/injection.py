@@ -23,6 +23,7 @@ from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
 
 A = TypeVar("A", bound=answers.Answer)
+S = TypeVar("S", bound=answers.Seeded)
 T = TypeVar("T")
 PlanOf = Callable[[Target], FaultPlan]
 
@@ -99,14 +100,14 @@ class FaultReport(Generic[A]):
         return Result(self.answer, (), reason, reason if self._is_unknown else "")
 
 
-class Injection(FaultReport[A]):
+class Injection(FaultReport[S]):
     """Injects a fault into the targets that a command selects.
 
     Use this as a context manager so that the host connections are closed. Raises UsageError if the
     options are invalid or the cluster does not support the fault.
     """
 
-    def __init__(self, request: FaultCall, kind: Kind, answer: A) -> None:
+    def __init__(self, request: FaultCall, kind: Kind, answer: S) -> None:
         super().__init__(request.listener, answer)
         if reason := kind.refusal(request.inventory):
             raise UsageError(f"{kind.name}: {reason}")

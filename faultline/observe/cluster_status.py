@@ -1,6 +1,7 @@
 """Gather the status of the cluster's processes, replicas, job, faults and network links.
 
 Each host's agent sends a snapshot (see provision/agent/snapshot.py), and `compose` combines them.
+`fab status`, the dashboard and the metrics all use the result, so they always agree.
 """
 
 from __future__ import annotations
@@ -223,6 +224,9 @@ def follow_snapshots(
     connector: Connector, inventory: Inventory, seconds: float, word: str | None = None
 ) -> Generator[Snapshot, None, None]:
     """Yield a host's snapshots at the given interval, with its replica's count of ``word``.
+
+    One process keeps running on the host, because starting one every second costs twenty times as
+    much.
 
     Raises ConnectorError if the host is unreachable or the request fails.
     """

@@ -2,6 +2,9 @@
 
 The dashboard, `fab status` and `fab read-repair` all show these rows. A row has one group of boxes
 for each origin (a host that queues splits), and each box stands for the same splits in every row.
+
+The controller divides the splits into boxes, so the dashboard's page does the same work for a job
+of any size.
 """
 
 from __future__ import annotations
