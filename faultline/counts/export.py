@@ -1,6 +1,6 @@
 """Write a job's words and counts to a file, for `fab top --output`.
 
-The file formats are described in docs/tutorials/count-your-files.md.
+The file formats are described in docs/how-to/jobs.md.
 """
 
 from __future__ import annotations

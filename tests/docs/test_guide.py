@@ -15,8 +15,8 @@ from tests.docs.blocks import matches, shell_blocks
 from tests.fab_server import forking_fab
 from tests.netns import CHECKOUT, netns_cluster
 
-#: The pages whose examples are run. guide.md comes last, because its examples destroy the cluster.
-PAGES = ("jobs.md", "guide.md")
+#: The pages whose examples are run, in order. The last page's examples destroy the cluster.
+PAGES = ("tutorials/count-your-files.md", "how-to/jobs.md", "tutorials/break-the-cluster.md")
 SECONDS = 600
 
 
@@ -50,7 +50,10 @@ def test_the_output_comparison_ignores_only_numbers_and_omitted_text():
 
 @pytest.mark.parametrize(
     "pages",
-    [["docs/tutorials/break-the-cluster.md"], ["README.md", "docs/tutorials/break-the-cluster.md"]],
+    [
+        ["docs/tutorials/break-the-cluster.md"],
+        ["docs/tutorials/quickstart.md", "docs/tutorials/break-the-cluster.md"],
+    ],
 )
 def test_each_example_names_the_sample_job_that_was_started_last(pages):
     """Sample jobs are numbered per cluster, and `matches` cannot tell their numbers apart."""
