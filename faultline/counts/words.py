@@ -83,7 +83,10 @@ def count(
 def _top_of_each(
     cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer]:
-    """Like `_count_on_each`, for every word that is among the most frequent on any replica."""
+    """Like `_count_on_each`, for every word that is among the most frequent on any replica.
+
+    With no limit, this needs much more time and memory while the replicas differ.
+    """
     answers = cluster.on_all(lambda host: ask_top(cluster, job, limit, [host]), hosts)
     lists = [answer["words"] for answer in answers.values() if not isinstance(answer, HostError)]
     if all(len(other) == len(lists[0]) and all(map(eq, other, lists[0])) for other in lists[1:]):

@@ -17,6 +17,7 @@ end of the previous quoted field.
 The search also stops after LONGEST_RECORD bytes without an odd run or without a newline, and takes
 that stretch to end outside quotes. This can be wrong only if a record is too long. All boundaries
 before the first such record are correct, so the split in which it starts fails, as does the job.
+In a file without quotes, searching that far at both ends of a split can triple a URL's download.
 
 Earlier answers shorten later searches, so a worker that moves forward through a file examines it at
 most once. They never change an answer, because all workers must agree on the contents of a split.

@@ -39,6 +39,7 @@ SMALL_BYTES = 16 << 10
 
 #: obstore limits a whole request to 30 s by default, which is too short for a few megabytes on a
 #: slow link. A request may take REQUEST_TIMEOUT instead, unless its response stalls.
+#: That is enough for uploads at 150 kbit/s.
 REQUEST_TIMEOUT, STALL_TIMEOUT = "1h", "30s"
 #: Settings that obstore stops reading from the environment once it is given any client option.
 CONNECTION_SETTINGS = (

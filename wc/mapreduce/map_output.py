@@ -37,7 +37,7 @@ ITEM, OBJECT, KEY = 8, 60, 250
 ORDERED = ({int}, {str}, {bytes})
 #: The key 4.0 is stored as 4, so that the two are grouped together. To restore the float, the group
 #: starts with an extra value that consists of this prefix and the key's typed form. The same goes
-#: for named tuples.
+#: for named tuples. A key that occurs as both 4 and 4.0 therefore reaches reduce() as 4.0.
 TYPED_KEY = b"\0"
 
 

@@ -6,6 +6,8 @@ in the result are added up, which makes the totals exact after retries and retra
 
 Repair does not copy notes. Instead, a driver fetches any that its replica lacks when the job ends.
 If no reachable replica has a split's notes, the totals are unknown.
+
+Notes take about 100 bytes per split. State files leave them out, and `verify` does not check them.
 """
 
 from __future__ import annotations

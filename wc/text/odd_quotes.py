@@ -4,6 +4,14 @@ Two stray quotes can form a valid quoted field, which hides the separators betwe
 suspected if the record then has too few fields, or if its lines look like records themselves.
 Correctly quoted text can show the second sign by chance, so it is ignored if any of the lines that
 are being examined would be invalid with --quoting none.
+
+Quotes that could well be intentional are not reported either:
+
+- They enclose a single value, as in "Heroes".
+- Each separator between them is followed by a space, as in prose. This does not apply to tabs, or
+  to files whose header has such spaces.
+- The second of two merged rows looks like an indented line of text.
+- They merge only two rows of a two-column file that has neither tabs nor numeric IDs.
 """
 
 from __future__ import annotations

@@ -42,6 +42,7 @@ def _is_output(pattern: str) -> bool:
     numbers, contents = _numbers(names), Contents.find(names)
     if not numbers and not contents:
         return False
+    # An output without a record, such as Hadoop's, only needs consecutive parts and _SUCCESS.
     _require_parts(directory, names, contents or Contents(len(set(numbers)), 0, True))
     if SUCCESS not in names:
         raise _incomplete(directory, f"{SUCCESS} is missing")
