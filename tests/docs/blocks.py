@@ -1,13 +1,17 @@
 """Find the shell commands in a Markdown page, and compare their output with what the page shows.
 
 A command is either an indented block, or a line that starts with `$ ` in a fenced block. In the
-second form, the lines that follow are the expected output.
+second form, the lines that follow are the expected output. A tutorial can also ask the reader to
+save a fenced block as a file.
 """
 
 import re
 from dataclasses import dataclass
 
 NUMBER = re.compile(r"\d[\d,.]*( (?:B|kB|MB|GB|s|min|h|d)\b)?")
+SAVED_FILE = re.compile(
+    r"Save\sthis\sas\s`([^`]+)`:\n\n```\w*\n(.*?)^```", re.DOTALL | re.MULTILINE
+)
 
 
 @dataclass
@@ -39,6 +43,15 @@ def shell_blocks(page, text):
         elif not fenced and block:
             yield block
             block = None
+
+
+def tutorial_steps(page, text):
+    """Return the shell blocks, plus a block that writes each file after "Save this as `NAME`:"."""
+    blocks = list(shell_blocks(page, text))
+    for found in SAVED_FILE.finditer(text):
+        line = text.count("\n", 0, found.start()) + 1
+        blocks.append(Block(f"{page}:{line}", f"cat >{found[1]} <<'EOF'\n{found[2]}EOF\n"))
+    return sorted(blocks, key=lambda block: int(block.location.rpartition(":")[2]))
 
 
 def matches(printed, expected):
