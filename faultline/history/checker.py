@@ -63,7 +63,8 @@ def judge(
     later time, or never. Sets must not lose elements (see sets.py), and counters must converge on
     the sum of their increments (see counters.py).
 
-    - ``seconds``: the time limit. If it is exceeded, the verdict is unknown.
+    - ``seconds``: the time limit. If it is exceeded, the verdict is unknown. With a million
+      operations, the check can overrun it by about a second.
     - ``kinds``: the kinds of operation to check. Problems with other kinds make the verdict
       unknown.
     - ``faults``: the faults from `fab faults`, converted to the history's clock.
