@@ -9,9 +9,9 @@ would discard that data too. It therefore waits for the Sentinels to promote ano
 then starts as a replica. It resumes as the primary only if no other server has data, or if it still
 has data and no other server is promoted.
 
-Similarly, if a replica is empty after a crash and another server has data, the replica waits for a
-primary before starting. Otherwise, the Sentinels could promote the empty replica and wipe the other
-servers.
+Similarly, if a replica is new or is empty after a crash, and another server has data, the replica
+waits for a primary before starting. Otherwise, the Sentinels could promote the empty replica and
+wipe the other servers.
 """
 
 from __future__ import annotations
@@ -105,11 +105,12 @@ def may_follow(
 ) -> bool:
     """Return True if it is safe for a server to start as a replica.
 
-    ``answers`` is True if the primary is reachable. See ``may_lead`` for ``keys`` and ``waited``. A
-    server never waits on its first start, because the other servers may be waiting for it.
+    ``answers`` is True if the primary is reachable. See ``may_lead`` for ``keys`` and ``waited``.
+    On its first start, a server waits only if another server has data. In a new cluster, the other
+    servers may be waiting for it.
     """
-    nobody = waited > 2 and not any(keys.values())
-    return has_data or not started_before or answers or nobody
+    nothing_to_lose = not any(keys.values()) and (waited > 2 or not started_before)
+    return has_data or answers or nothing_to_lose
 
 
 def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:

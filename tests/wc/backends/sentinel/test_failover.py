@@ -139,6 +139,22 @@ def test_acknowledged_commits_survive_when_all_servers_die_and_one_is_wiped(clus
     assert applied(cluster, "outage", *cluster.wait_until_healthy()) == [3, 3, 3]
 
 
+def test_a_new_host_waits_for_a_primary_so_that_it_cannot_be_promoted_while_empty(cluster):
+    cluster.wait_until_healthy()
+    with connect(cluster) as replica:
+        commit(replica, "new-host", 1, 2, 3)
+    primary, intact, new = cluster.wait_until_healthy()
+    for node in (new, primary):
+        node.kill_redis()
+    cluster.wipe(new)
+    (new.folder / "sentinel/redis.conf").unlink()  # as on a host that has never started
+
+    cluster.restart(new)
+    cluster.wait_for_log(new, f"waiting for the Sentinels to promote {intact.name}")
+    cluster.restart(primary, down_after=IMPATIENT)
+    assert applied(cluster, "new-host", *cluster.wait_until_healthy()) == [3, 3, 3]
+
+
 def test_a_replica_keeps_its_offset_when_it_is_made_eligible_for_failover_again(cluster, capsys):
     """Sentinel uses replication offsets to find and promote the replica with the most data."""
     primary, *replicas = cluster.wait_until_healthy()

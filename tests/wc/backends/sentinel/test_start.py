@@ -108,6 +108,8 @@ def test_a_server_resumes_as_the_primary_only_when_that_is_safe(
     [
         (True, True, False, {}, 0, True),
         (False, False, False, {}, 0, True),  # the cluster is new
+        (False, False, False, {"h3": 0}, 0, True),
+        (False, False, False, {"h3": 5}, 0, False),  # a new host in a cluster that has data
         (False, True, False, {}, 0, False),
         (False, True, True, {"h2": 5}, 0, True),
         (False, True, False, {"h3": 0}, 2.1, True),  # no reachable server has data
