@@ -113,7 +113,9 @@ Read [this](docs/nowhere.md), [that](docs/index.md#nothing), [here](docs/index.m
 
 
 def test_messages_and_comments_refer_to_pages_that_exist() -> None:
-    sources = [path for name in PACKAGES if name != "tests" for path in CHECKOUT.glob(f"{name}/**/*")]
+    sources = [
+        path for name in PACKAGES if name != "tests" for path in CHECKOUT.glob(f"{name}/**/*")
+    ]
     sources = [path for path in sources if path.suffix in (".py", ".h", ".lua")]
     sources += [path for path in CHECKOUT.glob("scripts/**/*") if path.suffix in ("", ".sh")]
     text = "".join(path.read_text() for path in sources if path.is_file())
