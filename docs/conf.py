@@ -10,14 +10,13 @@ extensions = ["myst_parser", "sphinx.ext.autodoc", "generated_reference", "navig
 
 # Render the pages as GitHub does, including its anchors for headings.
 myst_heading_anchors = 4
-myst_enable_extensions = ["fieldlist"]
 smartquotes = False
 highlight_language = "none"
 
 default_role = "literal"  # docstrings put code in single backticks
 autodoc_member_order = "bysource"
 python_use_unqualified_type_names = True
-maximum_signature_line_length = 80
+maximum_signature_line_length = 160
 add_module_names = False
 toc_object_entries = False
 

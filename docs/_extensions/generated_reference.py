@@ -126,7 +126,8 @@ def methods() -> Iterator[str]:
         summary = markdown(command.doc.splitlines()[0])
         details = f"See {link(name)}."
         returned = f"Returns {links}." if (links := result_links(command)) else ""
-        signature = f"Cluster.{method}({', '.join(command.parameters)})"
+        untyped = [one.replace(annotation=one.empty) for one in command.parameters.values()]
+        signature = f"Cluster.{method}{inspect.Signature(untyped)}"
         yield directive("py:method", signature, f"{summary} {details} {returned}")
 
 
