@@ -24,5 +24,6 @@ html_theme = "furo"
 html_title = "faultline"
 html_static_path = ["_static"]
 html_css_files = ["site.css"]
+html_js_files = ["search.js"]
 html_show_copyright = False
 html_copy_source = False

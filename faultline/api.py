@@ -185,7 +185,8 @@ class Cluster(CoreCluster, StudyCommands):
         - ``schedule``: a list of (seconds, command) pairs to play instead of random faults.
 
         The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a
-        run lasts 20 s and ``interval`` is 2.5 s.
+        run lasts 20 s and also uses the faults `delay`, `loss` and `reset`. ``interval`` is the
+        average length of a fault (default: 2.5 s).
 
         Raises Error if an argument is invalid, if the programs do not start, or if a client fails.
         """

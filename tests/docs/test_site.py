@@ -61,6 +61,12 @@ def test_the_search_leads_to_an_option(site, browser):  # noqa: F811
 
 
 @pytest.mark.needs("chromium", "chromium-driver")
+def test_the_search_tolerates_a_word_that_no_page_has(site, browser):  # noqa: F811
+    browser.get(f"{site.as_uri()}/search.html?q=punctuation+klingon")
+    poll(lambda: browser.find_elements("css selector", "ul.search a[href$='inputs.html']"))
+
+
+@pytest.mark.needs("chromium", "chromium-driver")
 def test_no_page_is_wider_than_a_phone(site, browser):  # noqa: F811
     resize(browser, 360, 740)
     for page in [site / "index.html", *site.glob("*/*.html")]:

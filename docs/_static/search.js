@@ -1,0 +1,26 @@
+// Sphinx lists only pages that contain every word of a query, and ranks each by its best word.
+// People type whole questions, so allow for a missing word and let all the words count.
+document.addEventListener("DOMContentLoaded", () => {
+  if (typeof Search === "undefined") return; // only the search page has it
+  const PAGE = 0, SCORE = 4;
+  const findPages = Search.performTermsSearch;
+
+  Search.performTermsSearch = (words, excluded) => {
+    const pages = new Map();
+    for (const word of words) {
+      for (const hit of findPages(new Set([word]), excluded)) {
+        pages.set(hit[PAGE], [...(pages.get(hit[PAGE]) ?? []), hit]);
+      }
+    }
+    const most = Math.max(...[...pages.values()].map((hits) => hits.length));
+    const needed = most > 2 ? most - 1 : most;
+    return [...pages.values()].filter((hits) => hits.length >= needed).map((hits) => {
+      const [result] = hits;
+      const mean = hits.reduce((sum, hit) => sum + hit[SCORE], 0) / most;
+      // The long reference pages contain almost every word, so prefer the guides.
+      const weight = result[PAGE].startsWith("reference/") ? 0.7 : 1;
+      result[SCORE] = mean * weight * (hits.length < most ? 0.4 : 1);
+      return result;
+    });
+  };
+});
