@@ -1,14 +1,15 @@
 // Sphinx lists only pages that contain every word of a query, and ranks each by its best word.
-// People type whole questions, so allow for a missing word and let all the words count.
+// People type whole questions, so allow for a missing word, let all the words count, and link
+// straight to the sections whose headings match.
 document.addEventListener("DOMContentLoaded", () => {
   if (typeof Search === "undefined") return; // only the search page has it
   const PAGE = 0, SCORE = 4;
-  const findPages = Search.performTermsSearch;
+  const findWord = Search.performTermsSearch;
 
-  Search.performTermsSearch = (words, excluded) => {
+  function findPages(words, excluded) {
     const pages = new Map();
     for (const word of words) {
-      for (const hit of findPages(new Set([word]), excluded)) {
+      for (const hit of findWord(new Set([word]), excluded)) {
         pages.set(hit[PAGE], [...(pages.get(hit[PAGE]) ?? []), hit]);
       }
     }
@@ -22,5 +23,22 @@ document.addEventListener("DOMContentLoaded", () => {
       result[SCORE] = mean * weight * (hits.length < most ? 0.4 : 1);
       return result;
     });
-  };
+  }
+
+  function findSections(words) {
+    const { alltitles, docnames, filenames, titles } = Search._index;
+    const stemmer = new Stemmer();
+    return Object.entries(alltitles).flatMap(([heading, places]) => {
+      const stems = splitQuery(heading.toLowerCase()).map((word) => stemmer.stemWord(word));
+      const found = [...words].filter((word) => stems.includes(word)).length;
+      if (!found || found < Math.min(words.size, 2)) return [];
+      const score = Scorer.title + found + found / stems.length;
+      return places.map(([page, id]) => {
+        const [title, anchor] = id ? [`${titles[page]} > ${heading}`, `#${id}`] : [heading, ""];
+        return [docnames[page], title, anchor, null, score, filenames[page], "title"];
+      });
+    });
+  }
+
+  Search.performTermsSearch = (words, excluded) => [...findSections(words), ...findPages(words, excluded)];
 });

@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
@@ -54,16 +55,17 @@ def test_the_reference_shows_what_the_code_declares(site, page, entry):
 
 
 @pytest.mark.needs("chromium", "chromium-driver")
-def test_the_search_leads_to_an_option(site, browser):  # noqa: F811
-    browser.get(f"{site.as_uri()}/search.html?q=write-quorum")
-    option = "ul.search a[href$='commands.html#cmdoption-start-job-write-quorum']"
-    poll(lambda: browser.find_elements("css selector", option))
-
-
-@pytest.mark.needs("chromium", "chromium-driver")
-def test_the_search_tolerates_a_word_that_no_page_has(site, browser):  # noqa: F811
-    browser.get(f"{site.as_uri()}/search.html?q=punctuation+klingon")
-    poll(lambda: browser.find_elements("css selector", "ul.search a[href$='inputs.html']"))
+@pytest.mark.parametrize(
+    ("query", "target"),
+    [
+        ("write-quorum", "commands.html#cmdoption-start-job-write-quorum"),
+        ("punctuation klingon", "inputs.html"),  # no page has the second word
+        ("partition network between two nodes", "faults.html#partition-the-network"),
+    ],
+)
+def test_the_search_finds_options_pages_and_sections(site, browser, query, target):  # noqa: F811
+    browser.get(f"{site.as_uri()}/search.html?q={quote(query)}")
+    poll(lambda: browser.find_elements("css selector", f"ul.search a[href$='{target}']"))
 
 
 @pytest.mark.needs("chromium", "chromium-driver")
