@@ -23,7 +23,7 @@ jobs:
       - uses: actions/upload-pages-artifact@v4
         with:
           path: site
-      - run: scripts/docs -b linkcheck
+      - run: scripts/docs --check-links
 
   publish:
     if: github.event_name == 'workflow_dispatch'

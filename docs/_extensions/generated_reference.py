@@ -21,6 +21,7 @@ import types
 import typing
 from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
+from importlib import import_module
 from operator import attrgetter
 from textwrap import indent
 from typing import Any
@@ -111,11 +112,14 @@ def commands() -> Iterator[str]:
                 yield f"With `--json`, the result is {returned}."
 
 
-def result_links(command: Command) -> str:
+def result_names(command: Command) -> list[str]:
+    """Return the names of a command's result types. Its annotation is a string."""
     names = re.findall(r"\w+", command.body.__annotations__["return"])
-    return " or ".join(
-        f"[`{name}`](results.md#{name.lower()})" for name in names if name in results.__all__
-    )
+    return [name for name in names if name in results.__all__]
+
+
+def result_links(command: Command) -> str:
+    return " or ".join(f"[`{name}`](results.md#{name.lower()})" for name in result_names(command))
 
 
 def methods() -> Iterator[str]:
@@ -157,9 +161,7 @@ def result_types() -> Iterator[str]:
     for result in found:
         yield f"## {result.__name__}"
         yield markdown(result.__doc__ or "")
-        if users := [
-            n for n, one in COMMANDS.items() if f"`{result.__name__}`" in result_links(one)
-        ]:
+        if users := [one.name for one in COMMANDS.values() if result.__name__ in result_names(one)]:
             yield f"Returned by {', '.join(map(link, users))}."
         yield "\n".join(
             f"- `{key}` ({named(hint)}): {indent(comment(result, key), '  ').lstrip()}"
@@ -203,10 +205,12 @@ def host_commands() -> Iterator[str]:
 def help_text(program: str, *arguments: str) -> Iterator[str]:
     """Show what a program prints for `--help`."""
     command = [sys.executable if program == "python" else program, *arguments, "--help"]
-    done = subprocess.run(command, cwd=DATA, capture_output=True, text=True, check=False)
-    if done.returncode not in (0, 2):  # `python -m cgroups` treats --help as a usage error
-        LOG.warning("%s failed: %s", " ".join(command), done.stderr)
-    yield f"```\n{done.stdout or done.stderr}```"
+    yield f"```\n{subprocess.check_output(command, cwd=DATA, text=True)}```"
+
+
+def docstring(module: str) -> Iterator[str]:
+    """Show a module's docstring, for a program that uses it as its usage message."""
+    yield f"```\n{import_module(module).__doc__}```"
 
 
 def expand(_app: Sphinx, _page: str, source: list[str]) -> None:
