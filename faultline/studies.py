@@ -181,7 +181,7 @@ class StudyCommands(Commands):
         all_runs: Annotated[bool, "Finish all runs for a fault, even if one fails."] = False,
         lab: Annotated[Number, "Test the requirements of lab 1, 2, 3, 4 or 5."] = None,
         faults: Annotated[
-            Names, "Faults to test, from docs/how-to/labs.md (default: none,crash,slow,redis)."
+            Names, "Faults to test (default: none,crash,slow,redis). See docs/how-to/labs.md."
         ] = None,
         points: Annotated[
             File, "TOML file that assigns points to each fault, such as crash = 5."

@@ -1,8 +1,8 @@
 """Look up jobs on the hosts by name, and choose names for new jobs.
 
 Two jobs are never stored under the same name, because a delayed write from a deleted job could be
-counted in the new job. If a user reuses a deleted job's name, the new job is
-stored with a numeric suffix. It can be looked up with or without the suffix.
+counted in the new job. If a user reuses a deleted job's name, the new job is stored with a
+numeric suffix. It can be looked up with or without the suffix.
 """
 
 from __future__ import annotations

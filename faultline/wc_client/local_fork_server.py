@@ -1,7 +1,8 @@
 """Run `python -m wc` on a local host through its fork server (wc/cli/fork_server.py).
 
 This avoids starting a shell, `runuser` and a new interpreter, which together take longer than most
-commands do. A call to `top` would take three times as long (see wc/core/forks.py for the method).
+commands do. Without this, a call to `top` takes three times as long (measured as described in
+wc/core/forks.py).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """A fork server (wc/core/forks.py) that speeds up `python -m wc` commands.
 
-Commands run with the same code and privileges as they would on their own. Only the
-server's user and root can access the socket. If the server is down, commands run without it.
-A call to `top` then takes 17 times as long (see wc/core/forks.py for the method).
+Commands run with the same code and privileges as they would on their own. Only the server's user
+and root can access the socket. If the server is down, commands run without it, and a call to `top`
+takes 17 times as long (measured as described in wc/core/forks.py).
 """
 
 from __future__ import annotations

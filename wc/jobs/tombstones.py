@@ -2,8 +2,8 @@
 
 Tombstones are stored on disk and never expire, because a host can come back after an arbitrarily
 long outage. Job names are never reused, because only the name distinguishes one job's splits from
-another's, so a returning host or worker could bring back the old counts. Replicas keep the same
-tombstones in `wc:deleted`.
+another's. If a name were reused, a returning host or worker could bring back the old counts.
+Replicas keep the same tombstones in `wc:deleted`.
 """
 
 from __future__ import annotations

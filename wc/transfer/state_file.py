@@ -6,8 +6,8 @@ module does not use Redis.
 
 The reader treats the file as untrusted. It requires an exact schema match and reads one row at a
 time. The ``sums`` table stores a row count and checksum for every other table. These are verified
-before any rows are yielded, so a corrupt or truncated file is rejected outright. The
-format is described in docs/reference/formats.md.
+before any rows are yielded, so a corrupt or truncated file is rejected outright. The format is
+described in docs/reference/formats.md.
 """
 
 from __future__ import annotations
