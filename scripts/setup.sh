@@ -131,10 +131,9 @@ make_environment() {
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
     # The tests use their own bytecode cache, and compiling their dependencies would double the
     # installation time.
-    local compile=--compile IFS=, output
+    local compile=--compile IFS=,
     [ "$*" = control ] || compile=--no-compile
-    # pip repeats pages of setuptools warnings, so show its output only if it fails.
-    output=$(.venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
-        --editable ".[$*]" -c .venv/constraints.txt 2>&1) || { echo "$output" >&2; exit 1; }
+    .venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
+        --editable ".[$*]" -c .venv/constraints.txt || exit 1
     for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
 }

@@ -47,6 +47,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(PACKAGES, folder / "copy", ignore=ignored)
     shutil.rmtree(folder / "copy/build", ignore_errors=True)
     options = ("--quiet", "--no-build-isolation", "--no-deps", "--wheel-dir", folder)
+    options += ("--log", folder / "build.log")
     unoptimized = ("env", "CFLAGS=-O0 -g0")  # compiles the C extension faster
     run(*unoptimized, sys.executable, "-m", "pip", "wheel", *options, ".", cwd=folder / "copy")
     return next(folder.glob("*.whl"))
@@ -80,6 +81,12 @@ def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) 
     assert expected <= names, sorted(expected - names)
     tops = {name.partition("/")[0] for name in names if ".dist-info" not in name}
     assert tops == {*FOLDERS, DATA.partition("/")[0]}
+
+
+def test_the_wheel_builds_without_warnings_from_setuptools(wheel: Path) -> None:
+    lines = wheel.with_name("build.log").read_text().splitlines()
+    assert any("running bdist_wheel" in line for line in lines)
+    assert not [line for line in lines if "Warning:" in line]
 
 
 def test_templates_are_found_if_faultline_is_imported_from_another_environment(
