@@ -28,6 +28,8 @@ SECONDS = 1.0
 #: How long a host can be silent before it is considered unreachable, and how long to wait before
 #: reconnecting to it.
 SILENCE_SECONDS, RETRY_SECONDS = 5.0, 2.0
+#: How long a host can take to send its first snapshot before it is considered unreachable.
+FIRST_SECONDS = 30.0
 #: How many chart points and log lines to keep.
 POINTS, LINES = 300, 200
 #: How many top words to show, and the maximum fraction of time to spend computing them.
@@ -52,7 +54,7 @@ class Collector:
         self._log: deque[str] = deque(maxlen=LINES)
         #: The chart points for the last few minutes.
         self.points: deque[dict[str, Any]] = deque(maxlen=POINTS)
-        self._closed = threading.Event()
+        self._started, self._closed = time.monotonic(), threading.Event()
         self._cluster = JobHosts(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job's name and replica digests
         self._top: dict[str, Any] = {}
@@ -130,16 +132,17 @@ class Collector:
         - "word", "counts": a word, and its count in each replica's row of splits, or None if that
           is not known yet. Map-reduce jobs and hosts that run an older version have no counts.
         - "ages": how many seconds ago each host sent its snapshot.
+        - "pending": the hosts whose state is unknown, because the dashboard has only just started.
         - "explanation", "latest_repair": sentences about the replicas.
         - "lanes": each worker's recent activity.
         - "bands": recent faults.
         """
         now = time.monotonic()
         answers: dict[str, Any] = {}
-        oldest, ages = now, {}
+        oldest, ages, latest = now, {}, dict(self._latest)
         for host in self.inventory.hosts:
             pending = HostError(host.name, "Waiting for the first response.")
-            last, answer = self._latest.get(host.name, (now, pending))
+            last, answer = latest.get(host.name, (now, pending))
             if now - last > SILENCE_SECONDS:
                 answer = HostError(host.name, "The host is not responding.")
             elif isinstance(answer, dict) and answer["state"]["job"]:
@@ -149,6 +152,8 @@ class Collector:
         with self._composing:  # requests to /metrics arrive in other threads
             composed = compose(self.inventory, answers, self._split_rows)
         status: dict[str, Any] = {**composed, "ages": ages, "word": self.word}
+        is_starting = now - self._started < FIRST_SECONDS
+        status["pending"] = [name for name in answers if is_starting and name not in latest]
         status["explanation"] = with_program_name(explain(composed))
         status["latest_repair"] = latest_repair_text((status["job"] or {}).get("copies", ()))
         rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]

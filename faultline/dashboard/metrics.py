@@ -18,7 +18,7 @@ class _StatusCollector(Collector):
     snapshot: Callable[[], dict[str, Any]]
 
     def collect(self) -> Iterator[Metric]:
-        status = self.snapshot()
+        status = _without_pending(self.snapshot())
         yield from _hosts(status)
         if status["replicas"]:
             yield from _replicas(status)
@@ -27,6 +27,15 @@ class _StatusCollector(Collector):
         if status["job"]:
             yield from _job(status["job"])
         yield from _figures(status["figures"])
+
+
+def _without_pending(status: dict[str, Any]) -> dict[str, Any]:
+    """Leave out the hosts that have not had time to respond, which would look as if down."""
+    pending = status.get("pending", ())
+    return status | {
+        key: {name: one for name, one in status[key].items() if name not in pending}
+        for key in ("hosts", "replicas")
+    }
 
 
 def _gauge(name: str, text: str, labels: list[str], rows: dict[Any, float]) -> Metric:
@@ -110,7 +119,7 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
         "faultline_replicas_converged",
         "Whether all replicas are reachable and identical.",
         [],
-        {(): status["converged"]},
+        {} if status.get("pending") else {(): status["converged"]},
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import io
 import sys
+import re
 import time
 import zlib
 from contextlib import closing
@@ -14,7 +15,8 @@ from types import SimpleNamespace
 import pytest
 
 from faultline.counts.words import with_job_state
-from faultline.dashboard.collector import Collector
+from faultline.dashboard import metrics
+from faultline.dashboard.collector import FIRST_SECONDS, Collector
 from faultline.jobs.progress.job_state import job_state
 from faultline.observe import cluster_status, show_status, status_screen
 from faultline.observe.drift_explanation import explain
@@ -176,3 +178,20 @@ def test_word_counts_are_marked_incomplete_if_the_replica_has_just_lost_splits()
 
 def test_a_job_is_not_complete_while_its_failed_splits_are_being_retried():
     assert not job_state("books", {"h1": answer(h1=origin(4, 3, dead=1))}).complete
+
+
+def test_the_metrics_do_not_report_a_host_as_down_before_it_has_had_time_to_respond(monkeypatch):
+    monkeypatch.setattr(Collector, "_follow", lambda *_: None)
+    monkeypatch.setattr(time, "monotonic", lambda: clock)
+    clock = 100.0
+
+    def states():
+        pattern = r"^(?:faultline_host_up|redis_up|faultline_replicas_converged).* (.*)$"
+        return re.findall(pattern, metrics.text(collector.snapshot).decode(), re.MULTILINE)
+
+    with closing(Collector(WITHOUT_ROOT)) as collector:
+        assert states() == []
+        collector.receive("h1", snapshot(1))
+        assert states() == ["1.0", "1.0"]
+        clock += FIRST_SECONDS
+        assert states() == ["0.0"] * 7
