@@ -100,7 +100,7 @@ def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R
 
     def results(command: str, stdin: str) -> Iterator[R]:
         try:
-            for line in connector.stream(f"{{ {command}; }} <<'END'\n{stdin}\nEND"):
+            for line in connector.stream(command, stdin):
                 if line.startswith("{"):
                     yield _result(connector, ShellResult(command, 0, line, ""))
         except CommandFailed as error:
@@ -174,7 +174,6 @@ def _sources() -> str:
         for path in (PACKAGES / package).rglob("*.py"):
             name = ".".join(path.relative_to(PACKAGES).with_suffix("").parts)
             sources[name.removesuffix(".__init__")] = path.read_text("utf-8")
-    # `follow` passes this in a command line argument, which Linux limits to 128 KiB.
     return base64.b64encode(zlib.compress(json.dumps(sources).encode())).decode()
 
 

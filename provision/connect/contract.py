@@ -118,7 +118,7 @@ class Connector(ABC):
         """Run a shell script to completion. Return None if it timed out and was killed."""
 
     @abstractmethod
-    def _follow(self, script: str) -> Iterator[str | int]:
+    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
         """Yield output lines (without newlines) as they arrive, followed by the exit code."""
 
     @abstractmethod
@@ -195,7 +195,7 @@ class Connector(ABC):
             raise CommandTimedOut(self.host.name, command, timeout or 0)
         return raw
 
-    def stream(self, command: str) -> Generator[str, None, None]:
+    def stream(self, command: str, stdin: str = "") -> Generator[str, None, None]:
         """Run a shell command and yield its stdout and stderr lines as they arrive.
 
         Closing the generator or pressing Ctrl-C kills the command and its children. Raises
@@ -203,7 +203,7 @@ class Connector(ABC):
         """
         self._require_not_ended()
         last = ""
-        for item in self._follow(script(command)):
+        for item in self._follow(script(command), stdin.encode()):
             if isinstance(item, int):
                 if item != 0:
                     raise CommandFailed(self.host.name, ShellResult(command, item, "", last))

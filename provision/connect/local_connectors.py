@@ -88,8 +88,11 @@ class LoopbackConnector(Connector):
                 return None
         return RawResult(process.returncode, stdout, stderr)
 
-    def _follow(self, script: str) -> Iterator[str | int]:
-        with self._started(script, subprocess.DEVNULL, subprocess.STDOUT, outside=False) as process:
+    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
+        with (
+            unnamed_file(stdin) as source,
+            self._started(script, source, subprocess.STDOUT, outside=False) as process,
+        ):
             assert process.stdout is not None  # noqa: S101 - narrows the type
             for line in process.stdout:
                 yield line.decode("utf-8", "replace").rstrip("\n")

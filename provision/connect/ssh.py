@@ -204,9 +204,9 @@ class SshConnector(Connector):
         stderr, code = self._result(mark, errors)
         return RawResult(code, stdout, stderr)
 
-    def _follow(self, script: str) -> Iterator[str | int]:
+    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
         mark = secrets.token_hex(16)
-        frame = _frame(mark, f"exec 2>&1\n{script}", b"", None)
+        frame = _frame(mark, f"exec 2>&1\n{script}", stdin, None)
         with _run_with_input(self.command_line(GUARDED), frame) as process, ExitStack() as stack:
             self._streams.add(mark)
             stack.callback(self._streams.discard, mark)

@@ -50,7 +50,7 @@ class PausingConnector(Connector):
         out, err = process.communicate(rest, timeout=60)
         return RawResult(process.returncode, out, err)
 
-    def _follow(self, script: str) -> Iterator[str | int]:
+    def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
         raise NotImplementedError
 
     def close(self) -> None:
