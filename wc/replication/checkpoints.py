@@ -41,6 +41,8 @@ TICK_SECONDS = 0.02
 #: Captures the role (C for the saving child, M for the server) and message of a Redis log warning.
 #: Failed TLS handshakes are skipped, because they have nothing to do with saving.
 WARNING = re.compile(r"^\d+:([CM]) .{20,30} # (?!Error accepting a client)(.+)$", re.MULTILINE)
+#: What Redis logs when it is told to stop. That cuts a checkpoint short, but is not a failure.
+SHUTDOWN = "User requested shutdown..."
 #: How many times per checkpoint interval to poll Redis for changes.
 POLLS_PER_INTERVAL = 10
 #: How long a checkpoint can be postponed while the driver is publishing. A checkpoint taken during
@@ -113,7 +115,9 @@ class CheckpointLoop(threading.Thread):
 
     def _take(self, memory: int) -> None:
         checkpoint = take(self._server, self._config)
-        if checkpoint.error:
+        if checkpoint.error == SHUTDOWN:
+            log.info("checkpoint skipped because Redis is shutting down")
+        elif checkpoint.error:
             log.warning("checkpoint failed: %s", checkpoint.error)
         elif memory >= MEASURED_BYTES:
             # Factor out the speed of this host, because pacing.interval accounts for it.
@@ -166,7 +170,11 @@ def _read(jobs: Path) -> list[Checkpoint]:
 
 
 def _latest(checkpoints: list[Checkpoint], limit: int) -> list[Checkpoint]:
-    """Return the last ``limit`` checkpoints, always including the most recent successful one."""
+    """Return the last ``limit`` checkpoints, always including the most recent successful one.
+
+    Checkpoints that were cut short by a shutdown are left out.
+    """
+    checkpoints = [checkpoint for checkpoint in checkpoints if checkpoint.error != SHUTDOWN]
     successful = [checkpoint for checkpoint in checkpoints if not checkpoint.error][-1:]
     latest = checkpoints[-limit:]
     return latest if not successful or successful[0] in latest else [*successful, *latest[1:]]
@@ -198,7 +206,7 @@ def _size(redis_log: Path | None) -> int:
 def _warning(redis_log: Path | None, start: int) -> str:
     """Return the first warning in the Redis log after byte offset ``start``.
 
-    Warnings from the child process that writes the checkpoint take priority.
+    A shutdown takes priority, followed by warnings from the process that writes the checkpoint.
     """
     try:
         text = redis_log.read_bytes() if redis_log else b""
@@ -206,6 +214,8 @@ def _warning(redis_log: Path | None, start: int) -> str:
         return ""
     # If the log has shrunk, it was rotated.
     recent = text[start if start <= len(text) else 0 :].decode(errors="replace")
+    if SHUTDOWN in recent:
+        return SHUTDOWN
     warnings = sorted(WARNING.findall(recent), key=lambda warning: warning[0])
     return warnings[0][1] if warnings else ""
 

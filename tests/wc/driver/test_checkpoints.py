@@ -155,6 +155,25 @@ def test_a_checkpoint_fails_if_redis_is_killed_while_saving(make_stepped, is_bac
 
 
 @pytest.mark.cluster
+def test_a_checkpoint_that_is_cut_short_by_a_shutdown_is_not_shown_as_a_failure(make_stepped):
+    cluster = make_stepped(nodes=1)
+    node, client = cluster.node("h1"), cluster.client("h1")
+    cluster.reset(data=str(node.folder))
+    (node.folder / "log").mkdir()
+    (node.folder / "log/redis.log").symlink_to(node.folder / "redis.said")
+    client.set("{job}:key", "value")
+    client.config_set("rdb-key-save-delay", 600_000_000)
+    taking = cluster.call("h1", lambda _: take_checkpoint(cluster) and 0)
+    taking.run()
+
+    node.server.terminate()
+    node.server.wait()
+
+    cluster.wait_until(lambda: taking.returncode is not None, "the checkpoint has ended")
+    assert history(cluster) == []
+
+
+@pytest.mark.cluster
 def test_the_history_keeps_the_latest_checkpoints_and_the_last_successful_one(host, monkeypatch):
     monkeypatch.setattr(checkpoints, "KEPT", 2)
     succeeded = [take_checkpoint(host).at for _ in range(3)]
