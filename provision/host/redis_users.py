@@ -42,14 +42,15 @@ RAFT = {
     "reader": "raft",
     "peer": "raft.ae raft.requestvote raft.snapshot raft.node raft.nodeshutdown raft.timeout_now",
 }
-# In wait mode, commits wait for replicas. Replication and Sentinel both use the `peer` user.
+# In wait mode, commits wait for replicas. Replication and Sentinel both use the `peer` user. Valkey
+# 9.0.0's Sentinel sends FAILOVER ABORT in the transaction that changes a server's role.
 WAIT = {
     "worker": "wait",
     "driver": "wait",
     "reader": "",
     "peer": """
         client|setinfo client|setname client|kill script|kill psync replconf slaveof role info
-        config|rewrite multi exec subscribe publish
+        config|rewrite multi exec subscribe publish failover
     """,
 }
 

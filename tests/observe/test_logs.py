@@ -10,6 +10,7 @@ import pytest
 
 from faultline.faults import past_faults
 from faultline.observe import logs
+from faultline.runs.log_lines import split_time
 from provision.agent import history
 from provision.agent.programs.capture import stamped
 from provision.connect import hosts
@@ -17,6 +18,7 @@ from provision.connect.contract import ConnectionFailed
 from provision.connect.local_connectors import LoopbackConnector
 from provision.inventory.inventory_file import load
 from provision.reporting.result import Listener
+from wc.backends.redis.start import say
 
 START = 1.8e9  # 08:00 UTC
 
@@ -97,3 +99,11 @@ def test_faults_and_exits_are_on_the_same_clock_as_the_logs(inventory):
     (fault,), ((ended,), _) = past_faults.checked_history(*place), past_faults.exits(*place)
     times = fault["began"], fault["ended"], fault["vanished"]["until"], ended["at"]
     assert times == pytest.approx((ours, ours + 100, ours + 200, ours), rel=0, abs=40)
+
+
+def test_a_line_from_the_redis_launcher_has_the_time_at_which_it_was_written(capsys):
+    before = time.time()
+    say("starting as the primary")
+    line = split_time(capsys.readouterr().out)
+    assert before - 0.001 <= line.at <= time.time()
+    assert line.text == "starting as the primary\n"

@@ -14,10 +14,16 @@ from __future__ import annotations
 
 import os
 import sys
+from datetime import datetime
 from pathlib import Path
 
 #: The number of bytes to read at a time.
 BLOCK_BYTES = 1 << 16
+
+
+def say(message: str) -> None:
+    """Add a line to Redis's log. It starts with the time, which `fab logs` sorts lines by."""
+    print(datetime.now().astimezone().isoformat(" ", "milliseconds"), message, flush=True)
 
 
 def repair_files(folder: Path) -> None:
@@ -31,7 +37,7 @@ def repair_files(folder: Path) -> None:
         for path in folder.glob("temp-*"):
             path.unlink(missing_ok=True)
     except OSError as error:
-        print(error, flush=True)
+        say(str(error))
 
 
 def _strip_trailing_zeros(path: Path) -> None:
@@ -46,7 +52,7 @@ def _strip_trailing_zeros(path: Path) -> None:
             end = begin + len(file.read(end - begin).rstrip(b"\0"))
     if end < size:
         os.truncate(path, end)
-        print(f"{path}: removed trailing zeros ({size - end} B)", flush=True)
+        say(f"{path}: removed trailing zeros ({size - end} B)")
 
 
 if __name__ == "__main__":

@@ -19,8 +19,9 @@ from typing import Any
 
 import redis
 
+from wc.backends.redis.start import say
 from wc.backends.sentinel import sentinels
-from wc.backends.sentinel.sentinels import Login, Setup, say
+from wc.backends.sentinel.sentinels import Login, Setup
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 

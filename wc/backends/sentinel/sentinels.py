@@ -143,8 +143,3 @@ class Setup(msgspec.Struct, frozen=True):
 
     def login(self) -> Login:
         return Login(USER, self.password(), self.tls)
-
-
-def say(message: str) -> None:
-    """Print a message to the program's log, without buffering."""
-    print(message, flush=True)

@@ -27,9 +27,9 @@ from typing import Any
 import redis
 
 from cgroups.common import atomic_file
-from wc.backends.redis.start import repair_files
+from wc.backends.redis.start import repair_files, say
 from wc.backends.sentinel import candidates, sentinels
-from wc.backends.sentinel.sentinels import Login, Setup, say
+from wc.backends.sentinel.sentinels import Login, Setup
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 
