@@ -157,9 +157,10 @@ def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
         words.append("--process {} --host {}".format(*rng.choice(own)))
     elif kind.program not in (LINKS, HOST):
         hosts = {"driver": inventory.origins, "redis": inventory.redis_hosts}
-        words.append(f"--host {rng.choice(hosts.get(kind.program, inventory.hosts)).name}")
-    if kind.program == "worker":
-        words.append(f"--worker {rng.randrange(inventory.workers.per_host)}")
+        host = rng.choice(hosts.get(kind.program, inventory.hosts))
+        words.append(f"--host {host.name}")
+        if kind.program == "worker":
+            words.append(f"--worker {rng.randrange(inventory.workers_of(host).per_host)}")
     return " ".join(filter(None, words))
 
 

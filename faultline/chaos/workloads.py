@@ -87,7 +87,7 @@ class Work:
         """
         if self._workload != "slow-job":
             return ""
-        cpu = max(1, SLOW_PERCENT / self._inventory.workers.per_host / len(self._inventory.hosts))
+        cpu = max(1, SLOW_PERCENT / self._inventory.worker_count)
         self._cluster.slow_worker(all=True, cpu=cpu, for_="10m", unmeasured=True)
         job = self._start(self._pattern, split_size="16KB")
         count = partial(self._cluster.count, job=job, words="a")

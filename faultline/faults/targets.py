@@ -129,12 +129,18 @@ def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Ta
     if request.worker is not None and name != "worker":
         raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")
     if program == "worker" and inventory.cluster.counting:
-        hosts, workers = named_hosts(inventory, "--host", request.host), inventory.workers
-        numbers = list(range(workers.max_per_host if with_extra else workers.per_host))
-        if (worker := number or request.worker) is not None:
-            allowed = count(0, workers.max_per_host - 1)
-            numbers = [allowed.option("--worker", str(worker).removeprefix("worker-"))]
-        return [Target(inventory, host, f"worker-{n}") for host in hosts for n in numbers]
+        hosts = named_hosts(inventory, "--host", request.host)
+        workers = {host: inventory.workers_of(host) for host in hosts}
+        if (worker := number or request.worker) is None:
+            return [
+                Target(inventory, host, f"worker-{n}")
+                for host, own in workers.items()
+                for n in range(own.max_per_host if with_extra else own.per_host)
+            ]
+        # Every host that was named must have the worker. Otherwise, one host is enough.
+        most = (max if request.host is None else min)(own.max_per_host for own in workers.values())
+        n = count(0, most - 1).option("--worker", str(worker).removeprefix("worker-"))
+        return [Target(inventory, h, f"worker-{n}") for h in hosts if n < workers[h].max_per_host]
     if name not in known and CLIENT.fullmatch(name):
         return _clients(request, name)
     if name not in known:

@@ -19,6 +19,7 @@ from faultline.jobs import input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.option_values import PUBLISH, SPLIT_SIZE, parse_options
 from provision.connect.factory import capabilities
+from provision.host.layout import scales
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, count, duration, number, one_of
 from provision.reporting.exit_codes import UsageError
@@ -142,7 +143,7 @@ def job_request(
             "--input is required. Specify the files to count, for example --input '/path/*.txt'."
         )
     _require_supported(inventory, options)
-    all_workers = inventory.workers.per_host * len(inventory.hosts)
+    all_workers = inventory.worker_count
     typed: dict[str, Any] = {**options}
     for option in ("tokenizer", "encoding_errors"):  # an empty value selects the default
         typed[option] = typed.get(option) or None
@@ -328,11 +329,11 @@ def stream_request(
     inputs = inputs or [f"{escape(stream.watch)}/*"]
     counting = {key: options[key] for key in options if key in JOB_OPTIONS}
     request = job_request(inventory, inputs, name=name, **counting)
-    workers = inventory.workers
-    if stream.policy == "scale" and workers.max_per_host <= workers.per_host:
+    if stream.policy == "scale" and not any(scales(inventory, host) for host in inventory.origins):
+        busiest = max(inventory.workers_of(host).per_host for host in inventory.origins)
         raise UsageError(
             f"--policy scale needs spare workers. Set [workers] max_per_host above "
-            f"{workers.per_host} in {inventory.path} and run `fab provision`."
+            f"{max(busiest, inventory.workers.per_host)} in {inventory.path} and run `fab provision`."
         )
     if not request.reading.is_csv:
         return replace(request, stream=stream)

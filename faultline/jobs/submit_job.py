@@ -275,10 +275,12 @@ def _workers(inventory: Inventory, number: int) -> list[str]:
 
     If ``number`` is 0, the job uses all workers.
     """
+    counts = {host.name: inventory.workers_of(host).per_host for host in inventory.hosts}
     names = [
-        f"{host.name}/worker-{index}"
-        for index in range(inventory.workers.per_host)
-        for host in inventory.hosts
+        f"{host}/worker-{index}"
+        for index in range(max(counts.values()))
+        for host in counts
+        if index < counts[host]
     ]
     return names[:number] if number else names
 

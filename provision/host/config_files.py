@@ -37,7 +37,7 @@ def render(name: str, values: dict[str, Any]) -> bytes:
 
 def wc_json(inventory: Inventory, host: Host) -> bytes:
     """Return the content of a host's wc.json (see wc/core/config.py). It contains no secrets."""
-    folder = inventory.folder(host)
+    folder, workers = inventory.folder(host), inventory.workers_of(host)
     redis, port = inventory.redis, inventory.redis.port
     by_cost = redis.checkpoint_seconds == "auto"
     seconds = SOONEST_CHECKPOINT if by_cost else redis.checkpoint_seconds
@@ -57,6 +57,8 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
         "checkpoint_seconds": seconds if redis.durability == "checkpoint" else 0,
         "checkpoint_by_cost": by_cost,
         **asdict(inventory.host_settings),
+        "workers_per_host": workers.per_host,
+        "workers_most": workers.max_per_host,
     }
     if not capabilities(inventory).has_firewall:
         config["cuts"] = cuts_folder(folder)

@@ -22,13 +22,14 @@ def program_names(inventory: Inventory, host: Host) -> list[str]:
     names += ["commands"]
     names += ["repair"] if host in inventory.repairing else []
     names += [SCALER] if scales(inventory, host) else []
-    names += [f"workers:worker-{number}" for number in range(inventory.workers.per_host)]
+    workers = inventory.workers_of(host).per_host
+    names += [f"workers:worker-{number}" for number in range(workers)]
     return names + own
 
 
 def scales(inventory: Inventory, host: Host) -> bool:
     """Return True if the host's driver can request extra workers."""
-    workers = inventory.workers
+    workers = inventory.workers_of(host)
     return host in inventory.origins and workers.max_per_host > workers.per_host
 
 

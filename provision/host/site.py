@@ -351,7 +351,7 @@ class Site:
         return {
             **vars(self),
             **vars(self.inventory.redis),
-            **vars(self.inventory.workers),
+            **vars(self.inventory.workers_of(self.host)),
             "cluster": self.inventory.cluster.name,
             "host": self.host.name,
             "address": self.host.address,

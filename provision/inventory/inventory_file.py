@@ -20,6 +20,7 @@ from provision.inventory.schema import (
     LOCAL,
     LOCAL_HOST,
     SOCKET_PATH_BYTES,
+    SSH_DEFAULTS,
     SSH_HOST,
     TABLES,
     Host,
@@ -76,7 +77,7 @@ def load(path: str | Path) -> Inventory:
 
 
 def _read_tables(document: Values, problems: list[str]) -> dict[str, Values]:
-    names = [*TABLES, "hosts", "programs"]
+    names = [*TABLES, "ssh", "hosts", "programs"]
     problems.extend(
         f"Unknown table [{key}]. {nearest(key, names)}" for key in document if key not in names
     )
@@ -103,11 +104,15 @@ def _read_hosts(document: Values, cluster: Values, problems: list[str]) -> list[
     if not isinstance(hosts, list) or not hosts:
         problems.append("No hosts are defined. Add at least one [[hosts]] table.")
         return []
+    ssh = read_table("[ssh]", document.get("ssh", {}), SSH_DEFAULTS, problems)
+    if connection in LOCAL and any(ssh.values()):
+        problems.append('[ssh] can only be used with connection = "ssh".')
+    defaults = {key: SSH_HOST[key].or_default(value) for key, value in ssh.items()}
+    keys = LOCAL_HOST if connection in LOCAL else SSH_HOST | defaults
     values = []
     for number, table in enumerate(hosts, start=1):
         label = table.get("name", number) if isinstance(table, dict) else number
         where = f"[[hosts]] {label}:"
-        keys = LOCAL_HOST if connection in LOCAL else SSH_HOST
         if isinstance(table, dict):
             for key in sorted(table.keys() & (SSH_HOST.keys() - keys.keys())):
                 problems.append(f'{where} {key} can only be used with connection = "ssh".')

@@ -9,7 +9,7 @@ The cluster's name appears in the names of its directories, users and namespaces
 removes resources that carry this name.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Annotated
@@ -193,6 +193,8 @@ class Host:
     ssh_address: Annotated[str, _SSH_ADDRESS] = ""
     #: The directory for faultline's files on the host, which go in `<data>/<cluster>/<host>`.
     data: Annotated[str, absolute_path()] = DEFAULT_DATA
+    #: The number of workers on this host. The default is `per_host` under `[workers]`.
+    workers: Annotated[int, number(1, 256)] = 0
 
 
 #: The class of each table. `Inventory` has an attribute of the same name.
@@ -212,7 +214,10 @@ LOCAL_HOST = {
         r"[a-z][a-z0-9]{0,11}", "1 to 12 lowercase letters or digits, starting with a letter"
     ),
     "address": fields.address(),
+    "workers": SSH_HOST["workers"],
 }
+#: The keys of the [ssh] table, which sets their defaults for all hosts.
+SSH_DEFAULTS = {key: SSH_HOST[key] for key in ("user", "port", "identity_file", "proxy_command")}
 
 
 @dataclass(frozen=True)
@@ -233,6 +238,18 @@ class Inventory:
     def programs_of(self, host: Host) -> list[UserProgram]:
         """Return the user programs that run on a host."""
         return [program for program in self.programs if host.name in program.hosts]
+
+    def workers_of(self, host: Host) -> WorkerSettings:
+        """Return the [workers] settings for a host, which can have its own number of workers."""
+        workers, number = self.workers, host.workers or self.workers.per_host
+        scales = workers.max_per_host > workers.per_host
+        most = max(number, workers.max_per_host) if scales else number
+        return replace(workers, per_host=number, max_per_host=most)
+
+    @property
+    def worker_count(self) -> int:
+        """The number of workers that are always running, on all hosts together."""
+        return sum(self.workers_of(host).per_host for host in self.hosts)
 
     @property
     def redis_hosts(self) -> tuple[Host, ...]:

@@ -120,3 +120,18 @@ def test_a_healing_command_is_recognized_whether_or_not_it_uses_an_alias() -> No
     for line in ("kill-redis --off", "kill --process redis --off"):
         assert registry.ended_by(line.split()) is registry.KINDS["kill-redis"]
     assert registry.ended_by(["kill", "--process", "redis"]) is None
+
+
+def test_only_the_workers_that_a_host_has_can_be_selected(tmp_path: Path) -> None:
+    hosts = [{"name": f"h{n}", "address": f"198.18.0.{n}", "workers": n} for n in (1, 2)]
+    document = {"cluster": {"name": "lab", "connection": "netns"}, "hosts": hosts}
+    inventory = write_inventory(tmp_path / "lab.toml", document).inventory
+
+    def labels(**options: Any) -> list[str]:
+        targets, _ = select(FaultCall(inventory, Listener(), **options), "worker")
+        return [target.label for target in targets]
+
+    assert labels(all=True) == ["h1 worker-0", "h2 worker-0", "h2 worker-1"]
+    assert labels(worker=1) == ["h2 worker-1"]
+    with pytest.raises(UsageError, match="--worker"):
+        labels(worker=1, host="h1,h2")

@@ -30,6 +30,11 @@ def write(folder: Path, document: dict[str, Any]) -> Path:
 #: Invalid inventories, each with the phrases expected in its error (separated by " ... ").
 REFUSED = {
     "unknown table": ({"workrs": {}}, 'Unknown table [workrs] ... Did you mean "workers"?'),
+    "SSH settings for local hosts": ({"ssh": {"user": "admin"}}, '[ssh] ... connection = "ssh"'),
+    "one address for all hosts": (
+        {"cluster": SSH, "ssh": {"address": "198.18.0.1"}},
+        "[ssh] address ... not a valid key",
+    ),
     "unknown key": (
         {"redis": {"prot": 1}},
         '[redis] prot ... not a valid key ... Did you mean "port"?',
@@ -405,3 +410,29 @@ SHELL_WORDS = {
 @pytest.mark.parametrize("line", SHELL_WORDS)
 def test_shell_syntax_is_detected_if_no_shell_would_interpret_it(line: str) -> None:
     assert shell_word(line, ["LEVEL"]) == SHELL_WORDS[line]
+
+
+def test_ssh_settings_apply_to_every_host_that_does_not_override_them(tmp_path: Path) -> None:
+    ssh = {"user": "admin", "port": 2222, "identity_file": "key"}
+    hosts = [HOSTS[0], HOSTS[1] | {"port": 22}]
+    inventory = load(write(tmp_path, {"cluster": SSH, "ssh": ssh, "hosts": hosts}))
+    assert [(host.user, host.port, host.identity_file) for host in inventory.hosts] == [
+        ("admin", 2222, str(tmp_path / "key")),
+        ("admin", 22, str(tmp_path / "key")),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("table", "number", "expected"),
+    [
+        ({}, 1, [(2, 2), (1, 1)]),
+        ({}, 5, [(2, 2), (5, 5)]),
+        ({"max_per_host": 4}, 1, [(2, 4), (1, 4)]),
+        ({"max_per_host": 4}, 5, [(2, 4), (5, 5)]),
+    ],
+)
+def test_a_host_can_have_its_own_number_of_workers(tmp_path, table, number, expected):
+    hosts = [HOSTS[0], HOSTS[1] | {"workers": number}]
+    inventory = load(write(tmp_path, {"workers": table, "hosts": hosts}))
+    found = [inventory.workers_of(host) for host in inventory.hosts]
+    assert [(workers.per_host, workers.max_per_host) for workers in found] == expected
