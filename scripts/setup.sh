@@ -131,9 +131,10 @@ make_environment() {
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
     # The tests use their own bytecode cache, and compiling their dependencies would double the
     # installation time.
-    local compile=--compile IFS=,
+    local compile=--compile IFS=, output
     [ "$*" = control ] || compile=--no-compile
-    .venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
-        --editable ".[$*]" -c .venv/constraints.txt || exit 1
+    # setuptools prints a notice about every editable install, so show output only on failure.
+    output=$(.venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
+        --editable ".[$*]" -c .venv/constraints.txt 2>&1) || { echo "$output" >&2; exit 1; }
     for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
 }
