@@ -68,6 +68,9 @@ def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) 
     _batch(switch, lines)
     for host in rebuilt:
         _batch(inventory.namespace(host), _configure("eth0", _with_prefix(inventory, host.address)))
+    # A rebuilt host has a new MAC address, and its peers would keep sending to the old one.
+    for name in filter(_usable, set(of_cluster(inventory.cluster.name)) - set(missing)):
+        _batch(name, [f"neigh flush to {host.address}" for host in rebuilt])
     return changed
 
 
