@@ -278,7 +278,7 @@ def _workers(inventory: Inventory, number: int) -> list[str]:
     counts = {host.name: inventory.workers_of(host).per_host for host in inventory.hosts}
     names = [
         f"{host}/worker-{index}"
-        for index in range(max(counts.values()))
+        for index in range(max(counts.values(), default=0))
         for host in counts
         if index < counts[host]
     ]

@@ -59,7 +59,7 @@ def test_a_batch_holds_fewer_splits_if_each_split_contains_many_files(
 @pytest.mark.parametrize(("input_mib", "split_mib"), [(16, 2), (96, 24), (1024, 32)])
 def test_a_large_input_gets_fewer_and_larger_splits(input_mib: int, split_mib: int) -> None:
     inventory: Any = SimpleNamespace(
-        workers=SimpleNamespace(per_host=2),
+        workers_of=lambda _: SimpleNamespace(per_host=2),
         hosts=[SimpleNamespace(name="h1")],
         cluster=SimpleNamespace(connection="ssh"),
     )
