@@ -3,6 +3,8 @@
 The recount runs on the hosts that have the files, and the comparison runs on each replica's host,
 so only the recounted words cross the network. The verdict is "valid" if all counts match, "invalid"
 if any count differs, or "unknown" if the comparison was not possible. Only "valid" passes.
+
+People delete their input once a job is valid, so that verdict also requires a saved result.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ from provision.reporting.formats import format_duration, format_list, format_siz
 from provision.reporting.result import Listener, Result, reasons
 from wc.core.replies import ComparisonReply, HostState
 from wc.jobs.spec import JobSpec
+from wc.requests.replica_requests import ListResults, TakeCheckpoint
 from wc.requests.word_requests import CompareCounts, Recount
 from wc.verify import count_table
 
@@ -160,11 +163,15 @@ def verify_job(
     if reason := _unfinished(state, replies):
         return answer | {"reason": reason}
     if spec.tasks:
-        return cast(Verdict, {**version, **job_output.verify(cluster, spec, report)})
+        answer = cast(Verdict, {**version, **job_output.verify(cluster, spec, report)})
+        return _require_saved(cluster, answer, hosts, report)
     progress = _recount_reporter(outcomes, spec.origins, report)
+    # After a change of mode, a host can have input files but no replica.
+    owners = [h for h in cluster.inventory.hosts if h.name in set(spec.origins) - set(without)]
+    readers = list(dict.fromkeys([*hosts, *owners]))
     with ExitStack() as files:
         try:
-            expected = _recount_job(cluster, spec, progress, hosts, files)
+            expected = _recount_job(cluster, spec, progress, readers, files)
         except (HostError, JobError) as error:
             return answer | {"reason": _with_working_advice(cluster, spec, str(error))}
         answer |= {"words": expected.words, "tokens": expected.tokens}
@@ -183,11 +190,42 @@ def verify_job(
     if (
         wrong
         and alike
-        and (reason := _lost_input(cluster, spec, hosts) or _changed_input(cluster, spec))
+        and (reason := _lost_input(cluster, spec, readers) or _changed_input(cluster, spec))
     ):
         wrong, failures = [], [reason]
     verdict = verdicts.Verdict.of(wrong, failures).verdict
-    return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+    answer |= {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+    return _require_saved(cluster, answer, hosts, report)
+
+
+def _require_saved(
+    cluster: JobHosts, answer: Verdict, hosts: Sequence[Host], report: Callable[[str], None]
+) -> Verdict:
+    """Save a valid job's result on ``hosts``. If none can, change the verdict to unknown."""
+    job, durability = answer["job"], cluster.inventory.redis.durability
+    if answer["verdict"] != verdicts.VALID or durability == "none":
+        return answer
+
+    def failure(host: Host) -> str:
+        try:
+            found = cluster.call(host, ListResults(save=True, job=job))
+        except HostError as error:
+            if not error.is_outdated:
+                raise
+            return "" if durability == "log" else cluster.call(host, TakeCheckpoint())["error"]
+        if found["saved"].get(job, []) >= [answer["revision"] or 0, 0]:
+            return ""
+        return " ".join(found["errors"]) or "The result has changed, or the host does not save it."
+
+    report("saving the result")
+    failures = cluster.on_all(failure, hosts)
+    if not all(failures.values()):
+        return answer
+    reason = (
+        f"The counts match, but a crash could still lose them. {reasons(failures)} Fix the problem"
+        " and run `fab verify` again."
+    )
+    return answer | {"verdict": verdicts.UNKNOWN, "reason": reason}
 
 
 def _is_converging(job: JobState | None, replies: dict[str, HostState]) -> bool:

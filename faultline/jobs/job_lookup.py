@@ -128,13 +128,17 @@ def _not_found_message(name: str, names: Names) -> str:
 def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
     """Return all hosts that queue a job's splits.
 
-    Raises JobError if any of them has been removed from the inventory.
+    Raises JobError if any of them has been removed from the inventory, or has lost its driver in a
+    change of mode.
     """
     hosts = cluster.origins(spec)
     if removed := set(spec.origins) - {host.name for host in hosts}:
+        names = ", ".join(sorted(removed))
+        cause = f"are no longer in the inventory ({names}). Add them back"
+        if removed <= {host.name for host in cluster.inventory.hosts}:
+            cause = f"no longer have a driver ({names}). Go back to its replication mode"
         raise JobError(
-            f"Job {spec.name} depends on hosts that are no longer in the inventory "
-            f"({', '.join(sorted(removed))}). Add them back, or recount from scratch with "
+            f"Job {spec.name} depends on hosts that {cause}, or recount from scratch with "
             f"`fab start-job --replace --name {spec.name} --input ...`."
         )
     return hosts

@@ -330,10 +330,10 @@ def stream_request(
     counting = {key: options[key] for key in options if key in JOB_OPTIONS}
     request = job_request(inventory, inputs, name=name, **counting)
     if stream.policy == "scale" and not any(scales(inventory, host) for host in inventory.origins):
-        busiest = max(inventory.workers_of(host).per_host for host in inventory.origins)
+        busiest = max(inventory.workers.per_host, *(host.workers for host in inventory.origins))
         raise UsageError(
             f"--policy scale needs spare workers. Set [workers] max_per_host above "
-            f"{max(busiest, inventory.workers.per_host)} in {inventory.path} and run `fab provision`."
+            f"{busiest} in {inventory.path} and run `fab provision`."
         )
     if not request.reading.is_csv:
         return replace(request, stream=stream)

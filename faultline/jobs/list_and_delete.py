@@ -9,7 +9,7 @@ from typing import TypedDict
 
 from cgroups.common.wording import plural
 from faultline.jobs.job_lookup import JobError, require
-from faultline.jobs.progress.job_state import ENDED, JobState, job_state, unanswered
+from faultline.jobs.progress.job_state import ENDED, JobState, job_state, state_label, unanswered
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
@@ -27,6 +27,9 @@ class JobRow(TypedDict):
     #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
     #: `complete` or `incomplete`.
     state: str
+    #: True if the result is saved on a host's disk, and would survive a crash of every host. None
+    #: if the hosts run a version that does not report this.
+    saved: bool | None
     #: When the job was created, as a Unix time.
     created: float
     #: The number of seconds since the job was created.
@@ -113,16 +116,21 @@ def _answer(answer: JobsReply | HostError, job: ListedJob | None) -> HostState:
 def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
     created = next(iter(by_host.values()))["created"]
     words = [job["extent"]["distinct"] for job in by_host.values() if job["extent"]]
+    inputs = {
+        host: size for job in by_host.values() for host, size in job.get("former", {}).items()
+    }
+    inputs |= {h: (job["files"], job["bytes"]) for h, job in by_host.items() if h in state.origins}
     return {
         "name": state.name,
         "state": state.state,
+        "saved": state.saved,
         "created": created,
         "age": now - created,
-        "files": sum(job["files"] for host, job in by_host.items() if host in state.origins),
-        "bytes": sum(job["bytes"] for host, job in by_host.items() if host in state.origins),
+        "files": sum(files for files, _ in inputs.values()),
+        "bytes": sum(size for _, size in inputs.values()),
         "words": max(words, default=None),
         "memory": {host: job["memory"] for host, job in by_host.items()},
-        "without": [host for host in state.origins if host not in by_host],
+        "without": [host for host in state.origins if host not in inputs],
     }
 
 
@@ -150,7 +158,7 @@ def _table(listing: Listing) -> object:
     for job in listing.jobs:
         table.add_row(
             job["name"],
-            job["state"],
+            state_label(job["state"], job["saved"]),
             f"{job['files']:,}{' + ?' if job['without'] else ''}",
             f"{format_size(job['bytes'])}{' + ?' if job['without'] else ''}",
             "-" if job["words"] is None else f"{job['words']:,}",
@@ -225,6 +233,7 @@ def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, s
     Raises HostError if the deletion fails on every host.
     """
     request = DeleteJobs(origins={name: listing.origins[name] for name in names})
-    results = cluster.call_reachable(cluster.inventory.replicas, request)
+    # A host without a replica of its own can still have a saved result.
+    results = cluster.call_reachable(cluster.inventory.hosts, request)
     later = {n: a.reason if isinstance(a, HostError) else a["replica"] for n, a in results.items()}
     return {name: reason for name, reason in later.items() if reason}

@@ -21,7 +21,13 @@ Dots = Mapping[str, Any]
 #: A bitmap of the splits in each state.
 States = dict[str, bytes]
 #: What each process that repairs replicas is called in messages.
-REPAIRERS = {"read-repair": "read repair", "repair": "background repair", "import": "import"}
+REPAIRERS = {
+    "read-repair": "read repair",
+    "repair": "background repair",
+    "import": "import",
+    "provision": "provisioning",
+    "restore": "restoring the saved result",
+}
 
 
 def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States], States]:

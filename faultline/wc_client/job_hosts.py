@@ -160,8 +160,8 @@ class JobHosts(Hosts):
         return self.first(lambda host: self.call(host, request), hosts)
 
     def origins(self, spec: JobSpec) -> list[Host]:
-        """Return the hosts that queue a job's splits, skipping any no longer in the inventory."""
-        by_name = {host.name: host for host in self.inventory.hosts}
+        """Return the hosts that queue a job's splits, skipping any that no longer have a driver."""
+        by_name = {host.name: host for host in self.inventory.origins}
         return [by_name[name] for name in spec.origins if name in by_name]
 
     def first(self, work: Callable[[Host], T], hosts: Iterable[Host]) -> T:

@@ -37,6 +37,7 @@ OUTCOME_KEYS = {"revision": 0, "published": None, "losses": {"recounted": 0, "co
 JOB_KEYS = {
     **{"outcome": None, "has_ever_ended": False, "manual_repair": False, "shared": False},
     **{"stream": None, "extent": None, "troubles": {}, "losses": OUTCOME_KEYS["losses"]},
+    "saved": None,
 }
 
 

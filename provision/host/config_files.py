@@ -49,13 +49,14 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
         "data": folder,
         "jobs": f"{folder}/jobs",
         "log": f"{folder}/log",
-        "replicas": _addresses(inventory.replicas, port),
-        "servers": _addresses(inventory.redis_hosts, port),
+        "replicas": addresses(inventory.replicas, port),
+        "servers": addresses(inventory.redis_hosts, port),
         "origins": [origin.name for origin in inventory.origins],
         "secrets": {user: secret_path(folder, user) for user in ("admin", *PROGRAMS)},
         "credentials": secret_path(folder, CREDENTIALS),
         "checkpoint_seconds": seconds if redis.durability == "checkpoint" else 0,
         "checkpoint_by_cost": by_cost,
+        "saves_results": redis.durability != "none",
         **asdict(inventory.host_settings),
         "workers_per_host": workers.per_host,
         "workers_most": workers.max_per_host,
@@ -63,7 +64,7 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
     if not capabilities(inventory).has_firewall:
         config["cuts"] = cuts_folder(folder)
     if inventory.cluster.counting and redis.replication == "wait":
-        config["sentinels"] = _addresses(inventory.redis_hosts, redis.sentinel_port)
+        config["sentinels"] = addresses(inventory.redis_hosts, redis.sentinel_port)
     if redis.tls:
         config["tls"] = tls_files(folder)
     return (json.dumps(config, indent=2) + "\n").encode()
@@ -84,8 +85,8 @@ def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
         "data": f"{data}/redis",
         "secret": secret_path(data, "peer"),  # the Redis user for connections between servers
         "quorum": len(servers) // 2 + 1,
-        "servers": _addresses(servers, inventory.redis.port),
-        "sentinels": _addresses(servers, inventory.redis.sentinel_port),
+        "servers": addresses(servers, inventory.redis.port),
+        "sentinels": addresses(servers, inventory.redis.sentinel_port),
         "down_after": DOWN_AFTER_SECONDS,
     }
     if inventory.redis.tls:
@@ -93,6 +94,6 @@ def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
     return (json.dumps(setup, indent=2) + "\n").encode()
 
 
-def _addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
+def addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
     """Return each host's name, address and port, in the format of the JSON config files."""
     return [{"host": host.name, "address": host.address, "port": port} for host in hosts]

@@ -20,7 +20,7 @@ def program_names(inventory: Inventory, host: Host) -> list[str]:
     names += ["sentinel"] if inventory.redis.replication == "wait" else []
     names += ["driver"] if host in inventory.origins else []
     names += ["commands"]
-    names += ["repair"] if host in inventory.repairing else []
+    names += ["repair"] if host in (*inventory.repairing, *inventory.saving) else []
     names += [SCALER] if scales(inventory, host) else []
     workers = inventory.workers_of(host).per_host
     names += [f"workers:worker-{number}" for number in range(workers)]

@@ -282,6 +282,11 @@ class Inventory:
         on = self.repair.interval_seconds > 0 and len(self.replicas) > 1
         return self.replicas if on else ()
 
+    @property
+    def saving(self) -> tuple[Host, ...]:
+        """The hosts that run Redis but no driver. Their `repair` program saves the results."""
+        return tuple(host for host in self.redis_hosts if host not in self.origins)
+
     def host(self, name: str) -> Host:
         """Look up a host by name. Raises KeyError with a suggestion if it is not found."""
         for host in self.hosts:

@@ -209,7 +209,7 @@ def job_files(cluster: TestCluster, job: str, name: str) -> list[Path]:
 
 def jobs_on_disk(cluster: TestCluster) -> set[str]:
     """List the hosts' jobs directories, ignoring the files that the daemons keep there."""
-    ignored = (".checkpoints.json", ".commands", ".doorbell", ".workers")
+    ignored = (".checkpoints.json", ".commands", ".doorbell", ".results", ".workers")
     return {
         path.name
         for host in host_names(cluster)

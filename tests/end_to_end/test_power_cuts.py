@@ -126,6 +126,22 @@ def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files):
     cluster.fab("delete-job", "--all-but", "0")
 
 
+def test_a_valid_job_survives_a_power_cut_without_its_input(cluster, files):
+    expected = words_of(files)
+    cluster.fab(*start_job("valid", files))
+    cluster.fab("verify", "--job", "valid")
+    for file in files:
+        file.unlink()
+    cut_power(cluster)
+
+    def counts():
+        done = run(cluster, "top", "--job", "valid", "--limit", "0", "--json")
+        return dict(json.loads(done.stdout).get("words", ()))
+
+    poll(lambda: counts() == expected)
+    cluster.fab("delete-job", "--job", "valid")
+
+
 def test_a_job_produces_exact_counts_while_all_disks_are_full(cluster, files):
     retract = ("retract", "--job", "full", "--input", str(files[0]))
     # Hold the drivers while the disks fill up, so that they cannot free space by replacing a file.

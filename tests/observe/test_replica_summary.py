@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import base64
 import io
-import sys
 import re
+import sys
 import time
 import zlib
 from contextlib import closing

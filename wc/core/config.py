@@ -44,6 +44,7 @@ class Config(HostSettings):
 
     - ``checkpoint_seconds``: 0 disables checkpoints.
     - ``checkpoint_by_cost``: whether to delay expensive checkpoints beyond ``checkpoint_seconds``.
+    - ``saves_results``: whether to save each finished job on disk (wc/transfer/saved_result.py).
     - ``data``: the host's data directory, or None if the host only has a ``jobs`` directory.
 
     In the `crdt` and `single` modes, each entry in ``replicas`` is one server. In the `wait` and
@@ -60,6 +61,7 @@ class Config(HostSettings):
     servers: tuple[ReplicaAddress, ...] = ()
     checkpoint_seconds: float = 0.0
     checkpoint_by_cost: bool = False
+    saves_results: bool = False
     data: Path | None = None
     sentinels: tuple[ReplicaAddress, ...] = ()
     # A file of NAME=VALUE environment variables with credentials for remote storage.

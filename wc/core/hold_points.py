@@ -22,6 +22,7 @@ NAMES = (
     "after-enqueue",  # a driver has enqueued a batch of splits
     "before-publish",  # the replicas agree, and a driver has added up the counts
     "before-outcome",  # a driver has published the counts, but the job is not finished yet
+    "before-save",  # a host is about to save a finished job's result on its disk
     "before-rebase",  # compaction has built a base, but has not written it to any replica
     "before-trim",  # compaction has written the base, but has not deleted the deltas
     "before-copy",  # repair has found missing splits, but has not fetched them

@@ -85,6 +85,7 @@ class JobFacts(TypedDict):
     - ``dead``: the failed splits, as {split ID: {"error": message}}.
     - ``extent``: how many words are published (wc/backends/backend_types.py).
     - ``troubles``: why the driver or workers are waiting.
+    - ``saved``: whether this host has saved the result on disk. Old hosts send None.
     - ``repairs``, ``copies``: what all repairs on this host copied, and what the latest one copied
       (wc/jobs/repair_logs.py). The job list leaves these out, as well as the following keys.
     - ``dots``: for each host, a bitmap of the splits that have been applied or retracted. If any
@@ -110,6 +111,7 @@ class JobFacts(TypedDict):
     losses: dict[str, int]
     extent: dict[str, int] | None
     troubles: dict[str, str]
+    saved: bool | None
     repairs: NotRequired[list[dict[str, Any]]]
     copies: NotRequired[list[dict[str, Any]]]
     dots: NotRequired[dict[str, str]]
@@ -121,12 +123,14 @@ class ListedJob(JobFacts):
     """An entry in the job list.
 
     ``memory`` is the job's size on the replica in bytes. ``files`` and ``bytes`` describe the input
-    assigned to this host.
+    assigned to this host. ``former`` has the same pair of numbers for each host that took part in
+    the job, but no longer has a replica.
     """
 
     memory: int
     files: int
     bytes: int
+    former: NotRequired[dict[str, tuple[int, int]]]
 
 
 class HostState(TypedDict):

@@ -6,7 +6,8 @@ has no outcome yet, such as one that `fab start-job` has just created, in a thre
 
 It also audits finished jobs periodically, because Redis may have lost the published counts in a
 crash, or the user may have asked to retry failed splits. In either case it resumes the job. Splits
-that another replica still has are copied rather than recounted.
+that another replica or the saved result still has are copied rather than recounted. Another thread
+saves the results (wc/transfer/saver.py).
 
 If the host loses its disk, the driver restores its jobs from the other replicas. Finished jobs are
 compacted once they have been idle for a while.
@@ -40,6 +41,8 @@ from wc.jobs.spec import JobSpec, SpecError
 from wc.replication.checkpoints import CheckpointLoop
 from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
 from wc.replication.job_deletion import JobDeletion, distinct_jobs, known_jobs
+from wc.transfer.saved_result import summary_of
+from wc.transfer.saver import Saver
 
 log = logging.getLogger(__name__)
 
@@ -82,6 +85,7 @@ class Driver:
         self._own = self.replicas.by_name[config.host]
         self._deletion = JobDeletion(self.replicas, self._own, config.jobs)
         self._running: dict[str, tuple[threading.Thread, JobRun]] = {}
+        self._saver = Saver(config, self.replicas, self._running)
         self._ended: dict[str, EndedJob] = {}
         self._refused: dict[str, str] = {}  # job -> reason, as logged
         #: The local replica's change marker at the last call to publish_earlier_jobs.
@@ -90,11 +94,13 @@ class Driver:
     def end(self) -> None:
         """Ask ``serve`` to shut down."""
         self.stop.set()
+        self._saver.end()
         wakeup_pipe.notify(self.config.jobs)
 
     def serve(self) -> None:
         if self.config.checkpoint_seconds > 0:
             CheckpointLoop(self.config, self.stop, self._is_publishing).start()
+        threading.Thread(target=self._saver.serve, name="saver", daemon=True).start()
         wakeup = wakeup_pipe.WakeupPipe(self.config.jobs)
         search_at, audit_at = 0.0, time.monotonic() + AUDIT_SECONDS
         notified = False
@@ -144,7 +150,8 @@ class Driver:
                     )
 
     def _start(self, folder: JobFolder, spec: JobSpec) -> None:
-        if foreign := sorted(set(spec.origins) - self.replicas.by_name.keys()):
+        foreign = sorted(set(spec.origins) - self.replicas.by_name.keys())
+        if foreign and not self._has_splits_of(spec, foreign):
             raise SpecError(
                 f"Job {spec.name} has splits assigned to {', '.join(foreign)}, but this cluster "
                 f"only has replicas on {', '.join(sorted(self.replicas.by_name))}. Add the missing "
@@ -157,6 +164,14 @@ class Driver:
         thread = threading.Thread(target=self._run, args=(run,), name=folder.name, daemon=True)
         self._running[folder.name] = thread, run
         thread.start()
+
+    def _has_splits_of(self, spec: JobSpec, origins: list[str]) -> bool:
+        """Return True if these hosts are not needed for a job, because their splits are counted."""
+        if summary_of(self.config.jobs, spec.name):
+            return True
+        with suppress(Unavailable):
+            return self._own.job(spec.name).status(origins).settled
+        return False
 
     def _run(self, run: JobRun) -> None:
         try:
@@ -286,8 +301,8 @@ class Driver:
         foldable = {o: bitmap.prefix(job.store.dot_sets(o).applied) for o in job.origins}
         arguments = job.replicas, job.own, job.name, job.origins, job.archive
         try:
-            if job.spec.stream:
-                folded = compact(*arguments, drops_when_full=True)
+            if job.spec.stream or len(job.present) < len(job.origins):
+                folded = compact(*arguments, drops_when_full=bool(job.spec.stream))
             else:
                 shared = SharedCompaction(*arguments)
                 shared.keep()

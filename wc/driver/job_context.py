@@ -26,6 +26,8 @@ class JobContext:
         self.config, self.host = config, config.host
         self.replicas, self.own = replicas, replicas.by_name[config.host]
         self.store = self.own.job(spec.name)
+        #: The origins that still have a replica, which a change of hosts or mode can take away.
+        self.present = [origin for origin in spec.origins if origin in replicas.by_name]
 
     def ask_all(self, work: Callable[[ResultStore], T]) -> dict[str, T]:
         """Run ``work`` on the job's results on each available replica (see ReplicaSet.ask_all)."""

@@ -7,6 +7,8 @@ performs whichever of these steps remain:
    (wc/worker/step.py).
 2. Wait until no splits are outstanding and the replicas agree (convergence.py).
 3. Publish the counts on the local replica (publisher.py), and write the job's outcome.
+4. Save the result on disk (wc/transfer/saved_result.py). A small result is saved just before the
+   outcome, and a large one in the background, so that the user does not have to wait for it.
 
 The same loop can therefore start a job, resume it after a driver crash and restore data that Redis
 has lost.
@@ -21,6 +23,7 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from cgroups.common import atomic_file
@@ -48,6 +51,7 @@ from wc.replication import record_notes
 from wc.replication.damaged_counts import remove_damaged
 from wc.stream import left_out
 from wc.stream.windows import open_windows
+from wc.transfer.saved_result import SavedResult, is_saved
 
 log = logging.getLogger(__name__)
 
@@ -55,6 +59,10 @@ log = logging.getLogger(__name__)
 ROUND_SECONDS = 0.5
 #: The interval at which the local replica is checked between iterations, near the end of a job.
 GLANCE_SECONDS = 0.01
+#: A result up to this size is saved before the job finishes, which takes a few milliseconds.
+SMALL_BYTES = 1 << 20
+#: The approximate size of a word and its count.
+WORD_BYTES = 16
 
 
 class JobRun:
@@ -74,6 +82,7 @@ class JobRun:
         self._work_seconds = 0.0  # time spent compacting and summing in this iteration
         self._report = ProgressReport(job)
         self._convergence = Convergence(job, self._interval)
+        self._saved = SavedResult(job.replicas, job.config.jobs, job.spec)
         self.publisher = Publisher(job, self._interval, self._report)
         self.outbox: Outbox
         self._manifest_written = 0
@@ -146,6 +155,8 @@ class JobRun:
         self._load_manifest()
         self._register()
         status = self._status()
+        if self._saved.restore(status):  # before anything is recounted, as the input may be gone
+            status = self._status()
         away = self._adoption.away()
         self._losses.update(status.origins[self.job.host], away)
         if is_round := time.monotonic() >= self._round_at:
@@ -357,8 +368,21 @@ class JobRun:
         if isinstance(manifest, StreamManifest):  # exclude dropped splits
             outcome |= {"files": progress.inputs, "bytes": progress.counted}
             outcome |= {"shed": shed, "unsent": manifest.unsent}
+        if self.job.config.saves_results:
+            outcome["saved"] = self._save_if_small(status)
         self._report.recorder.record()  # take a final sample before the job appears finished
         self.job.folder.write_outcome(outcome)
         with suppress(Unavailable):  # the driver's audit closes it later
             self.job.own.registry.close(self.job.name)
         log.info("%s: finished in %.1f s", self.job.name, outcome["seconds"])
+
+    def _save_if_small(self, status: JobStatus) -> bool:
+        """Save the result unless it is large. Return True if it has been saved, now or earlier."""
+        job, store = self.job, self.job.store
+        size = sum(store.delta_bytes(job.origins).values())
+        size += sum(map(store.base_bytes, job.origins))
+        if not job.spec.has_deltas and (extent := store.extent()):  # it only has published totals
+            size, status = WORD_BYTES * extent.words, replace(status, published=status.digest)
+        if size <= SMALL_BYTES:
+            self._saved.save(status)
+        return is_saved(job.config.jobs, job.spec, status)

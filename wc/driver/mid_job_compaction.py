@@ -49,7 +49,7 @@ class MidJobCompaction:
 
     def __init__(self, job: JobContext) -> None:
         self._job = job
-        self._shared = SharedCompaction(job.replicas, job.own, job.name, job.origins, job.archive)
+        self._shared = SharedCompaction(job.replicas, job.own, job.name, job.present, job.archive)
         max_bytes = job.config.compact_bytes
         self._max_bytes = min(max_bytes, STREAM_BYTES) if job.spec.stream else max_bytes
         self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited

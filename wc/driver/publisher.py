@@ -154,7 +154,7 @@ class SumLeadership:
 
     def __init__(self, job: JobContext) -> None:
         self._job = job
-        self._ranked = sorted(job.origins, key=lambda origin: _rank(job.name, origin))
+        self._ranked = sorted(job.present, key=lambda origin: _rank(job.name, origin))
         self._leader_stall = StallTimer(host_speed.timeout(SUM_TIMEOUT))
 
     def is_leader(self) -> bool:
@@ -176,11 +176,9 @@ class SumLeadership:
 
         Raises Unavailable if the replica does not respond.
         """
-        store = self._job.store
-        size = sum(store.delta_bytes(self._ranked).values())
-        return (
-            size >= LEADER_BYTES or size + sum(map(store.base_bytes, self._ranked)) >= LEADER_BYTES
-        )
+        store, origins = self._job.store, self._job.origins
+        size = sum(store.delta_bytes(origins).values())
+        return size >= LEADER_BYTES or size + sum(map(store.base_bytes, origins)) >= LEADER_BYTES
 
     @contextmanager
     def summing(self) -> Iterator[None]:

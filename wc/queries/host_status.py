@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import Any
 
 from wc.backends import error_counts
@@ -18,12 +19,16 @@ from wc.crdt import dot_sets
 from wc.crdt.status import JobStatus
 from wc.jobs import job_folder, plan_progress, repair_logs
 from wc.jobs.job_folder import JobFolder
+from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
+from wc.replication.progress_reader import ProgressReader
 from wc.replication.word_count import WordCount
 from wc.stream import left_out
+from wc.transfer.saved_result import is_saved
 
 
 def status(config: Config, replica: Replica, job: str, word: WordCount | None = None) -> HostState:
@@ -147,6 +152,7 @@ def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobSta
         "dead": dead
         | left_out.as_dead(folder.path, config.host)
         | (outcome or {}).get("mixed", {}),
+        "saved": is_saved(config.jobs, spec, status),
         "outcome": outcome,
         "has_ever_ended": folder.has_ever_ended(),
         "troubles": {} if outcome else troubles | folder.disk_trouble(config.host),
@@ -161,8 +167,25 @@ def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
         for spec, memory in zip(specs, sizes, strict=True):
             facts = _job_facts(replica.job(spec.name), spec, config, statuses[spec.name])
             files, size = _input(JobFolder(config.jobs / spec.name), facts["outcome"])
-            jobs.append({**facts, "memory": memory, "files": files, "bytes": size})
+            former = _former_inputs(config, replica.job(spec.name), spec)
+            jobs.append(
+                {**facts, "memory": memory, "files": files, "bytes": size, "former": former}
+            )
     return jobs
+
+
+def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[str, tuple[int, int]]:
+    """Return the number and total size of the files of each origin that has lost its replica."""
+    inputs = {}
+    for origin in set(spec.origins) - {replica.name for replica in config.replicas}:
+        if copy := store.manifest_copy(origin):
+            with suppress(ManifestError):
+                manifest = manifest_file.unpack(copy[1])
+                inputs[origin] = manifest.files, manifest.total_bytes
+                if isinstance(manifest, StreamManifest):  # exclude dropped splits
+                    (progress := ProgressReader(origin, manifest)).read(store)
+                    inputs[origin] = progress.inputs, progress.counted
+    return inputs
 
 
 def _input(folder: JobFolder, outcome: dict[str, Any] | None) -> tuple[int, int]:

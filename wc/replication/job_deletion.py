@@ -19,6 +19,7 @@ from cgroups.common import atomic_file
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core import holdings
 from wc.jobs import tombstones as on_disk
 from wc.jobs.spec import JobSpec
 from wc.jobs.tombstones import Tombstones
@@ -103,14 +104,23 @@ class JobDeletion:
 
 
 def _remove(jobs: Path, name: str) -> None:
-    """Remove a job's directory, renaming it first so it disappears atomically.
+    """Remove a job's saved result and directory, which is renamed to make it disappear atomically.
 
     Raises OSError if the directory cannot be renamed or removed.
     """
+    saved = holdings.saved_path(jobs, name)
+    for path in (saved, Path(f"{saved}.damaged")):
+        path.unlink(missing_ok=True)
     gone = jobs / f".deleted-{name}"
-    if gone.exists():  # an earlier removal was interrupted
-        shutil.rmtree(gone)
+    _remove_tree(gone)  # an earlier removal may have been interrupted
     with suppress(FileNotFoundError):
         os.rename(jobs / name, gone)
         atomic_file.sync(jobs)
-        shutil.rmtree(gone)
+    _remove_tree(gone)
+
+
+def _remove_tree(path: Path) -> None:
+    """Remove a directory that the driver and a command may both be removing."""
+    shutil.rmtree(path, ignore_errors=True)
+    with suppress(FileNotFoundError):
+        shutil.rmtree(path)  # raises the reason if anything is left

@@ -1,8 +1,10 @@
 """Requests that repair, export, import and save replicas."""
 
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, TypedDict, cast
 
+from wc.core.holdings import Holdings
 from wc.core.replies import ExportReply, ImportReply, RepairResult
 from wc.requests.word_count_request import JobOrAll, Stdin, WordCountRequest
 
@@ -78,6 +80,64 @@ class ImportState(WordCountRequest[ImportReply], command="import", timeout=None)
 
         targets = self.target or [host.ready_replica.name]
         return merge_file(host.replicas, targets, Path(self.file), self.job, host.config.jobs)
+
+
+class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
+    """List the results on this host's disk and in its replica."""
+
+    save: Annotated[bool, "First save the finished jobs, unless durability is none."] = False
+    force: Annotated[bool, "With --save, save them in any case, and check existing files."] = False
+    job: Annotated[str, "Save only this job."] = ""
+    offline: Annotated[bool, "Do not connect to Redis."] = False
+
+    def run(self, host: "LocalHost") -> Holdings:
+        from wc.backends.backend_types import Unavailable
+        from wc.transfer import catch_up
+        from wc.transfer.saved_result import set_aside_corrupt
+        from wc.transfer.saver import Saver
+
+        if self.force:
+            set_aside_corrupt(host.config.jobs)
+        if self.offline or not host.config.replicas:
+            return catch_up.report(host.config, None)
+        errors = []
+        if self.save and (self.force or host.config.saves_results):
+            saver = Saver(host.config, host.replicas)
+            with suppress(Unavailable):  # the report includes this error
+                saver.round(save=True, job=self.job)
+            errors = saver.errors
+        found = catch_up.report(host.config, host.replica)
+        return found | {"errors": errors + found["errors"]}
+
+
+class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
+    """Get missing results from the disk and the other replicas. Reads tombstones from stdin.
+
+    The reply has errors for as long as this host's Redis is not ready to stand in for another.
+    """
+
+    deleted: Annotated[dict[str, list[str]], Stdin.JSON]
+    running: Annotated[bool, "Also copy the splits of jobs that have not finished."] = False
+
+    def run(self, host: "LocalHost") -> Holdings:
+        from wc.backends.backend_types import Unavailable
+        from wc.jobs import tombstones
+        from wc.replication.job_deletion import delete
+        from wc.transfer import catch_up
+        from wc.transfer.saver import Saver
+
+        config, replica = host.config, host.replica
+        saver, failure = Saver(config, host.replicas), replica.sync_error()
+        try:
+            if self.deleted.keys() - tombstones.read(config.jobs).keys():
+                delete(replica, config.jobs, self.deleted)
+            if not failure:
+                catch_up.copy_from_peers(config, host.replicas, running=self.running)
+                saver.round(save=config.saves_results)
+        except Unavailable as error:
+            failure = str(error)
+        found = catch_up.report(config, replica)
+        return found | {"errors": [failure] if failure else saver.errors + found["errors"]}
 
 
 class CheckpointReply(TypedDict):

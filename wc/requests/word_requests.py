@@ -135,7 +135,8 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
         store, spec = host.job(self.job)
 
         def inputs(origin: str) -> "tuple[Manifest, bytes]":
-            if origin == host.name:
+            # A host that was replaced has its predecessor's name, but not its files.
+            if origin == host.name and host.folder(spec.name).manifest_path.exists():
                 manifest = host.folder(spec.name).manifest()
             elif copy := store.manifest_copy(origin):
                 manifest = manifest_file.unpack(copy[1])

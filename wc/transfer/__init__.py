@@ -1,1 +1,1 @@
-"""Export replicas to state files and merge them back in. Runs on hosts."""
+"""Export and save results as state files, and merge them back in. Runs on hosts."""

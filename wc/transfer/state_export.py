@@ -20,6 +20,7 @@ from wc.backends.redis.replica import Replica
 from wc.core import bitmap
 from wc.core.flow.delta_batches import batches
 from wc.core.replies import ExportReply
+from wc.counts.compressed import is_damaged
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.transfer.state_file import (
@@ -95,21 +96,29 @@ def _specs(replica: Replica, job: str) -> list[JobSpec]:
 
 
 def _write(path: Path, replica: Replica, specs: list[JobSpec]) -> int:
-    dots = 0
     with closing(Writer(path)) as writer:
-        for spec in specs:
-            writer.write(JobRecord(spec.name, spec.to_json()))
-            for origin in spec.origins:
-                dots += _Origin(writer, replica, spec.name, origin).write()
+        dots = sum(write_job(writer, replica, spec) for spec in specs)
         writer.finish()
     return dots
+
+
+def write_job(writer: Writer, replica: Replica, spec: JobSpec, *, as_stored: bool = False) -> int:
+    """Write one job to a state file, and return the number of splits that were written.
+
+    If ``as_stored`` is true, compressed counts stay compressed, and corrupt counts are left out.
+    """
+    writer.write(JobRecord(spec.name, spec.to_json()))
+    return sum(_Origin(writer, replica, spec.name, o, as_stored).write() for o in spec.origins)
 
 
 class _Origin:
     """The exporter for one host's share of a job."""
 
-    def __init__(self, writer: Writer, replica: Replica, job: str, origin: str) -> None:
+    def __init__(
+        self, writer: Writer, replica: Replica, job: str, origin: str, as_stored: bool
+    ) -> None:
         self._writer = writer
+        self._as_stored = as_stored
         self._replica = replica
         self._store = replica.job(job)
         self._job = job
@@ -157,6 +166,8 @@ class _Origin:
         current, packed = self._store.base(self._origin)
         if packed is None or current.base != dots.base:
             return False
+        if self._as_stored and is_damaged(packed):
+            return True
         job, origin = self._job, self._origin
         self._writer.write(Base(job, origin, dots.through, dots.excluded, dots.base_digest, packed))
         self._written = bytearray(bitmap.union([self._written, bitmap.bits_up_to(dots.through)]))
@@ -168,7 +179,17 @@ class _Origin:
         A split is skipped if it was already written or its counts are unavailable.
         """
         seqs = list(bitmap.members(bitmap.difference(bits, self._written)))
-        for deltas in batches(seqs, lambda batch: self._store.contents(self._origin, batch)):
+
+        def fetch(batch: list[int]) -> list[bytes | None]:
+            read = (
+                self._store.contents
+                if retracted or not self._as_stored
+                else self._store.stored_deltas
+            )
+            found = read(self._origin, batch)
+            return [None if self._as_stored and one and is_damaged(one) else one for one in found]
+
+        for deltas in batches(seqs, fetch):
             self._writer.write(Dots(self._job, self._origin, retracted, tuple(deltas)))
             for seq, _ in deltas:
                 bitmap.add(self._written, seq)

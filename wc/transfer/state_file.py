@@ -8,6 +8,8 @@ The reader treats the file as untrusted. It requires an exact schema match and r
 time. The ``sums`` table stores a row count and checksum for every other table. These are verified
 before any rows are yielded, so a corrupt or truncated file is rejected outright. The format is
 described in docs/reference/formats.md.
+
+A saved result (saved_result.py) is a state file with one more table.
 """
 
 from __future__ import annotations
@@ -15,8 +17,8 @@ from __future__ import annotations
 import json
 import re
 import sqlite3
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing, suppress
 from itertools import groupby, zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -25,7 +27,7 @@ import xxhash
 
 from wc.core.flow.delta_batches import BATCH_BYTES, BATCH_DOTS
 from wc.core.redis_limits import LARGEST_VALUE
-from wc.counts import kernel
+from wc.counts import compressed, kernel
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
@@ -33,8 +35,12 @@ from wc.jobs.spec import JobSpec, SpecError
 #: The application ID and format version stored in the database header. Format 1 was replaced before
 #: the first release, so it is only recognized in order to report it.
 APPLICATION, FORMAT = int.from_bytes(b"FLST", "big"), 2
+#: The application ID of a saved result.
+SAVED = int.from_bytes(b"FLSR", "big")
 #: The maximum row size in bytes, which allows for one large value and a few small ones.
 MAX_ROW_BYTES = LARGEST_VALUE + (64 << 20)
+#: SQLite makes one system call per page written.
+PAGE_BYTES = 16384
 #: The offset and magic bytes that identify a tar archive, as used by format 1.
 TAR_AT, TAR = 257, b"ustar"
 #: Maximum number of bits in a Redis bitmap.
@@ -45,6 +51,10 @@ Row = tuple[Any, ...]
 
 class StateError(ValueError):
     """A state file is corrupt, unsupported or otherwise unusable. The message explains why."""
+
+
+class CorruptFile(StateError):
+    """A state file is corrupt."""
 
 
 class JobRecord(NamedTuple):
@@ -121,7 +131,15 @@ class DeadSplit(NamedTuple):
     error: str
 
 
-Record = JobRecord | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit
+class Extra(NamedTuple):
+    """A named part of a saved result, other than its splits."""
+
+    job: str
+    name: str
+    value: bytes
+
+
+Record = JobRecord | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit | Extra
 
 _KEY = "job TEXT, origin TEXT"
 #: The columns of each table, in the order in which the tables are merged.
@@ -135,10 +153,8 @@ TABLES = {
     "marks": f"{_KEY}, retracted BLOB",
     "dead": f"{_KEY}, seq INTEGER, error TEXT",
 }
-_SCHEMA = [
-    f"CREATE TABLE {table} ({columns}) STRICT"
-    for table, columns in {**TABLES, "sums": "name TEXT, count INTEGER, sum TEXT"}.items()
-]
+#: The tables of each kind of file, by application ID.
+_TABLES_OF = {APPLICATION: TABLES, SAVED: TABLES | {"extras": "job TEXT, name TEXT, value BLOB"}}
 _KINDS: dict[str, Any] = {
     "jobs": JobRecord,
     "seals": Seal,
@@ -146,8 +162,14 @@ _KINDS: dict[str, Any] = {
     "bases": Base,
     "marks": RetractedDots,
     "dead": DeadSplit,
+    "extras": Extra,
 }
 _TABLE_OF = {kind: table for table, kind in _KINDS.items()}
+
+
+def _schema(tables: dict[str, str]) -> list[str]:
+    with_sums = tables | {"sums": "name TEXT, count INTEGER, sum TEXT"}
+    return [f"CREATE TABLE {table} ({columns}) STRICT" for table, columns in with_sums.items()]
 
 
 class Writer:
@@ -156,16 +178,16 @@ class Writer:
     Methods raise sqlite3.Error on failure.
     """
 
-    def __init__(self, path: Path) -> None:
-        self._sums = {table: _Sum() for table in TABLES}
+    def __init__(self, path: Path, application: int = APPLICATION) -> None:
+        self._sums = {table: _Sum() for table in _TABLES_OF[application]}
         self._db = sqlite3.connect(path, isolation_level=None)
         # No journal is needed, because the caller deletes the file on error.
-        for setting in ("journal_mode = OFF", "synchronous = OFF"):
+        for setting in ("journal_mode = OFF", "synchronous = OFF", f"page_size = {PAGE_BYTES}"):
             self._db.execute(f"PRAGMA {setting}")
-        self._db.execute(f"PRAGMA application_id = {APPLICATION}")
+        self._db.execute(f"PRAGMA application_id = {application}")
         self._db.execute(f"PRAGMA user_version = {FORMAT}")
         self._db.execute("BEGIN")
-        for create in _SCHEMA:
+        for create in _schema(_TABLES_OF[application]):
             self._db.execute(create)
 
     def write(self, record: Record) -> None:
@@ -208,6 +230,27 @@ def read(path: Path) -> Iterator[Record]:
                 yield Dots(job, origin, table == "negatives", batch)
 
 
+def read_extra(path: Path, name: str) -> bytes:
+    """Return one part of a saved result, or b"" if it is missing, without verifying the file.
+
+    Raises sqlite3.Error if the file cannot be read.
+    """
+    with closing(_open(path)) as db:
+        row = db.execute("SELECT value FROM extras WHERE name = ?", (name,)).fetchone()
+    return bytes(row[0]) if row else b""
+
+
+def is_intact(path: Path) -> bool:
+    """Return True if a file can be read and matches its checksums."""
+    with suppress(StateError, OSError), closing(_rows(path)) as rows:
+        return bool(next(rows, None))
+    return False
+
+
+def _open(path: Path) -> sqlite3.Connection:
+    return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
+
+
 def _batches(deltas: Iterator[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, bytes], ...]]:
     batch: list[tuple[int, bytes]] = []
     size = 0
@@ -244,6 +287,8 @@ def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
             raise StateError(f"The specification belongs to another job, {spec.name}.")
         origins[job] = spec.origins
         return
+    if table == "extras" and job in origins:
+        return
     if origin not in origins.get(job, ()):
         raise StateError("The row refers to an unknown job or host.")
     minimum = 0 if table == "seals" else 1
@@ -254,15 +299,15 @@ def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
         case "manifests":
             manifest_file.unpack(rest[0])
         case "deltas" | "negatives" | "bases":
-            kernel.new_tally().add(rest[-1])
+            kernel.new_tally().add(compressed.expand(rest[-1]))
         case "dead":
             json.loads(rest[-1])
     if table == "bases" and not re.fullmatch("[0-9a-f]{40}", rest[2]):
         raise StateError(f"The digest must be 40 hex digits, got {rest[2]!r}.")
 
 
-def _rows(path: Path) -> Iterator[tuple[str, Row]]:
-    """Yield (table, row) pairs for each of TABLES, with rows in insertion order.
+def _rows(path: Path) -> Generator[tuple[str, Row], None, None]:
+    """Yield (table, row) pairs for each of the tables, with rows in insertion order.
 
     Raises StateError before yielding anything if the file is corrupt, or OSError if it cannot be
     read.
@@ -270,11 +315,9 @@ def _rows(path: Path) -> Iterator[tuple[str, Row]]:
     with path.open("rb") as file:
         if file.read(TAR_AT + len(TAR)).endswith(TAR):
             raise _other_format("1 (tar)")
-    uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"
     try:
-        with closing(sqlite3.connect(uri, uri=True)) as db:
-            _validate(db)
-            for table in TABLES:
+        with closing(_open(path)) as db:
+            for table in _validate(db):
                 for row in _select(db, table):
                     yield table, row
     except sqlite3.Error as error:
@@ -282,12 +325,13 @@ def _rows(path: Path) -> Iterator[tuple[str, Row]]:
 
 
 def _damaged(reason: str) -> StateError:
-    return StateError(
+    return CorruptFile(
         f"The state file is corrupt. {reason.rstrip('.')}. Use another copy, or export it again."
     )
 
 
-def _validate(db: sqlite3.Connection) -> None:
+def _validate(db: sqlite3.Connection) -> Iterable[str]:
+    """Check a file's structure and checksums, and return the names of its tables."""
     # SQLite recommends these settings for untrusted files.
     db.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_ROW_BYTES)
     for setting in ("trusted_schema = OFF", "cell_size_check = ON"):
@@ -296,7 +340,7 @@ def _validate(db: sqlite3.Connection) -> None:
         (application,) = db.execute("PRAGMA application_id").fetchone()
     except sqlite3.DatabaseError as error:
         raise StateError(f"This is not a state file: {error}") from None
-    if application != APPLICATION:
+    if not (tables := _TABLES_OF.get(application)):
         raise StateError(
             "This is not a state file. Create one with `scripts/merge_counters --export`."
         )
@@ -307,15 +351,16 @@ def _validate(db: sqlite3.Connection) -> None:
         if finding != "ok":
             raise _damaged(f"SQLite's integrity check failed: {finding}")
     schema = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
-    if schema != _SCHEMA:
+    if schema != _schema(tables):
         raise _damaged("The tables in the file do not match the expected schema.")
-    totals = ((table, *_Sum(_select(db, table)).facts()) for table in TABLES)
+    totals = ((table, *_Sum(_select(db, table)).facts()) for table in tables)
     for written, actual in zip_longest(_select(db, "sums"), totals):
         if written != actual:
             raise _damaged(
                 "A table failed verification. Its name, row count and checksum "
                 f"should be {written}, but are {actual}."
             )
+    return tables
 
 
 def _select(db: sqlite3.Connection, table: str) -> Iterable[Row]:

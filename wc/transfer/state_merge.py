@@ -17,6 +17,7 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.replies import ImportedSplits, ImportReply
+from wc.counts import kernel
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive, search_deltas
@@ -71,10 +72,25 @@ def merge_file(
     }
 
 
+def restore(replicas: ReplicaSet, target: Replica, path: Path, jobs: Path) -> int:
+    """Merge a saved result into a replica, and return the number of splits that it gained.
+
+    The job may have been counted by hosts that no longer have a replica. This raises the same
+    errors as ``merge_file``.
+    """
+    merge = _Merge(replicas, target, jobs, is_import=False)
+    for record in state_file.read(path):
+        merge.take(record)
+    return merge.copied.total()
+
+
 class _Merge:
     """The state of a merge into one replica."""
 
-    def __init__(self, replicas: ReplicaSet, target: Replica, jobs: Path) -> None:
+    def __init__(
+        self, replicas: ReplicaSet, target: Replica, jobs: Path, *, is_import: bool = True
+    ) -> None:
+        self._is_import = is_import
         self._replicas = replicas
         self._target = target
         self._jobs = jobs
@@ -102,6 +118,8 @@ class _Merge:
                 self._retracted_dots(record)
             case state_file.DeadSplit(job=job, origin=origin, seq=seq, error=error):
                 self._target.job(job).mark_dead(origin, {seq: json.loads(error)})
+            case state_file.Extra():
+                self._extra(record)
 
     def report(self) -> ImportedSplits:
         left = 0
@@ -126,7 +144,8 @@ class _Merge:
                 f"Cannot merge job {spec.name} because it was deleted from this cluster with "
                 "`fab delete-job`."
             )
-        if foreign := set(spec.origins) - self._replicas.by_name.keys():
+        foreign = set(spec.origins) - self._replicas.by_name.keys()
+        if foreign and self._is_import:
             raise state_file.StateError(
                 f"Cannot merge job {spec.name} because it contains splits from outside this "
                 f"cluster ({', '.join(sorted(foreign))}). "
@@ -182,6 +201,18 @@ class _Merge:
             deltas = self._contents(job, origin, [seq for seq in seqs if seq <= held.through])
             pairs = [(seq, deltas.get(seq, b"")) for seq in seqs]
             self.copied[job] += self._target.job(job).retract(origin, pairs).count(1)
+
+    def _extra(self, record: state_file.Extra) -> None:
+        store = self._target.job(record.job)
+        if record.name == "windows":
+            for number, window in json.loads(record.value).items():
+                store.keep_window(int(number), json.dumps(window))
+        elif record.name == "notes" and (notes := json.loads(record.value)):
+            store.keep_notes(notes)
+        elif record.name == "totals":  # the job has no counts per split, so these are the result
+            tally = kernel.new_tally()
+            tally.add(record.value)
+            store.publish(self._target.name, tally, store.status(self._origins[record.job]).digest)
 
     def _contents(self, job: str, origin: str, seqs: list[int]) -> dict[int, bytes]:
         archive = Archive(self._jobs / job)

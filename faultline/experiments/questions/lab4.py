@@ -56,9 +56,9 @@ def before_reading(lab: LabCluster) -> Arms:
     """Is the result complete if Redis crashes just before it is read?"""
     text = lab.text(lab.pick(20, 100))
     lab.explain(
-        "A crash loses the counts added since the last checkpoint, along with the record that "
-        "those splits were done. The driver keeps monitoring finished jobs, so it notices the "
-        "loss and requeues the splits."
+        "A crash rolls Redis back to its last checkpoint, and loses the counts added since then. "
+        "The driver notices the loss, and restores the counts from the result that it saved on "
+        "disk, or requeues the splits if it has not saved the result yet."
     )
 
     def read(*faults: str) -> float:
@@ -68,11 +68,16 @@ def before_reading(lab: LabCluster) -> Arms:
         for fault in faults:
             lab.fab(*fault.split())
         began = time.monotonic()
-        lab.await_end(name)  # wait for the lost splits to be recounted
+        lab.await_end(name)  # wait for the lost splits to come back
         seconds = time.monotonic() - began
         if faults:
-            again = lab.fab("status", "--job", name)["job"]["losses"]["recounted"]
-            lab.effects.append(f"{KILL}: {plural(again, 'split')} recounted after the job finished")
+            job = lab.fab("status", "--job", name)["job"]
+            restored = sum(row["splits"] for row in job["repairs"] if row["process"] == "restore")
+            recounted = job["losses"]["recounted"]
+            lab.effects.append(
+                f"{KILL}: {plural(restored + recounted, 'split')} rolled back after the job "
+                f"finished ({restored:,} restored, {recounted:,} recounted)"
+            )
         lab.end(name)
         return seconds
 

@@ -123,6 +123,10 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
             lines.append(
                 f"Counting took {took} ({rate}). The rest of the time was spent publishing."
             )
+    if {outcome.get("saved") for outcome in progress.outcomes.values()} == {False}:
+        lines.append(
+            "The result is still being saved. Keep the input until `fab verify` says it is valid."
+        )
     if later := totals["later"]:
         last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(max(later.values())))
         lines.append(

@@ -50,6 +50,9 @@ class StateFigures(TypedDict):
     headline: str
     #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: bool
+    #: True if the result is saved on a host's disk, and would survive a crash of every host. None
+    #: if the hosts run a version that does not report this.
+    saved: bool | None
 
 
 @dataclass(frozen=True)
@@ -75,12 +78,13 @@ class JobState:
     needs_repair: bool = False
     """True if the job cannot finish until the user runs read-repair (the first pending step)."""
     stream: StreamFacts | None = None
+    saved: bool | None = None
 
     @property
     def headline(self) -> str:
         """A short, human-readable description of the state."""
         if not (self.stream and STREAM_END in self.waits_for):
-            return self.state
+            return state_label(self.state, self.saved)
         length = f" of {self.stream['seconds']:g}" if self.stream["seconds"] else ""
         return f"streaming for {self.stream['passed']:.0f}{length} s"
 
@@ -101,6 +105,7 @@ class JobState:
             "unreachable": self.silent,
             "headline": self.headline,
             "needs_repair": self.needs_repair,
+            "saved": self.saved,
         }
 
     @property
@@ -111,6 +116,11 @@ class JobState:
     @property
     def applied(self) -> int:
         return sum(origin["applied"] for origin in self.origins.values())
+
+
+def state_label(state: str, saved: bool | None) -> str:
+    """Format a job's state for display, pointing out a result that a crash could still lose."""
+    return f"{state} (not saved)" if state in ENDED and saved is False else state
 
 
 def format_wait(step: str) -> str:
@@ -215,6 +225,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
         is_manual,
         bool(manual_steps),
         stream,
+        max((job["saved"] for job in jobs.values() if job["saved"] is not None), default=None),
     )
 
 

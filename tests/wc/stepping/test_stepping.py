@@ -82,7 +82,7 @@ def test_a_request_takes_effect_even_if_its_reply_is_lost(stepped, tmp_path):
 
 @pytest.mark.parametrize("point", [point for point in POINTS if point not in NOT_REACHED])
 def test_counts_are_exact_after_a_crash_at_any_hold_point(make_stepped, tmp_path, point):
-    cluster = make_stepped(compact_after_seconds=0.0)
+    cluster = make_stepped(compact_after_seconds=0.0, saves_results=True)
     expected = write_files(tmp_path / "in", files=3, repeat=3)
     cluster.submit("job", f"{tmp_path}/in/*.txt")
     driver, worker = cluster.driver("h1"), cluster.worker("h1")

@@ -18,7 +18,7 @@ DELETED = "wc:deleted"
 WAKE = "wc:wake"
 #: hash: HOST -> background repair statistics (JSON), stored only on that host's replica
 REPAIR = "wc:repair"
-#: hash: a dummy value written with every commit that needs a write quorum
+#: hash: "commits" -> the number of commits in `wait` mode, which shows how current a server is
 FENCE = "wc:fence"
 
 GROUP = "workers"

@@ -206,6 +206,10 @@ class Replica:
         """
         return []
 
+    def sync_error(self) -> str:
+        """Return why this host's server could not take over from another, or "" if it could."""
+        return self.write_error()
+
     def await_writes(self, seconds: float) -> None:
         """Wait up to ``seconds`` for the replica to accept writes."""
         deadline = time.monotonic() + seconds

@@ -1,0 +1,148 @@
+"""Hosts save finished jobs on disk, and merge them back whenever Redis has lost them."""
+
+import json
+import shutil
+
+import pytest
+
+from faultline.jobs.progress.job_state import job_state
+from tests.wc.support.sample_job import change, submit_job
+from wc.core import holdings
+from wc.driver import job_loop
+from wc.transfer import saved_result
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture
+def host(make_stepped):
+    """A one-host cluster whose Redis has no jobs after a restart."""
+    cluster = make_stepped(nodes=1, saves_results=True)
+    cluster.client("h1").save()
+    return cluster
+
+
+def finished_job(cluster, **options):
+    job = submit_job(cluster, **options)
+    job.start()
+    job.wait_and_verify()
+    return job
+
+
+def saved_file(job, host="h1"):
+    return holdings.saved_path(job.folder(host).path.parent, job.name)
+
+
+def results(cluster, *options, host="h1"):
+    return cluster.ask(cluster.node(host), "results", *options)
+
+
+def crash_without_input(job):
+    """Delete a job's input, crash every host, and check that the same counts come back."""
+    cluster, expected = job.cluster, job.cluster.counts(job.name)
+    shutil.rmtree(job.inputs)
+    for node in cluster.nodes:
+        node.kill_processes()
+        cluster.restart_redis(node.name)
+        cluster.load(node)
+    assert not any(cluster.counts(job.name))
+    job.start()
+    job.wait_until(lambda: cluster.counts(job.name) == expected, "the counts are restored")
+    assert all(outcome["complete"] for outcome in job.wait())
+    assert job.losses()["recounted"] == 0
+    assert cluster.exceptions == []
+
+
+@pytest.mark.parametrize("commit", ["delta", "fcall"])
+def test_a_complete_job_survives_a_crash_without_its_input(host, commit):
+    job = finished_job(host, commit=commit)
+    assert job.outcome("h1")["saved"]
+    crash_without_input(job)
+
+
+def test_a_complete_job_survives_a_crash_of_every_host(make_stepped):
+    crash_without_input(finished_job(make_stepped(saves_results=True), manual_repair=True))
+
+
+def test_a_revision_survives_a_rollback_to_the_previous_one(host):
+    job = finished_job(host)
+    host.client("h1").save()
+    job.paths[0].unlink()
+    job.revise(h1=change(retract=job.paths[:1]))
+    job.wait_and_verify()
+    expected = job.expected_counts()
+    shutil.rmtree(job.inputs)
+
+    host.restart_redis("h1")
+    assert host.counts(job.name) != [expected]
+    job.wait_until(lambda: host.counts(job.name) == [expected], "the revision is restored")
+
+
+def test_a_compacted_job_is_saved_again_and_can_be_restored(make_stepped):
+    job = finished_job(make_stepped(nodes=1, saves_results=True, compact_after_seconds=1.0))
+    jobs = job.folder("h1").path.parent
+    job.wait_until(lambda: saved_result.summary_of(jobs, job.name).is_compacted, "it is saved")
+    crash_without_input(job)
+
+
+def test_a_large_result_is_reported_as_not_saved_until_it_is(host, monkeypatch):
+    monkeypatch.setattr(job_loop, "SMALL_BYTES", 0)
+
+    def headline():
+        return job_state(job.name, {"h1": job.ask("h1", "state")}).headline
+
+    with host.hold("h1", "before-save"):
+        job = finished_job(host)
+        assert headline() == "complete (not saved)"
+    job.wait_until(lambda: headline() == "complete", "the result is saved")
+    crash_without_input(job)
+
+
+def test_a_failed_save_is_reported_and_retried(host):
+    blocker = host.node("h1").folder / "jobs" / holdings.FOLDER
+    blocker.touch()
+    job = finished_job(host)
+    found = results(host, "--save")
+    assert found["saved"] == {}
+    assert found["errors"][0].startswith("Cannot save the result of job job: ")
+
+    blocker.unlink()
+    job.wait_until(saved_file(job).exists, "the result is saved")
+
+
+def test_a_corrupt_file_is_set_aside_and_saved_again(host):
+    job = finished_job(host)
+    content = saved_file(job).read_bytes()
+    saved_file(job).write_bytes(content[: len(content) // 2])
+    assert results(host, "--save", "--force")["saved"] == {"job": [0, 0]}
+    assert saved_file(job).with_suffix(".sqlite.damaged").exists()
+    crash_without_input(job)
+
+
+def test_nothing_is_saved_without_durability_unless_it_is_forced(make_stepped):
+    cluster = make_stepped(nodes=1)
+    finished_job(cluster)
+    assert results(cluster, "--save")["saved"] == {}
+    assert results(cluster, "--save", "--force")["saved"] == {"job": [0, 0]}
+
+
+def test_a_deleted_job_does_not_come_back(host):
+    job = finished_job(host)
+    copy = saved_file(job).read_bytes()
+    host.ask(host.node("h1"), "catch-up", stdin=json.dumps({job.name: ["h1"]}))
+    assert not saved_file(job).exists()
+
+    saved_file(job).write_bytes(copy)  # as if it had still been saving
+    host.restart_redis("h1")
+    job.wait_until(lambda: not saved_file(job).exists(), "the file is removed")
+    assert host.counts(job.name) == [{}]
+
+
+def test_a_new_host_publishes_a_result_from_the_saved_file_alone(host):
+    job = finished_job(host)
+    copy = saved_file(job).read_bytes()
+    host.replace_host("h1")
+    saved_file(job).parent.mkdir()
+    saved_file(job).write_bytes(copy)
+    host.driver("h1")
+    job.wait_and_verify()

@@ -1,0 +1,250 @@
+"""Save a finished job's result on a host's disk, and merge it back if Redis loses it.
+
+Redis can lose a result in many ways: it rolls back after a crash, copies an outdated primary after
+a failover, or starts empty after a change of mode. One mechanism covers them all. The result is
+kept in a state file (state_file.py), which the ordinary merge can apply to any replica at any time.
+
+A file is only ever replaced by one that contains all of its splits and retractions.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import secrets
+import sqlite3
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import lru_cache
+from pathlib import Path
+
+import msgspec
+
+from cgroups.common import atomic_file
+from cgroups.common.wording import plural, sentence
+from wc.backends.backend_types import Rejected, Unavailable
+from wc.backends.redis.replica import Replica
+from wc.backends.redis.result_store import ResultStore
+from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap, hold_points, holdings
+from wc.core.decoding import decodable
+from wc.core.holdings import Version
+from wc.counts.delta import pack
+from wc.crdt.status import JobStatus
+from wc.jobs import repair_logs
+from wc.jobs.spec import JobSpec
+from wc.replication.damaged_counts import remove_damaged
+from wc.transfer import state_export, state_file, state_merge
+from wc.transfer.state_file import Extra, StateError
+
+log = logging.getLogger(__name__)
+
+#: How long to wait before trying again after a failure, such as a full disk, in seconds.
+RETRY_SECONDS = 10.0
+#: The suffix of a file that is still being written.
+PARTIAL = ".part"
+
+
+@decodable
+class Summary(msgspec.Struct, frozen=True):
+    """What a saved result contains, which can be read without reading the counts.
+
+    - ``state``: the digest of the splits.
+    - ``dots``: the bitmaps of applied and retracted splits, by origin.
+    - ``recounted``: how many splits the replica had discarded in order to recount them.
+    - ``windows``: the number of a stream's time windows.
+    """
+
+    spec: str
+    version: Version
+    state: str
+    dots: dict[str, tuple[bytes, bytes]]
+    is_compacted: bool
+    recounted: int
+    windows: int
+
+
+def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
+    """Return the version of the result on a replica, or None if it only has part of one."""
+    revisions = {origin.revision for origin in status.origins.values()}
+    has_counts = spec.has_deltas or status.published == status.digest
+    if not (status.settled and has_counts and len(revisions) == 1):
+        return None
+    return [*revisions, -sum(origin.dead for origin in status.origins.values())]
+
+
+def saved_jobs(jobs: Path) -> dict[str, Summary]:
+    """Return the results that are saved on this host, by job name."""
+    paths = sorted((jobs / holdings.FOLDER).glob(f"*{holdings.SUFFIX}"))
+    return {path.stem: found for path in paths if (found := summary_of(jobs, path.stem))}
+
+
+def summary_of(jobs: Path, job: str) -> Summary | None:
+    """Describe a job's saved result, or return None if there is no usable one."""
+    path = holdings.saved_path(jobs, job)
+    with suppress(OSError, sqlite3.Error, msgspec.DecodeError):
+        file = path.stat()
+        return _read_summary(path, file.st_ino, file.st_ctime_ns)
+    return None
+
+
+@lru_cache(16384)
+def _read_summary(path: Path, *_identity: int) -> Summary:
+    return msgspec.json.decode(state_file.read_extra(path, "summary"), type=Summary)
+
+
+def is_saved(jobs: Path, spec: JobSpec, status: JobStatus) -> bool:
+    """Return True if this host has saved exactly the result that ``status`` describes."""
+    saved = summary_of(jobs, spec.name)
+    return bool(saved and (saved.state, saved.version) == (status.digest, version_of(spec, status)))
+
+
+def set_aside_corrupt(jobs: Path) -> None:
+    """Read every saved result in full, and rename the files that are corrupt."""
+    for path in (jobs / holdings.FOLDER).glob(f"*{holdings.SUFFIX}"):
+        if not state_file.is_intact(path):
+            _set_aside(path)
+
+
+def _set_aside(path: Path) -> None:
+    """Rename a corrupt file, so that it stops counting as a copy and can be saved again."""
+    with suppress(FileNotFoundError):
+        path.replace(f"{path}.damaged")
+
+
+class SavedResult:
+    """The saved result of one job on one host.
+
+    The methods raise Unavailable if the replica does not respond. Other failures are logged and
+    kept in ``error``, and the methods then do nothing for RETRY_SECONDS.
+    """
+
+    def __init__(self, replicas: ReplicaSet, jobs: Path, spec: JobSpec) -> None:
+        self._replicas, self._jobs, self._spec = replicas, jobs, spec
+        self._own: Replica = replicas.all[0]
+        self._store: ResultStore = self._own.job(spec.name)
+        self._path = holdings.saved_path(jobs, spec.name)
+        self._retry_at = 0.0  # monotonic seconds
+        self.error = ""
+
+    def restore(self, status: JobStatus) -> bool:
+        """Merge the saved result into the replica if any of it is missing there.
+
+        ``status`` is the replica's status. Returns True if the replica may have changed.
+        """
+        saved = summary_of(self._jobs, self._spec.name)
+        if not saved or time.monotonic() < self._retry_at or not self._is_behind(saved, status):
+            return False
+        # Splits that were discarded because the replicas disagreed on them must be recounted.
+        if status.stats.get("recounted", 0) > saved.recounted:
+            return False
+        with self._attempt("restore"):
+            try:
+                copied = state_merge.restore(self._replicas, self._own, self._path, self._jobs)
+            except state_file.CorruptFile:
+                _set_aside(self._path)
+                raise
+            log.warning("%s: restored %s from disk", self._spec.name, plural(copied, "split"))
+            repair_logs.note_copied(
+                self._jobs / self._spec.name, "restore", {self._own.name: copied}
+            )
+            if self._is_behind(saved, self._store.status(self._spec.origins)):
+                raise StateError("The replica did not accept all of the saved splits.")
+        return True
+
+    def save(self, status: JobStatus) -> None:
+        """Save the result that ``status`` describes, unless it is unfinished or already saved."""
+        version, saved = version_of(self._spec, status), summary_of(self._jobs, self._spec.name)
+        if version is None or time.monotonic() < self._retry_at:
+            return
+        if saved and (self._is_current(saved, status) or self._is_behind(saved, status)):
+            return
+        hold_points.at("before-save")
+        with self._attempt("save"):
+            atomic_file.make_folder(self._path.parent)
+            # Commands can save too, so the temporary name must be unique.
+            partial = self._path.with_suffix(f".{secrets.token_hex(4)}{PARTIAL}")
+            try:
+                partial.touch(0o600)  # inputs may include signed URLs
+                if self._write(partial, status, version):
+                    atomic_file.sync(partial)
+                    if self._store.status(self._spec.origins).comparable == status.comparable:
+                        atomic_file.rename(partial, self._path)
+            finally:
+                partial.unlink(missing_ok=True)
+
+    def _is_current(self, saved: Summary, status: JobStatus) -> bool:
+        """Return False if the result has changed, or if it would now take less space."""
+        return (
+            is_saved(self._jobs, self._spec, status)
+            and saved.is_compacted >= _is_compacted(status)
+            and saved.windows >= self._windows()
+        )
+
+    def _is_behind(self, saved: Summary, status: JobStatus) -> bool:
+        """Return True if the replica is missing anything that the file has."""
+        revision, origins = saved.version[0], status.origins.values()
+        if status.lost or any(o.total is None or o.revision < revision for o in origins):
+            return True
+        if saved.windows > self._windows():
+            return True
+        if status.digest == saved.state:
+            return not self._spec.has_deltas and status.published != saved.state
+        for origin, (applied, retracted) in saved.dots.items():
+            held = self._store.dot_sets(origin)
+            missing = bitmap.difference(applied, bitmap.union([held.applied, held.retracted]))
+            if any(missing) or any(bitmap.difference(retracted, held.retracted)):
+                return True
+        return False
+
+    def _windows(self) -> int:
+        stream = self._spec.stream
+        return len(self._store.window_numbers()) if stream and stream.window else 0
+
+    def _write(self, path: Path, status: JobStatus, version: Version) -> bool:
+        """Write the result to ``path``. Return False if the replica has lost some of the counts."""
+        spec, store = self._spec, self._store
+        dots = {origin: store.dot_sets(origin) for origin in spec.origins}
+        windows = store.windows()
+        summary = Summary(
+            spec=spec.to_json(),
+            version=version,
+            state=status.digest,
+            dots={origin: (sets.applied, sets.retracted) for origin, sets in dots.items()},
+            is_compacted=_is_compacted(status),
+            recounted=status.stats.get("recounted", 0),
+            windows=len(windows),
+        )
+        extras = {
+            "summary": msgspec.json.encode(summary),
+            "windows": json.dumps(windows).encode(),
+            "notes": json.dumps({dot: one.decode() for dot, one in store.notes().items()}).encode(),
+        }
+        if not spec.has_deltas:
+            totals = ((word, int(count)) for word, count in store.published())
+            extras["totals"] = pack(dict(totals))
+        with closing(state_file.Writer(path, state_file.SAVED)) as writer:
+            written = state_export.write_job(writer, self._own, spec, as_stored=True)
+            for name, value in extras.items():
+                writer.write(Extra(spec.name, name, value))
+            writer.finish()
+        if written < status.applied:
+            remove_damaged(store, spec.name, spec.origins)
+        return written == status.applied
+
+    @contextmanager
+    def _attempt(self, verb: str) -> Iterator[None]:
+        self.error = ""
+        try:
+            yield
+        except (OSError, sqlite3.Error, StateError, Unavailable) as error:
+            if isinstance(error, Unavailable) and not isinstance(error, Rejected):
+                raise
+            self._retry_at = time.monotonic() + RETRY_SECONDS
+            self.error = f"Cannot {verb} the result of job {self._spec.name}: {sentence(error)}"
+            log.error("%s", self.error)
+
+
+def _is_compacted(status: JobStatus) -> bool:
+    return all(origin.through == origin.applied for origin in status.origins.values())
