@@ -43,14 +43,15 @@ RAFT = {
     "peer": "raft.ae raft.requestvote raft.snapshot raft.node raft.nodeshutdown raft.timeout_now",
 }
 # In wait mode, commits wait for replicas. Replication and Sentinel both use the `peer` user. Valkey
-# 9.0.0's Sentinel sends FAILOVER ABORT in the transaction that changes a server's role.
+# 9.0.0's Sentinel sends FAILOVER ABORT in the transaction that changes a server's role. The last
+# two commands are for wc/backends/sentinel/candidates.py.
 WAIT = {
     "worker": "wait",
     "driver": "wait",
     "reader": "",
     "peer": """
         client|setinfo client|setname client|kill script|kill psync replconf slaveof role info
-        config|rewrite multi exec subscribe publish failover
+        config|rewrite multi exec subscribe publish failover config|set hget
     """,
 }
 

@@ -141,7 +141,9 @@ def interrupt_the_switch_to_tls(cluster, replica):
         path.touch()
     with start(cluster, command="provision") as provision:
         try:
-            poll(lambda: "with TLS" in (cluster.folder(replica) / "log/redis.log").read_text())
+            poll(
+                lambda: "tls-port" in (cluster.folder(replica) / "sentinel/redis.conf").read_text()
+            )
         finally:
             os.killpg(provision.pid, signal.SIGINT)
     for path in obstacles:
@@ -151,12 +153,17 @@ def interrupt_the_switch_to_tls(cluster, replica):
 @pytest.mark.needs("tcpdump")
 def test_an_interrupted_switch_to_tls_can_be_completed(cluster, folder):
     """Once the switch is complete, all traffic must be encrypted, even during a failover."""
-    # If a replica gets TLS before the others, it must stay down. Otherwise, it could be promoted
-    # with stale data.
+    # If a replica gets TLS before the others, it falls behind, and must not be promoted.
     replica = "h2" if await_primary(cluster) == "h3" else "h3"
     interrupt_the_switch_to_tls(cluster, replica)
     tls.count_once(cluster, folder, "plain")
-    assert not (cluster.folder(replica) / "redis/reader.sock").exists()
+    socket, secret = (
+        cluster.folder(replica) / p for p in ("redis/reader.sock", "etc/secrets/admin")
+    )
+    login = {"username": "admin", "password": secret.read_text().strip(), "protocol": 2}
+    poll(socket.exists)
+    with redis.Redis(unix_socket_path=str(socket), **login) as client:
+        assert client.config_get("replica-priority") == {"replica-priority": "0"}
 
     tls.switch_during_a_job(cluster, folder, tls=True)
 

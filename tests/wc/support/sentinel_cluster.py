@@ -25,8 +25,6 @@ SERVICE = "test"
 NEVER = 600.0
 #: How long a server must be silent before `fail_over` treats it as down, in seconds.
 DOWN_AFTER = 0.3
-#: A value for ``down_after`` that makes our Sentinel scripts stop waiting almost at once.
-IMPATIENT = 0.001
 
 
 class SentinelCluster(Cluster):
@@ -72,7 +70,7 @@ class SentinelCluster(Cluster):
         self.write_setup(node)
 
     def write_setup(self, node: Node, down_after: float = NEVER) -> Path:
-        """Write a host's servers.json. ``down_after`` sets how long our Sentinel scripts wait."""
+        """Write a host's servers.json, which tells our scripts the Sentinels' ``down_after``."""
         folder, members = node.folder, self.members()
         setup = {
             "service": SERVICE, "host": node.name, "etc": str(folder / "etc"), "quorum": 2,
@@ -129,10 +127,10 @@ class SentinelCluster(Cluster):
         with mock.patch.dict(os.environ, PYTHONPATH=str(REPOSITORY)):
             return forked.Daemon("wc.backends.sentinel.start", arguments, log)
 
-    def restart(self, *nodes: Node, down_after: float = NEVER) -> None:
+    def restart(self, *nodes: Node) -> None:
         """Start these servers as supervisord would, each with an empty log."""
         for node in nodes:
-            self.write_setup(node, down_after)
+            self.write_setup(node)
             node.server = self._start(node, "redis")
 
     def wipe(self, node: Node) -> None:
@@ -171,6 +169,7 @@ class SentinelCluster(Cluster):
             all((view["port"], view["flags"]) == (primary.port, "master") for view in views)
             and infos[0].get("min_slaves_good_slaves") == 2
             and all(info.get("master_link_status") == "up" for info in infos[1:])
+            and all(info.get("slave_priority") for info in infos[1:])
             and all(info["master_repl_offset"] >= infos[0]["master_repl_offset"] for info in infos)
             and not any(info.get(field) for info in infos for field in unsaved)
         )
@@ -182,7 +181,7 @@ class SentinelCluster(Cluster):
         The other Sentinels only vote, so the election cannot end in a tie.
         """
         old = self.primary()
-        self.write_setup(self.nodes[0], IMPATIENT)  # the notification script reads this file
+        self.write_setup(self.nodes[0], DOWN_AFTER)  # the notification script reads this file
         self._configure_sentinel(DOWN_AFTER, failover_timeout=1.5, quorum=1)
         try:
             eventually(lambda: self.primary() is not old, "a replica is promoted")

@@ -63,6 +63,19 @@ class SentinelReplica(Replica):
         silent = sentinels.silent(self._config.servers, self._login)
         return f"{reason.rstrip('.')} (no response from {', '.join(silent)})" if silent else reason
 
+    def sync_error(self) -> str:
+        config = self._config
+        own = next(server for server in config.servers if server.name == config.host)
+        if not (info := sentinels.server_info(own, self._login)):
+            return f"Redis on {own.name} is not responding."
+        is_linked = info.get("master_link_status") == "up" and info["slave_priority"]
+        if info["role"] != "master" and not is_linked:
+            return f"Redis on {own.name} has not finished copying the primary's data."
+        states = sentinels.states(config.sentinels, config.cluster, self._login)
+        if own.name not in states:
+            return f"The Sentinel on {own.name} is not responding."
+        return self.write_error()
+
     def servers(self) -> list[dict[str, Any]]:
         config = self._config
         states = sentinels.states(config.sentinels, config.cluster, self._login)
@@ -116,7 +129,7 @@ class _WaitingResultStore(ResultStore):
         pipe.execute_command("MULTI")
         for command in commands:
             pipe.execute_command(*command)
-        pipe.execute_command("HSET", keys.FENCE, "written", 1)
+        pipe.execute_command("HINCRBY", keys.FENCE, "commits", 1)
         pipe.execute_command("EXEC")
         pipe.execute_command("WAIT", self._quorum - 1, int(WAIT_SECONDS * 1000))
         *_, replies, replicas = pipe.execute()

@@ -82,6 +82,14 @@ def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
     return str(newest["ip"]), int(newest["port"])
 
 
+def server_info(server: ReplicaAddress, login: Login) -> dict[str, Any]:
+    """Return a server's INFO, or {} if it is unreachable or is still loading its data."""
+    with login.client(server) as client, suppress(redis.RedisError, OSError):
+        info: Any = client.info()
+        return {} if info["loading"] else dict(info)
+    return {}
+
+
 def silent(servers: tuple[ReplicaAddress, ...], login: Login) -> list[str]:
     """Return the names of the servers that do not respond to a ping."""
     names = []

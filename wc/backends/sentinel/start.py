@@ -4,48 +4,37 @@ Redis and Sentinel both rewrite their configuration files to record the current 
 uses a working copy of the provisioned file. At each start, this module regenerates the copy from
 the provisioned file and the Sentinels' current state.
 
-A crashed primary may have lost some or all of its data. If it resumed as the primary, its replicas
-would discard that data too. It therefore waits for the Sentinels to promote another server, and
-then starts as a replica. It resumes as the primary only if no other server has data, or if it still
-has data and no other server is promoted.
-
-Similarly, if a replica is new or is empty after a crash, and another server has data, the replica
-waits for a primary before starting. Otherwise, the Sentinels could promote the empty replica and
-wipe the other servers.
+A replica starts at once, because it cannot be promoted until it has caught up (candidates.py). The
+primary has to be more careful, because the replicas discard any data that it lacks, and it may have
+lost some in a crash. It stays down if the Sentinels can promote another server, and then starts as
+a replica. If it is empty, it also waits until it has seen that every other server is empty. None of
+these waits has a time limit.
 """
 
 from __future__ import annotations
 
 import os
-import re
-import socket
 import sys
 import time
 from pathlib import Path
 from typing import Any
 
-import redis
-
 from cgroups.common import atomic_file
 from wc.backends.redis.start import repair_files, say
 from wc.backends.sentinel import candidates, sentinels
+from wc.backends.sentinel.candidates import Infos
 from wc.backends.sentinel.sentinels import Login, Setup
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 
-#: How often to poll the other servers and to log a message while waiting, in seconds.
+#: How often to poll the other servers, and to repeat a message while waiting, in seconds.
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0
-#: How long a former primary that still has data waits for a failover before resuming its role, in
-#: multiples of ``down_after``.
-FAILOVER_WAIT_FACTOR = 7.5
 #: An append-only file up to this size is considered to hold no keys or functions.
 EMPTY_BYTES = 1024
 #: The name of Sentinel's notification script in the ``work`` directory (see candidates.py).
 EVENTS = "on-event"
-#: How often to poll the other hosts while TLS is changing, in seconds.
-TLS_POLL_SECONDS = 0.3
-#: The file in the ``work`` directory that holds the certificate that Redis last started with.
-LAST_CERTIFICATE = "last.crt"
+#: A file in the ``etc`` directory, which exists while `fab provision` is creating a new cluster.
+NEW_CLUSTER = "new-cluster"
 #: The directives that Sentinel uses to save its state in its configuration file.
 STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch", "known-sentinel")
 
@@ -56,7 +45,9 @@ def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) ->
     If ``primary`` is None, the server is configured as the primary.
     """
     text = f"{provisioned.rstrip()}\nmasterauth {secret}\n"
-    return text if primary is None else f"{text}replicaof {primary.host} {primary.port}\n"
+    if primary is None:
+        return text
+    return f"{text}replicaof {primary.host} {primary.port}\nreplica-priority 0\n"
 
 
 def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> str:
@@ -88,124 +79,54 @@ def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> s
     return "\n".join([monitor, provisioned.rstrip(), events, *secrets, *replicas, *learned, ""])
 
 
-def may_lead(has_data: bool, keys: dict[str, int], servers: int, waited: float) -> bool:
-    """Return True if it is safe for the designated primary to start in that role.
-
-    ``keys`` gives the number of keys on each reachable peer, and ``servers`` is the total number of
-    servers. ``waited`` is the elapsed time as a fraction of the failover timeout.
-    """
-    if has_data:
-        return waited > 1 or not any(keys.values())
-    # An empty primary would wipe its replicas, and an unreachable server may still have data.
-    return not any(keys.values()) and 1 + len(keys) > servers // 2
-
-
-def may_follow(
-    has_data: bool, started_before: bool, answers: bool, keys: dict[str, int], waited: float
-) -> bool:
-    """Return True if it is safe for a server to start as a replica.
-
-    ``answers`` is True if the primary is reachable. See ``may_lead`` for ``keys`` and ``waited``.
-    On its first start, a server waits only if another server has data. In a new cluster, the other
-    servers may be waiting for it.
-    """
-    nothing_to_lose = not any(keys.values()) and (waited > 2 or not started_before)
-    return has_data or answers or nothing_to_lose
-
-
 def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     """Wait until this server's role is known.
 
     Return the server to replicate from, or None if this server should be the primary.
     """
-    has_data, started_before = _has_data(setup), (setup.work / "redis.conf").exists()
-    patience = FAILOVER_WAIT_FACTOR * setup.down_after
-    _await_tls_change(setup, started_before, patience)
-    began = time.monotonic()
-    speak_at = began
+    has_data, said, speak_at = _has_data(setup), "", 0.0
+    others = tuple(server for server in setup.servers if server != setup.own)
     while True:
-        primary, waited = _named(setup, login), (time.monotonic() - began) / patience
-        others = [server for server in setup.servers if server != setup.own]
-        keys = {s.name: n for s in others if (n := _keys(s, login)) is not None}
-        if primary == setup.own:
-            if may_lead(has_data, keys, len(setup.servers), waited):
-                return None
-        elif may_follow(has_data, started_before, primary.name in keys, keys, waited):
+        # Ask the Sentinels last, so that they know about any promotion that the servers show.
+        infos = candidates.survey(others, login)
+        states = sentinels.states(setup.sentinels, setup.service, login)
+        if (primary := _named(setup, states)) != setup.own:
             return primary
-        if time.monotonic() >= speak_at:
-            speak_at = time.monotonic() + MESSAGE_SECONDS
-            say(_waiting_message(patience if has_data else None, keys, [s.name for s in others]))
+        if not (reason := obstacle(setup, has_data, infos, states)):
+            return None
+        # A Sentinel would not know that this server is empty, and would keep waiting for it.
+        can_compare = not has_data and len(infos) == len(others) and len(states) >= setup.quorum
+        if can_compare and not candidates.eligible(setup, infos, states):
+            candidates.nominate(infos, login)
+        if reason != said or time.monotonic() >= speak_at:
+            said, speak_at = reason, time.monotonic() + MESSAGE_SECONDS
+            say(f"this server {reason}")
         time.sleep(POLL_SECONDS)
 
 
-def _await_tls_change(setup: Setup, started_before: bool, patience: float) -> None:
-    """If TLS is changing, wait until this server is the primary or can reach the primary.
+def obstacle(setup: Setup, has_data: bool, infos: Infos, states: dict[str, dict[str, Any]]) -> str:
+    """Return why the designated primary cannot start in that role yet, or "" if it can.
 
-    Hosts may be unable to talk to each other while TLS is turned on or off, or the certificates
-    change, so a server that switches early can fall behind. A restart also resets a server's
-    replication offset, which means that the Sentinels cannot tell which server is behind. If they
-    promoted it, the other servers would discard their newer data.
-
-    Give up once the primary has been down for ``patience`` seconds, so that it can be replaced.
+    ``infos`` describes the other servers that have responded, and ``states`` the Sentinels.
     """
-    record = setup.work / LAST_CERTIFICATE
-    certificate = setup.tls.certificate.read_text() if setup.tls else ""
-    has_changed = certificate != (record.read_text() if record.exists() else "")
-    must_wait = has_changed if started_before else _others_differ(setup)
-    if must_wait:
-        _await_primary(setup, patience)
-    if has_changed:
-        atomic_file.write(record, certificate)
-
-
-def _others_differ(setup: Setup) -> bool:
-    """Return True if a server accepts connections, but does not respond to this host."""
-    running = tuple(each for each in setup.servers if _is_listening((each.host, each.port)))
-    return bool(sentinels.silent(running, setup.login()))
-
-
-def _await_primary(setup: Setup, patience: float) -> None:
-    say(
-        "this server is waiting for the primary and a majority of the Sentinels to respond"
-        f" {'with' if setup.tls else 'without'} TLS; if this persists, run `fab provision`"
-    )
-    login, servers = setup.login(), {(each.host, each.port): each for each in setup.servers}
-    deadline = time.monotonic() + patience
-    while time.monotonic() < deadline:
-        states = sentinels.states(setup.sentinels, setup.service, login)
-        # A minority of the Sentinels may have missed a failover.
-        place = sentinels.primary(states) if len(states) >= setup.quorum else None
-        primary = servers.get(place) if place else None
-        if primary and (primary == setup.own or not sentinels.silent((primary,), login)):
-            return
-        if place is None or _is_listening(place):
-            deadline = time.monotonic() + patience
-        time.sleep(TLS_POLL_SECONDS)
-
-
-def _is_listening(place: tuple[str, int]) -> bool:
-    try:
-        socket.create_connection(place, sentinels.ANSWER_SECONDS).close()
-    except OSError:
-        return False
-    return True
-
-
-def _waiting_message(patience: float | None, keys: dict[str, int], others: list[str]) -> str:
-    """Return a log message that explains what the server is waiting for.
-
-    ``patience`` is the maximum wait in seconds, or None if the server has no data.
-    """
-    if patience is not None:
+    full = [server.name for server, info in infos.items() if candidates.size(info)]
+    silent = [s.name for s in setup.servers if s != setup.own and s not in infos]
+    if not has_data:
+        if silent and not (setup.etc / NEW_CLUSTER).exists():
+            return f"is empty and is waiting for {' and '.join(silent)}, which may have data"
+        if full:
+            return f"has no data and is waiting for the Sentinels to promote {' or '.join(full)}"
+        return ""
+    if len(states) < setup.quorum:  # a minority may have missed a failover
+        return "is waiting for a majority of the Sentinels to confirm that it is the primary"
+    is_failing_over = any("failover_in_progress" in state["flags"] for state in states.values())
+    promoted = [s.name for s, info in infos.items() if is_failing_over and info["role"] == "master"]
+    if successors := promoted or candidates.eligible(setup, infos, states):
         return (
-            "this server was the primary and may have lost writes, so it will wait up to"
-            f" {patience:g} s for the Sentinels to promote another server"
+            "was the primary and may have lost writes, so it is waiting for the Sentinels to"
+            f" promote {' or '.join(successors)}"
         )
-    if full := [name for name in others if keys.get(name)]:
-        candidates = " or ".join(full)
-        return f"this server has no data and is waiting for the Sentinels to promote {candidates}"
-    silent = [name for name in others if name not in keys]
-    return f"this server is empty and is waiting for {' and '.join(silent)}, which may have data"
+    return ""
 
 
 def _has_data(setup: Setup) -> bool:
@@ -213,13 +134,13 @@ def _has_data(setup: Setup) -> bool:
     return any(file.stat().st_size > EMPTY_BYTES for file in files)
 
 
-def _named(setup: Setup, login: Login) -> ReplicaAddress:
-    """Ask the Sentinels which server is the primary.
+def _named(setup: Setup, states: dict[str, dict[str, Any]]) -> ReplicaAddress:
+    """Return the primary according to a majority of the Sentinels.
 
-    Fall back to the last known primary or, failing that, the first host.
+    Fall back to the last known primary, then to any Sentinel's view, and then to the first host.
     """
-    states = sentinels.states(setup.sentinels, setup.service, login)
-    place = sentinels.primary(states) or _remembered(setup)
+    named = sentinels.primary(states)
+    place = named if len(states) >= setup.quorum else _remembered(setup) or named
     return next((s for s in setup.servers if (s.host, s.port) == place), setup.servers[0])
 
 
@@ -232,17 +153,6 @@ def _remembered(setup: Setup) -> tuple[str, int] | None:
     if followed:
         return followed[-1][1], int(followed[-1][2])
     return setup.own.host, setup.own.port
-
-
-def _keys(server: ReplicaAddress, login: Login) -> int | None:
-    """Count the keys and functions on a server, or return None if it is unreachable."""
-    with login.client(server) as client:
-        try:
-            info: Any = client.info()
-        except (redis.RedisError, OSError):
-            return None
-        keys = sum(value["keys"] for name, value in info.items() if re.fullmatch(r"db\d+", name))
-        return int(keys + info["number_of_functions"])
 
 
 def prepare(program: str, setup: Setup, config: Path) -> Path:
@@ -259,6 +169,8 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
         role = "the primary" if primary is None else f"a replica of {primary.name}"
         say(f"starting as {role}")
         text = redis_text(provisioned, secret, primary)
+        if primary:
+            candidates.admit_when_caught_up(setup, setup.login())
     else:
         before = path.read_text() if path.exists() else ""
         text = sentinel_text(provisioned, before, secret, setup)

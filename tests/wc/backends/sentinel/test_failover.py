@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import signal
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
+import redis
 
 from tests.wc.support.cluster import eventually
-from tests.wc.support.sentinel_cluster import DOWN_AFTER, IMPATIENT, SERVICE, SentinelCluster
+from tests.wc.support.sentinel_cluster import DOWN_AFTER, SERVICE, SentinelCluster
 from tests.wc.support.texts import write_files
 from wc.backends.backend_types import Commit, Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
@@ -66,6 +67,12 @@ def test_the_client_reports_the_role_of_each_server(cluster):
     assert all(row["sentinel"] for row in rows.values())
 
 
+def test_sentinel_may_abort_a_failover_as_valkey_does_before_it_changes_a_role(cluster):
+    primary, *_ = cluster.wait_until_healthy()
+    client = cluster.client(primary.name)
+    assert client.execute_command("ACL", "DRYRUN", "peer", "FAILOVER", "ABORT") == b"OK"
+
+
 def test_a_commit_is_rejected_until_it_reaches_the_write_quorum(cluster, monkeypatch):
     primary, *replicas = cluster.wait_until_healthy()
     with connect(cluster) as first, connect(cluster) as second:
@@ -117,64 +124,82 @@ def test_a_restarted_primary_waits_for_a_failover_even_if_it_has_no_jobs(cluster
     cluster.restart(primary)
     cluster.wait_for_log(primary, "this server was the primary and may have lost writes")
 
-    # If no other server is promoted in time, the restarted server becomes the primary again.
-    primary.kill_redis()
-    cluster.restart(primary, down_after=IMPATIENT)
-    assert cluster.wait_until_healthy()[0] is primary
+    cluster.fail_over()
+    assert cluster.wait_until_healthy()[0] is not primary
 
 
-def test_acknowledged_commits_survive_when_all_servers_die_and_one_is_wiped(cluster):
+def commit_to_all(cluster, job, *seqs):
+    """Commit splits, wait until every server has them, and return the servers, primary first."""
     cluster.wait_until_healthy()
     with connect(cluster) as replica:
-        commit(replica, "outage", 1, 2, 3)
-    primary, intact, wiped = cluster.wait_until_healthy()
+        commit(replica, job, *seqs)
+    return cluster.wait_until_healthy()
+
+
+def readmit(cluster, capsys, *replicas):
+    """Run the script that Sentinel runs when it has no candidate, and return what it logs."""
+    for node in replicas:
+        eventually(lambda n=node: is_up(cluster, n), f"{node.name} is up")
+    setup = Setup.read(cluster.write_setup(cluster.primary()))
+    candidates.readmit(setup, setup.login())
+    return capsys.readouterr().out
+
+
+def is_up(cluster, node):
+    with suppress(redis.RedisError):
+        return not cluster.client(node.name).info("persistence")["loading"]
+    return False
+
+
+def priority(cluster, node):
+    return cluster.client(node.name).info("replication")["slave_priority"]
+
+
+def test_an_empty_server_is_not_promoted_while_the_others_are_down(cluster, capsys):
+    primary, intact, wiped = commit_to_all(cluster, "outage", 1, 2, 3)
     for node in cluster.nodes:
         node.kill_redis()
     cluster.wipe(wiped)
-
-    # The empty server must stay down for now, or the Sentinels could promote it.
     cluster.restart(wiped)
-    cluster.wait_for_log(wiped, "this server is empty and is waiting for")
-    cluster.restart(intact, primary, down_after=IMPATIENT)
+    assert "no replica is eligible" in readmit(cluster, capsys, wiped)
+    assert priority(cluster, wiped) == 0
+
+    # The wiped server may have had a commit that only the primary has now.
+    cluster.restart(intact)
+    assert "no replica is eligible" in readmit(cluster, capsys, intact)
+    cluster.restart(primary)
     assert applied(cluster, "outage", *cluster.wait_until_healthy()) == [3, 3, 3]
 
 
-def test_a_new_host_waits_for_a_primary_so_that_it_cannot_be_promoted_while_empty(cluster):
-    cluster.wait_until_healthy()
-    with connect(cluster) as replica:
-        commit(replica, "new-host", 1, 2, 3)
-    primary, intact, new = cluster.wait_until_healthy()
-    for node in (new, primary):
+def test_an_empty_primary_waits_for_the_servers_that_may_have_data(cluster):
+    primary, first, second = commit_to_all(cluster, "wiped", 1, 2, 3)
+    for node in cluster.nodes:
         node.kill_redis()
-    cluster.wipe(new)
-    (new.folder / "sentinel/redis.conf").unlink()  # as on a host that has never started
+    cluster.wipe(primary)
+    cluster.wipe(first)
+    cluster.restart(primary, first)
+    cluster.wait_for_log(primary, f"is empty and is waiting for {second.name}, which may have data")
 
-    cluster.restart(new)
-    cluster.wait_for_log(new, f"waiting for the Sentinels to promote {intact.name}")
-    cluster.restart(primary, down_after=IMPATIENT)
-    assert applied(cluster, "new-host", *cluster.wait_until_healthy()) == [3, 3, 3]
+    cluster.restart(second)
+    cluster.wait_for_log(primary, f"{second.name} has the most recent data")
+    assert cluster.fail_over() is second
+    assert applied(cluster, "wiped", *cluster.wait_until_healthy()) == [3, 3, 3]
 
 
-def test_a_replica_keeps_its_offset_when_it_is_made_eligible_for_failover_again(cluster, capsys):
-    """Sentinel uses replication offsets to find and promote the replica with the most data."""
-    primary, *replicas = cluster.wait_until_healthy()
-    clients = [cluster.client(node.name) for node in replicas]
+def test_the_most_recent_replica_is_promoted_after_a_restart_resets_the_offsets(cluster):
+    primary, stale, fresh = commit_to_all(cluster, "restarted", 1)
+    stale.kill_redis()
+    with connect(cluster) as replica:
+        commit(replica, "restarted", 2, 3)
+    for node in (primary, fresh):
+        node.server.terminate()
+        node.server.wait()
+        node.server = None
+    cluster.restart(stale, fresh)
 
-    def links(field):
-        return [client.info("replication").get(field) for client in clients]
-
-    def readmit(down_after):
-        setup = Setup.read(cluster.write_setup(primary, down_after))
-        candidates.readmit(setup, setup.login())
-        return capsys.readouterr().out
-
-    primary.kill_redis()
-    eventually(lambda: links("master_link_status") == ["down", "down"], "the links are down")
-    before = links("slave_repl_offset")
-    assert "giving the primary 5 s to come back" in readmit(down_after=1)
-    assert readmit(down_after=0).count("is eligible for failover again") == 2
-    assert links("slave_repl_offset") == before
-    cluster.restart(primary, down_after=IMPATIENT)
+    assert cluster.fail_over() is fresh
+    cluster.restart(primary)
+    assert applied(cluster, "restarted", *cluster.wait_until_healthy()) == [3, 3, 3]
 
 
 def test_a_replica_can_replace_a_wiped_primary_even_after_a_long_disconnection(cluster):
@@ -219,10 +244,13 @@ def test_acknowledged_splits_are_recounted_if_a_failover_loses_them(cluster, tmp
         publishing.wait()
         eventually(lambda: applied(cluster, "lost", current) == [3], "every split is replicated")
 
-        # Kill the two up-to-date servers, so that the outdated server is promoted.
+        # Kill the two up-to-date servers, and force the promotion of the outdated one.
         primary.kill_redis()
         current.kill_redis()
         cluster.restart(outdated)
+        eventually(lambda: is_up(cluster, outdated), "the outdated server is up")
+        setup = Setup.read(cluster.write_setup(outdated))
+        candidates.nominate(candidates.survey(setup.servers, setup.login()), setup.login())
         assert cluster.fail_over() is outdated
         assert applied(cluster, "lost", outdated) == [1]
         cluster.restart(primary, current)

@@ -75,60 +75,51 @@ def test_a_restarted_sentinel_keeps_only_its_failover_state() -> None:
     assert start.sentinel_text(PROVISIONED, text, "secret", SETUP) == text
 
 
-def test_only_a_replica_is_configured_with_replicaof() -> None:
+def test_a_replica_starts_out_ineligible_for_promotion() -> None:
     assert start.redis_text("port 1\n", "s", None) == "port 1\nmasterauth s\n"
     text = start.redis_text("port 1\n", "s", SERVERS[1])
-    assert text == "port 1\nmasterauth s\nreplicaof 10.0.0.2 6379\n"
+    assert text == "port 1\nmasterauth s\nreplicaof 10.0.0.2 6379\nreplica-priority 0\n"
+
+
+EMPTY = {"role": "slave", "number_of_functions": 0, "slave_priority": 0}
+RESTARTED = EMPTY | {"db0": {"keys": 5}}
+CURRENT = RESTARTED | {"slave_priority": 100}
 
 
 @pytest.mark.parametrize(
-    ("has_data", "keys", "waited", "leads"),
+    ("has_data", "others", "sentinels", "reason"),
     [
-        # In a new cluster, the server waits until a majority of the servers are up and empty.
-        (False, {}, 9, False),
-        (False, {"h2": 0}, 0, True),
-        # A wiped server must not become the primary, or its replicas would discard their data.
-        (False, {"h2": 0, "h3": 5}, 9, False),
-        # After a crash, the server waits in case the Sentinels promote one that has more data.
-        (True, {"h2": 5}, 0.9, False),
-        (True, {"h2": 5}, 1.1, True),
-        # There is no need to wait if no other reachable server has data.
-        (True, {}, 0, True),
-        (True, {"h2": 0, "h3": 0}, 0, True),
+        # An empty server must not become the primary, or its replicas would discard their data.
+        (False, [EMPTY, EMPTY], 3, ""),
+        (False, [EMPTY], 3, "is empty and is waiting for h3, which may have data"),
+        (False, [EMPTY, RESTARTED], 3, "waiting for the Sentinels to promote h3"),
+        # After a crash, a replica that stayed up may have more data.
+        (True, [CURRENT], 3, "waiting for the Sentinels to promote h2"),
+        (True, [RESTARTED, EMPTY], 3, ""),
+        (True, [], 2, ""),
+        (True, [], 1, "is waiting for a majority of the Sentinels"),
     ],
 )
 def test_a_server_resumes_as_the_primary_only_when_that_is_safe(
-    has_data: bool, keys: dict[str, int], waited: float, leads: bool
-) -> None:
-    assert start.may_lead(has_data, keys, 3, waited) is leads
+    has_data, others, sentinels, reason
+):
+    infos = dict(zip(SERVERS[1:], others, strict=False))
+    states = {sentinel.name: {"flags": "master"} for sentinel in SENTINELS[:sentinels]}
+    found = start.obstacle(SETUP, has_data, infos, states)
+    assert reason in found
+    assert bool(found) == bool(reason)
 
 
-@pytest.mark.parametrize(
-    ("has_data", "started_before", "answers", "keys", "waited", "may"),
-    [
-        (True, True, False, {}, 0, True),
-        (False, False, False, {}, 0, True),  # the cluster is new
-        (False, False, False, {"h3": 0}, 0, True),
-        (False, False, False, {"h3": 5}, 0, False),  # a new host in a cluster that has data
-        (False, True, False, {}, 0, False),
-        (False, True, True, {"h2": 5}, 0, True),
-        (False, True, False, {"h3": 0}, 2.1, True),  # no reachable server has data
-        (False, True, False, {"h3": 5}, 9, False),  # h3 has data, so wait for its promotion
-    ],
-)
-def test_an_empty_replica_waits_for_a_primary_before_it_starts(
-    has_data: bool, started_before: bool, answers: bool, keys: dict[str, int], waited: float,
-    may: bool,
-) -> None:  # fmt: skip
-    assert start.may_follow(has_data, started_before, answers, keys, waited) is may
+def test_a_new_cluster_does_not_wait_for_all_of_its_hosts(tmp_path):
+    (tmp_path / start.NEW_CLUSTER).touch()
+    setup = replace(SETUP, etc=tmp_path)
+    assert start.obstacle(setup, False, {}, {}) == ""
+    assert "promote h2" in start.obstacle(setup, False, {SERVERS[1]: RESTARTED}, {})
 
 
-@pytest.mark.parametrize("primary", [None, SERVERS[1]], ids=["primary", "replica"])
-def test_a_server_keeps_its_previous_role_if_no_sentinel_responds(tmp_path, primary):
-    (tmp_path / "redis.conf").write_text(start.redis_text("port 1", "secret", primary))
-    (tmp_path / "appendonlydir").mkdir()
-    (tmp_path / "appendonlydir/data").write_bytes(bytes(start.EMPTY_BYTES + 1))
+def test_a_replica_keeps_its_previous_role_if_no_sentinel_responds(tmp_path):
+    (tmp_path / "redis.conf").write_text(start.redis_text("port 1", "secret", SERVERS[1]))
     login = mock.MagicMock()
     client = login.client.return_value.__enter__.return_value
     client.info.side_effect = client.sentinel_masters.side_effect = redis.ConnectionError
-    assert start.choose_primary(replace(SETUP, work=tmp_path, data=tmp_path), login) == primary
+    assert start.choose_primary(replace(SETUP, work=tmp_path, data=tmp_path), login) == SERVERS[1]
