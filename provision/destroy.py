@@ -4,6 +4,8 @@ The command is idempotent and also works on partially provisioned hosts. On each
 processes and then removes the systemd unit, disk and data directory. Once a machine has no more
 hosts in the cluster, the cluster's Python environments and system users are removed from it too.
 System packages stay installed.
+
+Unless the whole cluster is being removed, the remaining hosts must have a copy of every result.
 """
 
 from __future__ import annotations
@@ -13,12 +15,12 @@ from dataclasses import replace
 from shlex import join, quote
 
 from cgroups.common.wording import sentence
-from provision import rosters
+from provision import rosters, stored_results
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.connect.agent import with_own_copy
-from provision.connect.contract import OUTPUT_CHARACTERS
+from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.connect.placement import MARK
@@ -37,6 +39,7 @@ from provision.step_reporter import Recap, Reporter, StepCounts
 ROSTER_SECONDS, STEP_SECONDS = 60, 600
 #: How long to keep trying to remove a user that is still in use, in seconds.
 USER_SECONDS = 30
+GONE = "If the host is gone for good, run `fab destroy --orphans --forget`."
 
 # These scripts run on each host. Each one prints a line starting with CHANGED for every item it
 # removes. On failure, it prints the reason to stderr and exits with a nonzero code.
@@ -141,41 +144,55 @@ class NotRemoved(CommandError):
 
 
 def run(
-    inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, yes: bool
+    inventory: Inventory,
+    hosts: Sequence[Host],
+    listener: Listener,
+    *,
+    yes: bool,
+    force: bool = False,
+    forget: bool = False,
 ) -> Result[Recap]:
-    """Remove the given hosts, or the orphaned hosts if `hosts` is empty."""
+    """Remove the given hosts, or the orphaned hosts if `hosts` is empty.
+
+    `force` allows the last copy of a result to be removed. `forget` drops unreachable orphans from
+    the list of members, instead of failing.
+    """
     names = [host.name for host in hosts]
     if not yes:
         targets = ", ".join(names) or "the orphaned hosts"
         listener.confirm("destroy", f"Destroy {targets} in cluster {inventory.cluster.name}?")
     with Reporter(names, listener.out) as reporter:
         if hosts:
-            destroy(inventory, list(hosts), reporter)
+            destroy(inventory, list(hosts), reporter, force=force)
         else:
-            _destroy_orphans(inventory, reporter)
+            _destroy_orphans(inventory, reporter, force=force, forget=forget)
     return reporter.recap()
 
 
-def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> None:
+def destroy(
+    inventory: Inventory, hosts: list[Host], reporter: Reporter, *, force: bool = True
+) -> None:
     """Remove `hosts`, and report the changes and failures.
 
     A failure on one host does not stop the others. If `hosts` covers the whole inventory, hosts
     that were dropped from the inventory earlier are removed too, because there would be no way to
     find them afterward. Raises ProvisionError if another `fab provision` or `fab destroy` is
-    running.
+    running. Unless `force` is true, raises LastCopy if a result would be lost.
     """
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory) if len(hosts) == len(inventory.hosts) else []
-        _destroy(inventory, [*hosts, *orphans], reporter)
+        _destroy(inventory, [*hosts, *orphans], reporter, force=force)
 
 
-def _destroy_orphans(inventory: Inventory, reporter: Reporter) -> None:
+def _destroy_orphans(
+    inventory: Inventory, reporter: Reporter, *, force: bool, forget: bool
+) -> None:
     """Like `destroy`, but remove only the hosts that are no longer in the inventory."""
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory)
         if not orphans:
             reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
-        _destroy(inventory, orphans, reporter)
+        _destroy(inventory, orphans, reporter, force=force, forget=forget)
         remaining = [host for host in orphans if reporter.counts[host.name].failed]
         _update_rosters(inventory, rosters.roster_file([*inventory.hosts, *remaining]))
 
@@ -216,13 +233,29 @@ def _update_rosters(inventory: Inventory, names: bytes) -> None:
         cluster.each(write)
 
 
-def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> None:
+def _destroy(
+    inventory: Inventory,
+    hosts: list[Host],
+    reporter: Reporter,
+    *,
+    force: bool,
+    forget: bool = False,
+) -> None:
     reporter.counts = {host.name: StepCounts() for host in hosts}  # including the orphans
     listed = {host.name for host in inventory.hosts}
     orphans = [host for host in hosts if host.name not in listed]
     extended = replace(inventory, hosts=(*inventory.hosts, *orphans))
     with Hosts(extended) as cluster, exclusive_hosts(cluster, hosts):
-        results = cluster.each(lambda host: _remove_host(cluster, host, reporter), hosts)
+        results: dict[str, Exception | None] = {}
+        if hosts and not force:
+            results |= _require_other_copies(cluster, inventory, hosts)
+        checked = [host for host in hosts if host.name not in results]
+        results |= cluster.each(lambda host: _remove_host(cluster, host, reporter), checked)
+        for host in orphans:
+            if isinstance(error := results[host.name], ConnectionFailed):
+                results[host.name] = None if forget else ConnectionFailed(f"{error} {GONE}")
+                if forget:
+                    reporter.event(host.name, "changed", "forget this unreachable host")
         succeeded = reporter.successes(results)
     if not capabilities(inventory).has_namespace:
         return
@@ -234,6 +267,22 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> Non
             reporter.event(host.name, "changed", "remove the namespace")
         else:
             reporter.counts[host.name].ok += 1
+
+
+def _require_other_copies(
+    cluster: Hosts, inventory: Inventory, hosts: list[Host]
+) -> dict[str, Exception]:
+    """Raise LastCopy if only `hosts` have a result. Return the errors of unreachable ones."""
+    others = [host for host in inventory.hosts if host not in hosts]
+    loss, unreachable = stored_results.last_copies(cluster, hosts, others, save=True)
+    if loss:
+        is_replaced = any(host in inventory.hosts for host in hosts)
+        receivers = [host for host in others if host in inventory.redis_hosts or not is_replaced]
+        raise stored_results.LastCopy(
+            f"{loss} Nothing was removed. {stored_results.advice(inventory, receivers)} To go ahead"
+            " anyway, add --force."
+        )
+    return unreachable
 
 
 def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:

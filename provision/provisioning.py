@@ -1,17 +1,20 @@
-"""`fab provision`: set up all hosts in parallel and start their programs.
+"""`fab provision`: set up the hosts and start their programs.
 
 It creates any network namespaces, gathers facts from every host, chooses the shared secrets and
-applies each host's plan in a separate thread. An interrupted run can safely be repeated, and skips
-the steps that already completed.
+applies each host's plan in a separate thread. The hosts are updated in batches (rollout.py), and
+receive any results that they lack (stored_results.py). An interrupted run can safely be repeated,
+and skips the steps that already completed.
 """
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 
-from provision import rosters
+from cgroups.common.wording import plural
+from provision import mode_change, rollout, rosters
 from provision.agent.inspection import Inspect
 from provision.agent.programs.isolation import WARNING
 from provision.build import bytecode
@@ -22,6 +25,7 @@ from provision.connectivity import check_ports
 from provision.exclusive import cluster_lock, exclusive_hosts
 from provision.host import disk_image, isolation_prefix, namespaces, readiness, start_order
 from provision.host.facts import Facts, gather, host_facts, machine_facts
+from provision.host.layout import secret_path
 from provision.host.plan import Options, Plan, Stage
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
@@ -33,17 +37,24 @@ from provision.reporting.exit_codes import ProvisionError
 from provision.reporting.formats import format_list, format_not_ready
 from provision.reporting.result import Listener, Result
 from provision.step_reporter import Recap, Reporter
+from provision.stored_results import Results
 
 
 def run(
-    inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, check: bool, diff: bool
+    inventory: Inventory,
+    hosts: Sequence[Host],
+    listener: Listener,
+    *,
+    check: bool,
+    diff: bool,
+    serial: int = 0,
 ) -> Result[Recap]:
     """Provision `hosts`, show the progress and return the recap."""
     if not check:
         bytecode.compile_checkout()
     names = [host.name for host in hosts]
     with Reporter(names, listener.out, by_step=not (check or diff)) as reporter:
-        provision(inventory, list(hosts), Options(check=check, diff=diff), reporter)
+        provision(inventory, list(hosts), Options(check=check, diff=diff, serial=serial), reporter)
     result = reporter.recap()
     if not (result.failed or check) and listener.is_person and reporter.console.is_terminal:
         if inventory.cluster.counting:
@@ -65,6 +76,7 @@ def provision(
     if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
         raise ProvisionError(reason)
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
+        excluded: dict[str, Facts] = {}
         phases = _Provisioning(cluster, options, reporter)
         if note := placement.note(inventory):
             reporter.note(note)
@@ -84,9 +96,7 @@ def provision(
                     phases.require_one_release(facts, excluded)
             phases.note_orphans(facts)
             phases.note_missing_systemd(facts)
-            reached = [host for host in hosts if host.name in facts]
-            reporter.successes(cluster.each(lambda h: phases.apply(h, facts[h.name]), reached))
-            phases.await_programs(facts)
+            phases.update_hosts(facts, excluded)
             if not options.check:
                 phases.note_missing_isolation(hosts)
             check_ports(cluster, facts, reporter, dry_run=options.check)
@@ -116,6 +126,8 @@ class _Provisioning:
         self.orphans: list[Host] = []
         self.secrets: dict[str, Key] = {}
         self.identities: dict[Host, Identity] = {}
+        self._is_new_cluster = False
+        self._restarted: dict[str, set[str]] = {}  # the programs on each host
 
     def prepare_machine(self, host: Host) -> None:
         """Install missing programs, such as `ip`, on this machine before creating local hosts.
@@ -214,11 +226,106 @@ class _Provisioning:
                 " after a reboot until you run `fab provision`."
             )
 
-    def apply(self, host: Host, facts: Facts) -> None:
-        site = Site(self.inventory, host, self.secrets, self.orphans, self.identities.get(host))
+    def update_hosts(self, facts: dict[str, Facts], excluded: dict[str, Facts]) -> None:
+        """Apply the plan of every host in `facts`, and wait until the hosts are ready.
+
+        Raises ProvisionError, before changing any host, if the results could be lost.
+        """
+        cluster, inventory, reporter = self.cluster, self.inventory, self.reporter
+        known = self._in_order(facts | excluded)
+        provisioned = [host for host in known if known[host].config]
+        self._is_new_cluster = not provisioned and len(known) == len(inventory.hosts)
+        sources = [*provisioned, *self.orphans] if inventory.cluster.counting and facts else []
+        extended = replace(inventory, hosts=(*inventory.hosts, *self.orphans))
+        with Hosts(extended) if self.orphans else nullcontext(cluster) as everyone:
+            results = Results(everyone, sources, reporter)
+            for name in results.errors.keys() & {host.name for host in self.orphans}:
+                reporter.note(f"Cannot check whether {name} has results that the others lack.")
+            if facts and (change := mode_change.reason(inventory, known)):
+                facts = self._empty_servers(change, facts, results)
+                batches = [list(inventory.hosts)]
+            else:
+                if facts and self.orphans and inventory.redis.replication == "wait":
+                    if not self.options.check:
+                        results.survey("--save")
+                    rollout.retire(everyone, self.orphans, reporter, check=self.options.check)
+                batches = rollout.batches(
+                    cluster,
+                    facts,
+                    self._rehearse,
+                    self.options.serial,
+                    has_jobs=results.has_jobs,
+                    changes_links=any(self._changes_links(h, known[h]) for h in provisioned),
+                )
+            self._update_batches(batches, facts, results)
+
+    def _empty_servers(
+        self, change: str, facts: dict[str, Facts], results: Results
+    ) -> dict[str, Facts]:
+        """Save the results and empty every server for a change of mode. Return the new facts."""
+        hosts = [self.inventory.host(name) for name in facts if facts[name].config]
+        plans = self.cluster.each(lambda host: self._rehearse(host, facts[host.name]), hosts)
+        errors, check = split_results(plans)[1], self.options.check
+        mode_change.require_possible(self.inventory, change, facts, errors, results, check=check)
+        if results.jobs:
+            kept = plural(len(results.jobs), "job")
+            self.reporter.note(f"To {change}, the results of {kept} move to empty servers.")
+        return mode_change.empty_servers(self.cluster, facts, self.options, self.reporter)
+
+    def _update_batches(
+        self, batches: list[list[Host]], facts: dict[str, Facts], results: Results
+    ) -> None:
+        """Update one batch of hosts after another. The first batch has nothing to interrupt."""
+        reporter, done = self.reporter, []
+        for number, batch in enumerate(batches):
+            if number and not self.options.check and rollout.must_stop(batches[number:], reporter):
+                break
+            reporter.successes(self.cluster.each(lambda h: self._apply(h, facts[h.name]), batch))
+            done += batch
+            working = [host for host in batch if not reporter.counts[host.name].failed]
+            if self.options.check:
+                results.note_lacking(working)
+                continue
+            rollout.await_workers(self.cluster, working, facts, reporter)
+            working = [host for host in batch if not reporter.counts[host.name].failed]
+            results.catch_up(working, self._restarted, must_succeed=len(batches) > 1)
+            if number and self.options.serial:
+                self.await_programs({host.name: facts[host.name] for host in batch})
+                del done[-len(batch) :]
+        if not self.options.check:
+            results.await_publication()
+        self.await_programs({host.name: facts[host.name] for host in done})
+
+    def _changes_links(self, host: Host, facts: Facts) -> bool:
+        """Return True if the ports, the passwords or the certificate authority will change."""
+        redis, folder = self.inventory.redis, self.inventory.folder(host)
+        ports = {"servers": redis.port, "sentinels": redis.sentinel_port}
+        passwords = {user: facts.paths.get(secret_path(folder, user)) for user in self.secrets}
+        identity = self.identities.get(host)
+        return (
+            any(one["port"] != ports[key] for key in ports for one in facts.config.get(key, ()))
+            or any(not old or old.sha256 != self.secrets[u].sha256 for u, old in passwords.items())
+            or ("tls" in facts.config) != redis.tls
+            or bool(identity and identity.ca_certificate != facts.ca_certificate)
+        )
+
+    def _site(self, host: Host) -> Site:
+        identity = self.identities.get(host)
+        return Site(
+            self.inventory, host, self.secrets, self.orphans, identity, self._is_new_cluster
+        )
+
+    def _apply(self, host: Host, facts: Facts) -> None:
         plan = Plan(self.cluster, host, self.options, self.reporter)
-        plan.apply(site.stages, facts, self.facts)
+        self._restarted[host.name] = plan.restarted
+        plan.apply(self._site(host).stages, facts, self.facts)
         self.reporter.step(host.name, "")
+
+    def _rehearse(self, host: Host, facts: Facts) -> Plan:
+        """Go through a host's plan without changing or showing anything, and return it."""
+        plan = Plan(self.cluster, host, Options(check=True), Reporter([host.name], None))
+        plan.apply(self._site(host).stages, facts, self.facts)
+        return plan
 
     def await_programs(self, facts: dict[str, Facts]) -> None:
         """Let the user programs start in order, and wait for them to become ready.

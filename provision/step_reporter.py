@@ -89,6 +89,7 @@ class Reporter:
         self._steps: dict[str, dict[str, Counter[str]]] = {}  # step -> host -> kinds of events
         self._current: dict[str, str] = {}
         self._changes: list[str] = []
+        self._activities: dict[str, str] = {}
         columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
         self._progress = Progress(*columns, console=self.console)
         self._rows = {host: self._progress.add_task(host, total=None) for host in self._hosts}
@@ -158,6 +159,14 @@ class Reporter:
             self.console.print(line)
             if detail:
                 self.console.print(escape(detail.rstrip("\n")))
+
+    def waiting(self, host: str, activity: str) -> None:
+        """Say what a host is busy with. Redirected output gets a line whenever this changes."""
+        self.event(host, "begin", activity)
+        with self._lock:
+            if not self.console.is_terminal and self._activities.get(host) != activity:
+                self._activities[host] = activity
+                self.console.print(f"waiting  {host}: {escape(activity)}")
 
     def fail(self, host: str, error: object) -> None:
         """Report and count a failure on a host."""

@@ -305,17 +305,20 @@ class FaultCommands(Commands):
         self,
         *,
         yes: Annotated[bool, "Do not ask for confirmation."] = False,
+        force: Annotated[bool, "Go ahead even if this deletes the last copy of a result."] = False,
         **options: Unpack[Targets],
     ) -> "Result[Wiped]":
-        """Kill a host's Redis with SIGKILL and delete its data.
+        """Kill a host's Redis with SIGKILL and delete its data and saved results.
 
-        supervisord then restarts Redis with an empty database.
+        supervisord then restarts Redis with an empty database. The command refuses to delete the
+        last copy of a finished job, unless you list every host in --host or add --force.
 
         Example: fab wipe-redis --host h2
         """
         from faultline.faults.kinds.wipe import wipe_redis
 
-        return wipe_redis(FaultCall(self._open(), self._listener, **options), yes=yes)
+        request = FaultCall(self._open(), self._listener, **options)
+        return wipe_redis(request, yes=yes, force=force)
 
     @lasting_command
     def partition(

@@ -33,8 +33,15 @@ class HostCommands(Commands):
         limit: Limit = None,
         check: Annotated[bool, "Show what would change without changing anything."] = False,
         diff: Annotated[bool, "Show a diff for each changed file."] = False,
+        serial: Annotated[
+            Number,
+            "Update this many running hosts at a time (default: 1 if Redis has data and must"
+            " restart, otherwise all).",
+        ] = None,
     ) -> "Result[Recap]":
         """Create or update the hosts. Safe to run repeatedly.
+
+        Waits until the workers are ready and every host has the results of the finished jobs.
 
         Example: fab provision --check --diff --limit h1,h2
         """
@@ -42,7 +49,10 @@ class HostCommands(Commands):
 
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
-        return provisioning.run(inventory, hosts, self._listener, check=check, diff=diff)
+        size = units.count(1, 999).optional("--serial", serial, 0)
+        return provisioning.run(
+            inventory, hosts, self._listener, check=check, diff=diff, serial=size
+        )
 
     @own_process
     @command
@@ -52,10 +62,13 @@ class HostCommands(Commands):
         limit: Limit = None,
         yes: Annotated[bool, "Do not ask for confirmation."] = False,
         orphans: Annotated[bool, "Remove only hosts that are no longer in the inventory."] = False,
+        forget: Annotated[bool, "With --orphans, forget the hosts that are unreachable."] = False,
+        force: Annotated[bool, "Go ahead even if this deletes the last copy of a result."] = False,
     ) -> "Result[Recap]":
         """Remove the hosts and files created by `provision`.
 
-        Installed Debian packages are not removed.
+        Installed Debian packages are not removed. With --limit or --orphans, the command refuses to
+        remove the last copy of a finished job.
 
         Example: fab destroy --yes
         """
@@ -65,7 +78,14 @@ class HostCommands(Commands):
         hosts = named_hosts(inventory, "--limit", limit)
         if orphans and limit is not None:
             raise UsageError("--orphans and --limit cannot be used together.")
-        return destroy.run(inventory, [] if orphans else hosts, self._listener, yes=yes)
+        if forget and not orphans:
+            raise UsageError("--forget requires --orphans.")
+        # Removing the whole cluster is a request to delete its results.
+        force |= (
+            not orphans and len(hosts) == len(inventory.hosts) and (len(hosts) > 1 or not limit)
+        )
+        chosen = [] if orphans else hosts
+        return destroy.run(inventory, chosen, self._listener, yes=yes, force=force, forget=forget)
 
     @own_process
     @command

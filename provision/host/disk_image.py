@@ -16,8 +16,9 @@ from provision.agent.protocol import Request
 from provision.connect import agent
 from provision.host import server_commands
 from provision.host.facts import Facts
+from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
-from provision.host.supervision import RELOAD, terminate
+from provision.host.supervision import RELOAD, program_groups, terminate
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.output import sudo_command
 
@@ -81,6 +82,11 @@ def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> It
     if f"{folder}/run" in facts.paths:
         users = [inventory.worker_user, inventory.redis_user]
         end = terminate(server_commands.python(inventory), folder, users)
-        yield replace(end, command=f"{save_redis} </dev/null && {end.command}")
+        # They are started again once the data has been moved.
+        names = tuple(program_groups(program_names(inventory, host)))
+        reason = f"{end.reason}, to restart {', '.join(names)}"
+        yield Command(
+            reason, f"{save_redis} </dev/null && {end.command}", end.stdin, restarts=names
+        )
     place = "the host's disk" if size else "the machine's disk"
     yield command(f"move data to {place}", inventory, host, ManageDisk(step="move", size=size))

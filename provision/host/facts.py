@@ -103,6 +103,8 @@ class Facts:
     - `exposed`: which of the base directory and its parents non-root users can modify.
     - `roster`: the cluster's hosts by name, as recorded by earlier runs.
     - `append_only`: the `appendonly` value in redis.conf, or "" if the file is missing.
+    - `programs_conf`: the contents of programs.conf.
+    - `has_raft_log`: whether the host's Raft node has joined a cluster.
     - `redis_users`: the users in users.acl.
     - `config`: the contents of wc.json.
     - `ca_certificate`, `host_certificate`: the contents of the TLS certificate files.
@@ -139,6 +141,8 @@ class Facts:
     exposed: frozenset[str] = frozenset()
     roster: dict[str, dict[str, Any]] = field(default_factory=dict)
     append_only: str = ""
+    programs_conf: str = ""
+    has_raft_log: bool = False
     redis_users: frozenset[str] = frozenset()
     config: dict[str, Any] = field(default_factory=dict)
     ca_certificate: bytes = b""
@@ -245,6 +249,8 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
         Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
         Fact("clock", "date +%s", least),
         Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
+        Fact("programs_conf", f"cat {etc}/programs.conf", str),
+        Fact("has_raft_log", f"ls {folder}/redis/raftlog.db", bool),
         Fact(
             "redis_users",
             f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl",

@@ -65,7 +65,8 @@ class Command:
     """A shell command to run on the host.
 
     `stdin` is never displayed, and `timeout` is in seconds. Set `outside` if the command needs
-    network access beyond the cluster.
+    network access beyond the cluster. `restarts` lists the programs that the command starts or
+    restarts.
     """
 
     reason: str
@@ -74,6 +75,7 @@ class Command:
     outside: bool = False
     timeout: float = 300  # generous, because emulated machines are very slow
     notify: tuple[str, ...] = ()
+    restarts: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -37,10 +37,14 @@ class Stage:
 
 @dataclass(frozen=True)
 class Options:
-    """Provisioning options. `check` enables a dry run, and `diff` shows changes to files."""
+    """Provisioning options. `check` enables a dry run, and `diff` shows changes to files.
+
+    `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
+    """
 
     check: bool = False
     diff: bool = False
+    serial: int = 0
 
 
 class Plan:
@@ -52,6 +56,8 @@ class Plan:
     def __init__(self, cluster: Hosts, host: Host, options: Options, reporter: Reporter) -> None:
         self.host, self.name, self.connector = host, host.name, cluster.connector(host)
         self.options, self.reporter = options, reporter
+        #: The programs that have been started or restarted, or would be in a dry run.
+        self.restarted: set[str] = set()
         self.pending_folder = f"{cluster.inventory.folder(host)}/run/pending"
 
     def apply(self, stages: Sequence[Stage], facts: Facts, gather: Callable[[Host], Facts]) -> None:
@@ -84,6 +90,7 @@ class Plan:
         self.connector.run(f"mkdir -p {self.pending_folder} && touch {paths}")
 
     def _perform(self, action: Action) -> None:
+        self.restarted.update(action.restarts if isinstance(action, Command) else ())
         detail = self._difference(action) if self.options.diff else ""
         if self.options.check:
             self.reporter.event(self.name, "would", action.reason, detail)

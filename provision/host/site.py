@@ -58,7 +58,8 @@ class Site:
     """The provisioning stages for one host.
 
     `orphans` lists hosts that belong to the cluster but are no longer in the inventory. `identity`
-    has the host's keys and certificates, or is None if TLS is off.
+    has the host's keys and certificates, or is None if TLS is off. `is_new_cluster` is True if no
+    host has been provisioned yet.
     """
 
     inventory: Inventory
@@ -66,6 +67,7 @@ class Site:
     secrets: Mapping[str, Key]
     orphans: Sequence[Host] = ()
     identity: Identity | None = None
+    is_new_cluster: bool = False
 
     def __post_init__(self) -> None:
         inventory, host = self.inventory, self.host
@@ -74,12 +76,14 @@ class Site:
         self.counting = inventory.cluster.counting
         self.has_redis = host in inventory.redis_hosts
         self.is_origin = host in inventory.origins
-        self.repairs = host in inventory.repairing
+        self.repairs = host in (*inventory.repairing, *inventory.saving)
         self.has_firewall = capabilities(inventory).has_firewall
         self.is_raft = server_commands.is_raft(inventory)
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.shares_machine = capabilities(inventory).is_local
         self.own_programs = [program.name for program in inventory.programs_of(host)]
+        #: The programs whose section of programs.conf is changed by `files`, or None if unknown.
+        self._updated: list[str] | None = None
         self.stages = (
             Stage(self.software, gather_again=True, step="system packages"),
             Stage(lambda facts: disk_image.mounted(facts, inventory, host), gather_again=True),
@@ -188,6 +192,13 @@ class Site:
         for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
             content = render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
+        if UPDATE not in facts.pending:  # otherwise, supervisord has not read the old file either
+            old = supervision.sections(facts.programs_conf)
+            new = supervision.sections(render("programs.conf", values).decode())
+            self._updated = [name for name in new if new[name] != old.get(name)]
+        if self.has_sentinel and self.is_new_cluster and self.is_origin:
+            # This lets the first primary start before the other servers are up.
+            yield from operations.file(facts, f"{etc}/new-cluster", b"")
         if self._unit(facts):
             content = render("faultline.service", values)
             path = layout.unit_path(self.inventory.cluster.name)
@@ -213,6 +224,7 @@ class Site:
                 self._unit(facts),
                 self._save_redis(),
                 self.own_programs,
+                self._updated,
             )
         )
         deferrals = start_order.deferrals(self.inventory, self.own_programs)
@@ -249,6 +261,8 @@ class Site:
             yield Command("join the Raft cluster and load its function library", command)
         else:
             command = f"{load} --wait {REDIS_WAIT_SECONDS} || {redis_failure(self.folder)}"
+            if self.has_sentinel:
+                command = f"trap 'rm -f {self.folder}/etc/new-cluster' EXIT; {command}"
             yield Command("load the function library into Redis", command)
 
     def _redis_files(self, facts: Facts, values: dict[str, object]) -> Iterator[Action]:

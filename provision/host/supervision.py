@@ -7,8 +7,9 @@ run is interrupted in between, the next run performs the remaining restarts.
 
 from __future__ import annotations
 
+import re
 import shlex
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.deferral import DeferPrograms
@@ -43,9 +44,10 @@ def terminate(python: str, folder: str, users: list[str], *, now: bool = False) 
     return Command(f"stop the processes in {folder}", command, stdin)
 
 
-def kill(folder: str, name: str) -> Command:
-    """Return a command that kills a program and keeps supervisord from restarting it."""
-    return Command(f"stop {name}", agent.shell_command(folder, KillPrograms(names=[name])))
+def kill(folder: str, *names: str) -> Command:
+    """Return a command that kills programs and keeps supervisord from restarting them."""
+    reason = f"stop {', '.join(program_groups(names))}"
+    return Command(reason, agent.shell_command(folder, KillPrograms(names=names)))
 
 
 def defer(folder: str, seconds: Mapping[str, float]) -> Command:
@@ -62,6 +64,7 @@ def supervised(
     unit: str | None,
     save_redis: str = ":",
     own: Collection[str] = (),
+    updated: Collection[str] | None = None,
 ) -> Iterator[Action]:
     """Start or reload supervisord, and start or restart `programs` as needed.
 
@@ -70,9 +73,10 @@ def supervised(
     - `save_redis`: a command to run before anything that might restart Redis.
     - `own`: the user's programs. They are allowed to exit at first, because their readiness is
       checked later.
+    - `updated`: the programs whose section of programs.conf has changed, or None if unknown.
     """
     pending = facts.pending
-    clear = f"rm -rf {folder}/run/pending"
+    clear, groups = f"rm -rf {folder}/run/pending", tuple(program_groups(programs))
     if facts.programs is None:
         # A killed supervisord leaves its programs running, and Redis holds its port.
         if f"{folder}/run" in facts.paths:
@@ -87,7 +91,7 @@ def supervised(
                 " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
                 f" && systemctl restart {unit} && {_wait(folder)}"
             )
-        yield Command("start supervisord", f"{start} && {clear}")
+        yield Command("start supervisord", f"{start} && {clear}", restarts=groups)
         return
     missing = set(programs) - facts.programs.keys()
     if RELOAD in pending:
@@ -95,15 +99,22 @@ def supervised(
         command = f"{supervisorctl(folder)} reload && sleep 0.2 && {_wait(folder)}"
         if unit:
             command = f"systemctl daemon-reload && systemctl restart {unit} && {_wait(folder)}"
-        yield Command("reload supervisord", f"{save_redis} && {command} && {clear}")
+        command = f"{save_redis} && {command} && {clear}"
+        yield Command(_restarting("reload supervisord", groups), command, restarts=groups)
         return
+    restarts, done = set(groups) & pending, set[str]()
     if UPDATE in pending or missing:
+        changed = tuple(key for key in groups if updated is None or key in updated)
+        # The update restarts these with their new files. A second restart would be a second outage.
+        done = restarts.intersection(updated or (), RESTART_ORDER)
+        restarts -= done
         # `update` fails while programs are stopping, for example on the scaler's request.
         update = f"n=0; until {supervisorctl(folder)} update; do n=$((n + 1)); [ $n -lt 8 ]"
         update += " || exit 1; sleep 1; done"
-        update = f"{save_redis} && {{ {update}; {_not_pending(folder, UPDATE)}; }}"
-        yield Command("update programs", update)
-    restarts = {_group(name) for name in programs} & pending
+        cleared = "; ".join(_not_pending(folder, key) for key in (*sorted(done), UPDATE))
+        update = f"{save_redis} && {{ {update}; {cleared}; }}"
+        running = [key for key in changed if key in program_groups(facts.programs)]
+        yield Command(_restarting("update programs", running), update, restarts=changed)
     # User programs are restarted last, in alphabetical order.
     built_in = [key for key in RESTART_ORDER if key in restarts]
     for key in (*built_in, *sorted(restarts.difference(RESTART_ORDER))):
@@ -117,7 +128,7 @@ def supervised(
         yield _control(folder, f"restart {name}", request, before, _not_pending(folder, key))
     stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
     for name in stopped:
-        if _group(name) not in restarts:
+        if _group(name) not in (*restarts, *done):
             starting = StartPrograms(names=[name], awaited=[] if name in own else [name])
             yield _control(folder, f"start {name}", starting)
     if not (pending or missing or stopped):
@@ -136,6 +147,27 @@ def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
         return
     command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
     yield Command(f"heal leftover faults: {', '.join(ids)}", command)
+
+
+def program_groups(programs: Iterable[str]) -> list[str]:
+    """Return the names of the programs, with all the workers combined into `workers`."""
+    return list(dict.fromkeys(map(_group, programs)))
+
+
+def sections(config: str) -> dict[str, list[str]]:
+    """Return the settings of each program in a programs.conf file, without comments."""
+    found: dict[str, list[str]] = {}
+    lines: list[str] = []
+    for line in config.splitlines():
+        if heading := re.fullmatch(r"\[\w+:(.+)\]", line):
+            lines = found[heading[1]] = []
+        elif line and not line.startswith(";"):
+            lines.append(line)
+    return found
+
+
+def _restarting(reason: str, names: Collection[str]) -> str:
+    return f"{reason} and restart {', '.join(names)}" if names else reason
 
 
 def _group(name: str) -> str:
@@ -160,7 +192,8 @@ def _control(
     show_log = f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
     failed = redis_failure(folder) if name == REDIS and request.awaited else show_log
     command = f"{before} && {agent.shell_command(folder, request)} && {then}"
-    return Command(reason, f"{{ {command}; }} || {failed}")
+    restarts = tuple(program_groups(request.names))
+    return Command(reason, f"{{ {command}; }} || {failed}", restarts=restarts)
 
 
 def _wait(folder: str) -> str:

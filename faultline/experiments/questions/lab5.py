@@ -171,7 +171,7 @@ def rollback(lab: LabCluster) -> Arms:
 
     def recounted(mode: str) -> float:
         lab.cluster(slow=True, redis={"replication": mode, "durability": "none"})
-        answer = lab.job(text, faults=["wipe-redis --host h1 --yes"], under_way=True)
+        answer = lab.job(text, faults=["wipe-redis --host h1 --yes --force"], under_way=True)
         return float(answer["losses"]["recounted"])
 
     return {

@@ -7,6 +7,7 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import Injection
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
+from provision import stored_results
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.word_count_faults import WipeRedis
 from provision.host import server_commands
@@ -20,26 +21,42 @@ WIPE_SECONDS = 60.0
 READY_SECONDS = 30
 
 
-def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
+def wipe_redis(request: FaultCall, *, yes: bool, force: bool = False) -> Result[Wiped]:
     with Injection(request, WIPE_REDIS, Wiped(wiped=[], dry_run=request.dry_run)) as fault:
         wiping = WipeRedis(user=request.inventory.redis_user)
         plan = FaultPlan("killed by SIGKILL and wiped", wiping)
         orders = {target: fault.order(target, plan, WIPE_SECONDS) for target in fault.targets}
-        recovery = _recovery_source(fault.targets)
+        hosts = [target.host for target in fault.targets]
+        names_every_host = bool(request.host) and set(hosts) == set(request.inventory.hosts)
+        others = [host for host in request.inventory.redis_hosts if host not in hosts]
+        loss, _ = stored_results.last_copies(fault.hosts, hosts, others, save=not request.dry_run)
+        is_refused = loss and not (force or names_every_host)
+        if is_refused and not request.dry_run:
+            raise stored_results.LastCopy(
+                f"{loss} Nothing was wiped. {stored_results.advice(request.inventory, others)} To"
+                " wipe Redis anyway, add --force."
+            )
+        recovery = f"{loss}\n{_recovery_source(fault.targets)}".strip()
         if request.dry_run:
             for target, order in orders.items():
                 fault.say(f"{target.label}: would be {order.text}")
-            fault.say(recovery)
+            fault.say(f"{loss} This requires --force." if is_refused else recovery)
             return fault.result()
         if not yes:
             names = format_list(target.host.name for target in orders)
-            warning = f"This deletes all Redis data on {names}, in memory and on disk."
+            warning = (
+                f"This deletes all Redis data and saved results on {names}, in memory and on disk."
+            )
             request.listener.confirm("wipe-redis", f"{warning}\n{recovery}\nWipe Redis on {names}?")
 
         def wipe(target: Target) -> int:
             pid, _ = fault.hosts.call(target.host, orders[target])
             fault.hosts.call(target.host, EndFaults(ids=[orders[target].id]))
-            fault.hosts.connector(target.host).run(_load_functions(target), timeout=90)
+            # In `wait` and `raft` mode, an empty server depends on the others, which may be down.
+            connector = fault.hosts.connector(target.host)
+            may_wait = bool(others) and request.inventory.redis.replication in ("wait", "raft")
+            if connector.run(_load_functions(target), timeout=90, check=not may_wait).exit_code:
+                fault.say(f"{target.label}: waiting for the other servers")
             return int(pid)
 
         for target, pid in fault.each(wipe, orders).items():
@@ -62,6 +79,8 @@ def _recovery_source(targets: list[Target]) -> str:
     peers = [host.name for host in inventory.replicas if host not in wiped]
     servers = [host.name for host in inventory.redis_hosts if host not in wiped]
     if servers and server_commands.is_raft(inventory):
+        if len(servers) < len(wiped):
+            return "Raft has lost its majority. Run `fab provision` to restore the saved results."
         return "The node will rejoin the Raft cluster and copy the data from the other nodes."
     if servers and inventory.redis.replication == "wait":
         return f"The data will be restored from the primary ({format_list(servers, 'or')})."

@@ -1,6 +1,7 @@
 """Faults that are specific to the word count: crashing a worker and wiping Redis."""
 
 import json
+import os
 import signal
 from contextlib import suppress
 from pathlib import Path
@@ -55,10 +56,10 @@ class ArmCrashPoint(Fault):
 
 
 class WipeRedis(Fault):
-    """Delete the Redis data files, then kill Redis and any checkpoint process.
+    """Delete the Redis data files and the saved results, then kill Redis.
 
-    Both processes are paused first so that they cannot write new files. This guarantees that Redis
-    restarts empty.
+    Redis and any checkpoint process are paused first so that they cannot write new files. This
+    guarantees that Redis restarts empty, and that the host cannot restore it from its own disk.
     """
 
     user: str
@@ -70,6 +71,10 @@ class WipeRedis(Fault):
         process_tree.of(program_faults.target(record), with_children=True).pause()
         system_commands.empty_folder(f"{folder}/redis/", *accounts.ids(self.user))
         system_commands.run("sync", f"{folder}/redis/")
+        if os.path.isdir(saved := f"{folder}/jobs/.results"):  # see wc/core/holdings.py
+            owner = os.stat(f"{folder}/jobs")
+            system_commands.empty_folder(saved, owner.st_uid, owner.st_gid)
+            system_commands.run("sync", saved)
         self.heal(folder, record)
 
     def heal(self, folder: str, record: Record) -> None:

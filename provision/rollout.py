@@ -1,0 +1,155 @@
+"""Decide in which order to update the hosts, and wait for each one's programs to start.
+
+Restarting all Redis servers at once would interrupt every job, and would spread a bad change to
+every copy of the data. If the cluster has jobs, its hosts are therefore updated one at a time, like
+Ansible's `serial`. Hosts that are down go first, together, because they have nothing to interrupt
+and the others may need them. In a new cluster, that is every host.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from provision.agent.programs.ready import AwaitReady
+from provision.agent.programs.supervisord import short_name
+from provision.connect.contract import ConnectorError
+from provision.connect.hosts import Hosts
+from provision.host import layout
+from provision.host.facts import Facts
+from provision.host.plan import Plan
+from provision.host.supervision import REDIS, STOPPED, WORKERS, supervisorctl
+from provision.inventory.schema import Host
+from provision.reporting.formats import format_list, format_not_ready
+from provision.step_reporter import Reporter
+
+#: How long each request waits for the programs to start, in seconds.
+ROUND_SECONDS = 2.0
+
+
+def batches(
+    cluster: Hosts,
+    facts: Mapping[str, Facts],
+    rehearse: Callable[[Host, Facts], Plan],
+    size: int,
+    *,
+    has_jobs: bool,
+    changes_links: bool,
+) -> list[list[Host]]:
+    """Divide the hosts in `facts` into batches. The first one interrupts nothing, and can be empty.
+
+    `size` is the size of the later batches, or 0 to choose automatically. `rehearse` returns the
+    result of a dry run on a host. `changes_links` means that updated hosts cannot connect to the
+    others.
+    """
+    inventory = cluster.inventory
+    hosts = [host for host in inventory.hosts if host.name in facts]
+    running = [host for host in hosts if _is_running(facts[host.name])]
+    if not (running and (size or has_jobs)):
+        return [hosts]
+    plans = cluster.each(lambda host: rehearse(host, facts[host.name]), running)
+    # If the dry run fails, so will the real one, and the rollout stops at that host.
+    restarted = {n: plan.restarted if isinstance(plan, Plan) else None for n, plan in plans.items()}
+    if not size and not any(names and REDIS in names for names in restarted.values()):
+        return [hosts]
+    later = [host for host in running if restarted[host.name] != set()]
+    if inventory.cluster.counting and inventory.redis.replication in ("wait", "raft"):
+        if changes_links or not (primary := _primary(cluster, running)):
+            return [hosts]  # no host could catch up before the others have been updated
+        later.sort(key=lambda host: host.name == primary)  # so that there is only one failover
+    size = size or 1
+    first = [host for host in hosts if host not in later]
+    return [first, *(later[start : start + size] for start in range(0, len(later), size))]
+
+
+def _is_running(facts: Facts) -> bool:
+    """Return False if a host's supervisord is down, or if it has a Redis that is down."""
+    return facts.programs is not None and facts.programs.get(REDIS) not in (*STOPPED, "BACKOFF")
+
+
+def _primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
+    """Return the host in the inventory that has the primary or leader, or "" if there is none."""
+    inventory = cluster.inventory
+    for host in hosts:
+        folder = inventory.folder(host)
+        command = f"{folder}/env/bin/python -P -m wc.cli.redis_admin primary"
+        done = cluster.connector(host).run(f"{command} --config {folder}/etc/wc.json", check=False)
+        if done.exit_code == 0:
+            name: str = json.loads(done.stdout)["primary"]
+            return name if name in (one.name for one in inventory.hosts) else ""
+    return ""
+
+
+def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check: bool) -> None:
+    """Stop Sentinel and Redis on hosts that have left a `wait` cluster. Their data is kept.
+
+    Otherwise, one of them could be elected primary, and no other host would know about it.
+    """
+
+    def stop(host: Host) -> bool:
+        connector, control = cluster.connector(host), supervisorctl(cluster.inventory.folder(host))
+        run = partial(connector.run, check=False, outside=connector.lacks_network)
+        states = run(f"{control} status sentinel {REDIS}").stdout
+        if (is_running := "RUNNING" in states and "no such process" not in states) and not check:
+            run(f"{control} stop sentinel {REDIS}")
+        return is_running
+
+    for name, was_running in cluster.each(stop, orphans).items():
+        if was_running is True:
+            verb = "Would stop" if check else "Stopped"
+            reporter.note(f"{verb} Redis and Sentinel on {name}, so that it cannot be the primary.")
+
+
+def must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
+    """Return True if a host has failed, and explain that the `remaining` batches are skipped."""
+    if failed := [name for name, counts in reporter.counts.items() if counts.failed]:
+        names = [host.name for batch in remaining for host in batch]
+        reporter.note(
+            f"Stopped before updating {format_list(names)}, because {format_list(failed)} failed."
+            " Fix the problem and run `fab provision` again, or continue with"
+            f" `fab provision --limit {','.join(names)}`."
+        )
+    return bool(failed)
+
+
+def await_workers(
+    cluster: Hosts, hosts: Sequence[Host], facts: Mapping[str, Facts], reporter: Reporter
+) -> None:
+    """Wait until the word count's programs are up on the hosts that have changed.
+
+    A program that is the target of a fault may never be, so it only gets a note.
+    """
+    inventory = cluster.inventory
+
+    def wait(host: Host) -> None:
+        own = [program.name for program in inventory.programs_of(host)]
+        checks = {
+            name: "worker" if name.startswith(f"{WORKERS}:") else ""
+            for name in layout.program_names(inventory, host)
+            if name not in own
+        }
+        faulty = {fault["target"] for fault in facts[host.name].faults if not fault["keeps_down"]}
+        deadline = time.monotonic() + inventory.cluster.ready_seconds
+        reporter.step(host.name, "workers")
+        reporter.event(host.name, "begin", "starting the workers")
+        while True:
+            found = cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
+            checks = {name: checks[name] for name in found}
+            if set(map(short_name, found)) <= faulty or time.monotonic() >= deadline:
+                break
+            reporter.waiting(host.name, f"starting {', '.join(map(short_name, checks))}")
+        text = "; ".join(f"{short_name(n)}: {format_not_ready(found[n]['reason'])}" for n in found)
+        if not set(map(short_name, found)) <= faulty:
+            raise ConnectorError(
+                f"Some programs are not ready after {inventory.cluster.ready_seconds} s ({text})."
+                " Run `fab logs` to see why, or increase ready_seconds under [cluster]."
+            )
+        if found:
+            reporter.note(f"Faults on {host.name} keep programs from being ready ({text}).")
+
+    changed = [h for h in hosts if inventory.cluster.counting and reporter.counts[h.name].changed]
+    reporter.successes(cluster.each(wait, changed))
+    for host in changed:
+        reporter.step(host.name, "")
