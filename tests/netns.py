@@ -102,8 +102,10 @@ class TestCluster:
             return own_namespaces.folder() / path.relative_to("/var")
         return path
 
-    def fab(self, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        """Run `fab`, and fail the test unless it exits with ``code``."""
+    def fab(
+        self, *arguments: str, code: int | tuple[int, ...] = 0
+    ) -> subprocess.CompletedProcess[str]:
+        """Run `fab`, and fail the test unless it exits with ``code``, or with one of several."""
         command = self.command(*arguments)
         if (self.checkout, self.program) == (CHECKOUT, (str(FAB),)):
             if arguments == ("provision",) and self.inventory.cluster.connection != "ssh":
@@ -119,7 +121,8 @@ class TestCluster:
                 stdin=subprocess.DEVNULL,
                 check=False,
             )
-        assert done.returncode == code, f"{done.args}\n{done.stdout}\n{done.stderr}"
+        codes = (code,) if isinstance(code, int) else code
+        assert done.returncode in codes, f"{done.args}\n{done.stdout}\n{done.stderr}"
         return done
 
     def command(self, *arguments: str) -> list[str]:

@@ -15,6 +15,10 @@ With --simulate, the workers, drivers and repair daemons run in one process on a
 simulated clock instead. This needs no root access, and tries thousands of
 schedules per hour. A failure is shrunk and printed as a test.
 
+With --operate, there are no random faults. Instead, each sequence changes the
+mode and durability, adds, replaces, removes and wipes hosts, and stops and
+starts servers. Every verified job must be intact afterward.
+
 exit codes:
   0  no problems found
   1  a wrong count, a job timeout, a failed command or a leftover resource
@@ -32,10 +36,17 @@ def options() -> argparse.Namespace:
     parser.add_argument("--seconds", type=int, default=600, help="How long to run (default: 600).")
     parser.add_argument("--seed", type=int, help="Random seed, for reproducible runs.")
     parser.add_argument("--keep", action="store_true", help="Keep the cluster after a failure.")
-    parser.add_argument("--simulate", action="store_true", help="Run the seeded simulation.")
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument("--simulate", action="store_true", help="Run the seeded simulation.")
+    kinds.add_argument("--operate", action="store_true", help="Perform random operator actions.")
+    parser.add_argument("--commit", default="", help="With --operate, test this commit instead.")
     given = parser.parse_args()
     if given.simulate and given.keep:
         parser.error("--keep cannot be used with --simulate. Rerun the printed test instead.")
+    if given.operate and given.keep:
+        parser.error("--keep cannot be used with --operate. Rerun the printed seed instead.")
+    if given.commit and not given.operate:
+        parser.error("--commit can only be used with --operate.")
     return given
 
 

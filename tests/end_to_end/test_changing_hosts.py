@@ -1,0 +1,154 @@
+"""Changing a cluster that has results: rolling restarts, new modes, and removing hosts."""
+
+import re
+import shutil
+from contextlib import contextmanager
+
+import pytest
+
+from tests.end_to_end.support import admin, count_of, holding, host_names, write_texts
+from tests.netns import netns_cluster
+from tests.soak.operate import Operator
+from wc.core import holdings
+
+pytestmark = pytest.mark.cluster
+
+COUNTS = {"one": 1, "two": 2, "three": 3}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, public):
+    """Three hosts with a finished job named "kept", whose input has been deleted."""
+    (inputs := public / "changing-hosts").mkdir(mode=0o755)
+    pattern = write_texts(inputs, a="one", b="two two", c="three three three")
+    with netns_cluster(tmp_path_factory.mktemp("changing"), workers={"per_host": 1}) as cluster:
+        cluster.fab("provision")
+        cluster.call("start-job", "--name", "kept", "--input", pattern)
+        assert cluster.call("verify")["verdict"] == "valid"
+        shutil.rmtree(inputs)
+        yield cluster
+
+
+def set_redis(cluster, **settings):
+    cluster.edit(lambda document: document.setdefault("redis", {}).update(settings))
+
+
+def redis_pids(cluster):
+    return [cluster.programs(host).get("redis") for host in host_names(cluster)]
+
+
+@contextmanager
+def unable_to_save(cluster):
+    folders = [cluster.folder(host) / "jobs" / holdings.FOLDER for host in host_names(cluster)]
+    for path in folders:
+        path.chmod(0o500)
+    try:
+        yield
+    finally:
+        for path in folders:
+            path.chmod(0o700)
+
+
+def steps(output):
+    """Return the restarts of Redis and the waits that follow them, such as "restart h1"."""
+    pattern = r"^\w+ +(h\d): (?:.*(restart)(?: \S+,)* redis|(catch)ing up)"
+    return [
+        f"{restart or catch} {host}" for host, restart, catch in re.findall(pattern, output, re.M)
+    ]
+
+
+def test_redis_restarts_on_one_host_at_a_time(cluster):
+    set_redis(cluster, max_memory="500MB")
+    before = redis_pids(cluster)
+    planned = cluster.fab("provision", "--check").stdout
+    assert steps(planned) == ["restart h1", "restart h2", "restart h3"]
+    assert redis_pids(cluster) == before
+
+    expected = [f"{step} {host}" for host in host_names(cluster) for step in ("restart", "catch")]
+    assert steps(cluster.fab("provision").stdout) == expected
+    assert all(map(cluster.all_run, host_names(cluster)))
+
+
+def test_the_serial_option_sets_the_batch_size(cluster):
+    set_redis(cluster, max_memory="600MB")
+    found = steps(cluster.fab("provision", "--serial", "2").stdout)
+    assert sorted(found[:2]) == ["restart h1", "restart h2"]
+    assert found[4:] == ["restart h3", "catch h3"]
+
+
+def test_a_rolling_change_stops_at_the_first_host_that_fails(cluster):
+    set_redis(cluster, max_memory="700MB")
+    before, blocker = redis_pids(cluster), cluster.folder("h2") / "etc/redis.conf"
+    blocker.unlink()
+    (blocker / "in the way").mkdir(parents=True)
+    try:
+        output = cluster.fab("provision", code=1).stdout
+    finally:
+        shutil.rmtree(blocker)
+    assert "Stopped before updating h3, because h2 failed" in output
+    after = redis_pids(cluster)
+    assert after[0] != before[0]
+    assert after[2] == before[2]
+    cluster.fab("provision")
+
+
+def test_a_change_of_mode_is_refused_if_it_would_lose_anything(cluster, folder):
+    single = cluster.edited_copy(lambda document: document["redis"].update(replication="single"))
+    before = redis_pids(cluster)
+    assert "All hosts must change together" in single.error("provision", "--limit", "h1")
+    with holding(cluster, "before-commit"):
+        source = ("--input", write_texts(folder, a="a"))
+        cluster.call("start-job", "--name", "running", *source, "--no-wait")
+        assert "The counts of job running are not final" in single.error("provision")
+    assert redis_pids(cluster) == before
+    cluster.call("start-job", "--name", "running")
+    cluster.call("delete-job", "--job", "running")
+
+
+def test_a_job_is_not_valid_until_a_host_can_save_it(cluster, folder):
+    with unable_to_save(cluster):
+        cluster.call("start-job", "--name", "unsaved", "--input", write_texts(folder, a="a"))
+        assert "complete (not saved)" in cluster.fab("jobs").stdout
+        assert "complete (not saved)" in cluster.fab("status", "--job", "unsaved").stdout
+        verdict = cluster.call("verify", "--job", "unsaved", code=2)
+        assert verdict["verdict"] == "unknown"
+        assert "a crash could still lose them" in verdict["reason"]
+    assert cluster.call("verify", "--job", "unsaved")["verdict"] == "valid"
+    assert "not saved" not in cluster.fab("jobs").stdout
+    cluster.call("delete-job", "--job", "unsaved")
+
+
+def test_the_last_copy_of_a_result_is_only_removed_by_force(cluster, folder):
+    set_redis(cluster, replication="single")
+    cluster.fab("provision")
+    assert re.search(r"^kept +complete +3 ", cluster.fab("jobs").stdout, re.M)
+    cluster.call("start-job", "--name", "only", "--input", write_texts(folder, a="a"))
+
+    error = cluster.call("wipe-redis", "--host", "h1", "--yes", code=2)["error"]
+    assert error["kind"] == "last-copy"
+    assert "jobs kept and only" in error["message"]
+    # h2 and h3 have saved "kept", so provisioning can give it to a new host.
+    assert "h1 has the only copy of job only." in cluster.error("destroy", "--limit", "h1", "--yes")
+    without_h1 = cluster.edited_copy(lambda document: document["hosts"].pop(0))
+    with unable_to_save(cluster):  # otherwise, the new first host would save a copy
+        assert "the only copy of job only" in without_h1.error("destroy", "--orphans", "--yes")
+    assert admin(cluster, "h1").dbsize()
+
+    cluster.call("destroy", "--limit", "h1", "--yes", "--force")
+    cluster.fab("provision")
+    assert [job["name"] for job in cluster.call("jobs")["jobs"]] == ["kept"]
+    assert count_of(cluster.call("top", "--job", "kept")) == COUNTS
+
+
+def test_verified_jobs_survive_a_sequence_of_operator_actions(tmp_path, folder):
+    """This is a fixed sample of what `scripts/soak --operate` does at random."""
+    with netns_cluster(tmp_path, workers={"per_host": 1}) as cluster:
+        operator = Operator(cluster, folder)
+        for action in (
+            "mode crdt", "count manual", "mode single aof", "rebuild h1", "count", "mode wait",
+            "replace h2", "stop redis h1", "stop redis h3", "wipe h4", "start redis h3",
+        ):  # fmt: skip
+            operator.perform(*action.split())
+        assert (cluster.inventory.redis.replication, operator.hosts) == ("wait", ["h1", "h3", "h4"])
+        assert len(operator.verified) == 2
+        assert (operator.lost_jobs(), operator.failures) == ([], [])
