@@ -47,7 +47,10 @@ def main(bundle: str, target: Path) -> int:
                 install(name, archive.read(name), site, target)
     # Compile the modules now, because the environment is read-only for the users who run them.
     skip_tests = re.compile(r"/tests?/")
-    compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
+    try:
+        compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=min(4, os.cpu_count() or 1))
+    except OSError:  # a process pool needs /dev/shm, which some containers lack
+        compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
     # Otherwise, a hard reset could leave empty files in an environment that is marked as complete.
     subprocess.run(["sync", "-f", target], check=True)
     marker.touch()

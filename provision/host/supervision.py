@@ -27,6 +27,8 @@ SENTINEL = "sentinel"
 RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
 STOPPED = {"STOPPED", "EXITED", "FATAL"}
 START_SECONDS = 60  # Python takes seconds to start on an emulated machine
+#: A Python program that connects to a Unix socket.
+CONNECT = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])"
 
 
 def supervisorctl(folder: str) -> str:
@@ -84,7 +86,9 @@ def supervised(
         # supervisord starts listening before it daemonizes, so there is no need to wait. If an
         # instance from an interrupted run wins the race, this one fails and we wait for the winner.
         start = f"{folder}/env/bin/python -I -m provision.agent.logout {folder}"
-        start = f"cd {folder} && {{ {start} || {_wait(folder)}; }}"
+        # It sleeps for a second before it starts any program, unless a client connects.
+        wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
+        start = f"cd {folder} && {{ {start} && {wake} || {_wait(folder)}; }}"
         if unit:
             start = (
                 f"systemctl daemon-reload && systemctl enable --quiet {unit}"

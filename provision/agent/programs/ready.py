@@ -63,7 +63,7 @@ class AwaitReady(Request[dict[str, NotReady]]):
             waiting = {name: check for name, check in waiting.items() if found[name]["reason"]}
             if not waiting or time.monotonic() >= deadline:
                 break
-            time.sleep(POLL_SECONDS * (4 if "run" in waiting.values() else 1))
+            time.sleep(POLL_SECONDS * (4 if {"run", "worker"} & set(waiting.values()) else 1))
         if waiting or not self.steady:
             return {name: found[name] for name in waiting}
         from provision.agent import history  # noqa: PLC0415 - slow
