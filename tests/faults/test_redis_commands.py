@@ -116,13 +116,13 @@ def test_wiping_redis_deletes_the_data_even_during_a_background_save(cluster):
     client.mset({f"{{job}}:{number}": "lost" for number in range(1000)})
     client.save()
     users, old = users_of(client), redis_pid(cluster)
-    assert "--yes" in cluster.fab("wipe-redis", "--host", "h1", code=2).stderr
+    assert "--yes" in cluster.fab("wipe-redis", "--force", code=2).stderr
 
     # Delay the background save by one second per key, so that it cannot finish during the test.
     client.config_set("rdb-key-save-delay", 1_000_000)
     client.bgsave()
     poll(lambda: client.info("persistence")["rdb_bgsave_in_progress"])
-    answer = run(cluster, "wipe-redis --host h1 --yes")
+    answer = run(cluster, "wipe-redis --host h1 --yes --force")
 
     assert answer["wiped"] == [{"host": "h1", "target": "redis", "pid": old}]
     assert not os.path.exists(f"/proc/{old}")
