@@ -14,8 +14,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from cgroups.common.wording import plural
+from provision import redis_queries
 from provision.connect.contract import run_as
-from provision.connect.hosts import Hosts, results_or_raise
+from provision.connect.hosts import Hosts, results_or_raise, split_results
 from provision.host import config_files, supervision
 from provision.host.facts import Facts
 from provision.host.operations import Action, Command
@@ -108,6 +110,28 @@ def require_possible(
     if not check and results.jobs:
         results.survey("--save", "--force")
         require_in(one["saved"] for one in results.found.values())
+
+
+def require_no_foreign_keys(
+    cluster: Hosts, change: str, hosts: list[Host], reporter: Reporter
+) -> None:
+    """Raise ProvisionError if the change would delete keys that a user has stored in Redis."""
+    replies, errors = split_results(
+        cluster.each(lambda host: redis_queries.ask(cluster, host, "foreign-keys"), hosts)
+    )
+    for name, found in replies.items():
+        if found["count"]:
+            raise ProvisionError(
+                f"Cannot {change}. The replica that {name} uses has {plural(found['count'], 'key')}"
+                f" that faultline did not create, including {format_list(found['first'])}. Only job"
+                " results are carried over, so move or delete your own keys first. No server was"
+                " changed."
+            )
+    if errors:
+        reporter.note(
+            f"Could not check Redis on {format_list([*errors])} for keys that faultline did not"
+            " create. Only job results are carried over."
+        )
 
 
 def empty_servers(

@@ -267,9 +267,10 @@ class _Provisioning:
         plans = self.cluster.each(lambda host: self._rehearse(host, facts[host.name]), hosts)
         errors, check = split_results(plans)[1], self.options.check
         mode_change.require_possible(self.inventory, change, facts, errors, results, check=check)
+        mode_change.require_no_foreign_keys(self.cluster, change, hosts, self.reporter)
         if results.jobs:
             kept = plural(len(results.jobs), "job")
-            self.reporter.note(f"To {change}, the results of {kept} move to empty servers.")
+            self.reporter.note(f"The results of {kept} will be copied to the new Redis servers.")
         return mode_change.empty_servers(self.cluster, facts, self.options, self.reporter)
 
     def _update_batches(
@@ -286,7 +287,7 @@ class _Provisioning:
             if self.options.check:
                 results.note_lacking(working)
                 continue
-            rollout.await_workers(self.cluster, working, facts, reporter)
+            rollout.await_workers(self.cluster, working, facts, self._restarted, reporter)
             working = [host for host in batch if not reporter.counts[host.name].failed]
             results.catch_up(working, self._restarted, must_succeed=len(batches) > 1)
             if number and self.options.serial:

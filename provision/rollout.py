@@ -8,11 +8,12 @@ and the others may need them. In a new cluster, that is every host.
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
+from provision import redis_queries
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import ConnectorError
@@ -38,11 +39,11 @@ def batches(
     has_jobs: bool,
     changes_links: bool,
 ) -> list[list[Host]]:
-    """Divide the hosts in `facts` into batches. The first one interrupts nothing, and can be empty.
+    """Divide the hosts in `facts` into batches, which are updated one after another.
 
-    `size` is the size of the later batches, or 0 to choose automatically. `rehearse` returns the
-    result of a dry run on a host. `changes_links` means that updated hosts cannot connect to the
-    others.
+    The first batch has the hosts that need no rolling restart, and can be empty. `size` is the size
+    of the later batches, or 0 to choose automatically. `rehearse` returns the result of a dry run
+    on a host. `changes_links` means that updated hosts cannot connect to the others.
     """
     inventory = cluster.inventory
     hosts = [host for host in inventory.hosts if host.name in facts]
@@ -71,14 +72,9 @@ def _is_running(facts: Facts) -> bool:
 
 def _primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
     """Return the host in the inventory that has the primary or leader, or "" if there is none."""
-    inventory = cluster.inventory
-    for host in hosts:
-        folder = inventory.folder(host)
-        command = f"{folder}/env/bin/python -P -m wc.cli.redis_admin primary"
-        done = cluster.connector(host).run(f"{command} --config {folder}/etc/wc.json", check=False)
-        if done.exit_code == 0:
-            name: str = json.loads(done.stdout)["primary"]
-            return name if name in (one.name for one in inventory.hosts) else ""
+    with suppress(ConnectorError):
+        name = redis_queries.primary(cluster, hosts)
+        return name if name in (host.name for host in cluster.inventory.hosts) else ""
     return ""
 
 
@@ -99,7 +95,7 @@ def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check
     for name, was_running in cluster.each(stop, orphans).items():
         if was_running is True:
             verb = "Would stop" if check else "Stopped"
-            reporter.note(f"{verb} Redis and Sentinel on {name}, so that it cannot be the primary.")
+            reporter.note(f"{verb} Redis and Sentinel on {name}, which has left the cluster.")
 
 
 def must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
@@ -115,18 +111,24 @@ def must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
 
 
 def await_workers(
-    cluster: Hosts, hosts: Sequence[Host], facts: Mapping[str, Facts], reporter: Reporter
+    cluster: Hosts,
+    hosts: Sequence[Host],
+    facts: Mapping[str, Facts],
+    restarted: Mapping[str, set[str]],
+    reporter: Reporter,
 ) -> None:
-    """Wait until the word count's programs are up on the hosts that have changed.
+    """Wait until the word count's programs are ready on the hosts that have changed.
 
-    A program that is the target of a fault may never be, so it only gets a note.
+    `restarted` lists the programs that were restarted on each host. A program that is the target
+    of a fault may never become ready, so it gets a note instead of an error.
     """
     inventory = cluster.inventory
 
     def wait(host: Host) -> None:
         own = [program.name for program in inventory.programs_of(host)]
+        worker_check = "worker" if WORKERS in restarted[host.name] else ""
         checks = {
-            name: "worker" if name.startswith(f"{WORKERS}:") else ""
+            name: worker_check if name.startswith(f"{WORKERS}:") else ""
             for name in layout.program_names(inventory, host)
             if name not in own
         }

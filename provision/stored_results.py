@@ -161,7 +161,7 @@ def last_copies(
 
 
 def advice(inventory: Inventory, receivers: Collection[Host]) -> str:
-    """Say how to keep the results that only some hosts have, if `receivers` could take them."""
+    """Tell the user how to keep a last copy. `receivers` are the hosts that could store it."""
     if receivers and inventory.cluster.counting:
         return "To keep the results, run `fab provision`, which copies them to the other hosts."
     return "To keep the results, export them with `fab merge-counters --export HOST --file FILE`."

@@ -136,7 +136,7 @@ def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
         names = ", ".join(sorted(removed))
         cause = f"are no longer in the inventory ({names}). Add them back"
         if removed <= {host.name for host in cluster.inventory.hosts}:
-            cause = f"no longer have a driver ({names}). Go back to its replication mode"
+            cause = f"no longer have a driver ({names}). Switch back to the mode that it ran in"
         raise JobError(
             f"Job {spec.name} depends on hosts that {cause}, or recount from scratch with "
             f"`fab start-job --replace --name {spec.name} --input ...`."

@@ -96,6 +96,10 @@ def test_a_change_of_mode_is_refused_if_it_would_lose_anything(cluster, folder):
     single = cluster.edited_copy(lambda document: document["redis"].update(replication="single"))
     before = redis_pids(cluster)
     assert "All hosts must change together" in single.error("provision", "--limit", "h1")
+    with admin(cluster, "h2") as client:
+        client.set("mine", "precious")
+        assert "1 key that faultline did not create, including 'mine'" in single.error("provision")
+        assert client.getdel("mine") == b"precious"
     with holding(cluster, "before-commit"):
         source = ("--input", write_texts(folder, a="a"))
         cluster.call("start-job", "--name", "running", *source, "--no-wait")

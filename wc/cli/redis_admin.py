@@ -22,7 +22,7 @@ from typing import Any
 from cgroups.common.waiting import wait_until
 from wc.backends.backend_types import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
-from wc.backends.redis import background_save, functions, running_settings
+from wc.backends.redis import background_save, functions, keys, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
 from wc.core import config as configuration
 from wc.core import host_program
@@ -99,6 +99,17 @@ def primary(config: Config) -> dict[str, Any]:
         if server["role"] == "primary":
             return {"primary": server["host"]}
     raise Unavailable(config.host, "There is currently no primary server.")
+
+
+def foreign_keys(config: Config) -> dict[str, Any]:
+    """Count the keys in this host's replica that faultline did not create, and name a few.
+
+    Raises Unavailable if the replica does not respond.
+    """
+    with closing(open_replicas(config, "admin")[0]) as replica:
+        names: Any = replica.client.keys()  # RedisRaft does not support SCAN
+    foreign = sorted(name for name in names if not keys.OWN.match(name))
+    return {"count": len(foreign), "first": [repr(name[:60])[1:] for name in foreign[:3]]}
 
 
 def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]:
@@ -198,7 +209,7 @@ def main(argv: list[str] | None = None) -> int:
         "0 success; 1 Redis is not responding",
         "load --config etc/wc.json --wait 10",
     )
-    actions = ("check", "load", "keep", "convert", "primary", "restore")
+    actions = ("check", "load", "keep", "convert", "primary", "restore", "foreign-keys")
     parser.add_argument("action", choices=actions)
     parser.add_argument("--wait", type=float, default=10.0, help="Seconds to wait for Redis.")
     parser.add_argument(
@@ -221,6 +232,7 @@ def main(argv: list[str] | None = None) -> int:
         "check": lambda config: check(config, redis_config),
         "restore": lambda config: restore(config, redis_config),
         "primary": primary,
+        "foreign-keys": foreign_keys,
         "load": lambda config: load(config, wait),
         "keep": lambda config: keep(config, durability, wait),
         "convert": lambda config: convert(config, durability, server, options.user, wait),

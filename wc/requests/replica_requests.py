@@ -86,7 +86,9 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
     """List the results on this host's disk and in its replica."""
 
     save: Annotated[bool, "First save the finished jobs, unless durability is none."] = False
-    force: Annotated[bool, "With --save, save them in any case, and check existing files."] = False
+    force: Annotated[bool, "Check the existing files, and make --save ignore the durability."] = (
+        False
+    )
     job: Annotated[str, "Save only this job."] = ""
     offline: Annotated[bool, "Do not connect to Redis."] = False
 
@@ -113,7 +115,7 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
 class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
     """Get missing results from the disk and the other replicas. Reads tombstones from stdin.
 
-    The reply has errors for as long as this host's Redis is not ready to stand in for another.
+    The reply contains errors until this host's Redis could take over from another server.
     """
 
     deleted: Annotated[dict[str, list[str]], Stdin.JSON]

@@ -38,7 +38,7 @@ def report(config: Config, replica: Replica | None) -> Holdings:
     try:
         if replica:
             _read_replica(config, replica, found)
-            ended = {}  # the replica knows better which of these results it has
+            ended = {}  # the replica's own report is more accurate
     except Unavailable as error:
         found["errors"].append(str(error))
     has_server = config.host in (server.name for server in config.servers or config.replicas)

@@ -5,7 +5,6 @@ The program restarts immediately, or after the time given with --for.
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 from typing import cast
 
@@ -14,8 +13,8 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
+from provision import redis_queries
 from provision.agent.faults.program_faults import Kill, KillClient, Stop
-from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, duration
@@ -85,14 +84,5 @@ def _primary(inventory: Inventory) -> str:
     """
     if inventory.redis.replication not in ("wait", "raft"):
         raise UsageError('--primary requires replication = "wait" or "raft" under [redis].')
-    errors = []
-    with Hosts(inventory) as hosts:
-        for host in inventory.hosts:
-            folder = inventory.folder(host)
-            admin = f"{folder}/env/bin/python -I -m wc.cli.redis_admin"
-            command = f"{admin} primary --config {folder}/etc/wc.json"
-            try:
-                return str(json.loads(hosts.connector(host).run(command).stdout)["primary"])
-            except ConnectorError as error:
-                errors.append(error)
-    raise errors[-1]
+    with Hosts(inventory) as cluster:
+        return redis_queries.primary(cluster, inventory.hosts)

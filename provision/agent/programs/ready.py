@@ -17,8 +17,6 @@ from provision.agent.protocol import Request
 ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
 #: For this long after a restart, the not-ready reason includes the time of the last exit.
 RECENT_SECONDS = 10
-#: The longest that a worker is assumed to need for starting, in seconds.
-WORKER_SECONDS = 30
 #: The maximum amount of program output to include in a not-ready reason.
 OUTPUT_BYTES = 300
 #: What a program's start script prints if its command is misspelt.
@@ -46,7 +44,7 @@ class AwaitReady(Request[dict[str, NotReady]]):
     - "tcp:ADDRESS:PORT": the program accepts connections.
     - "http:ADDRESS:PORT/PATH": the program responds with a status below 400.
     - "run": the program's check script succeeds.
-    - "worker": as "", and the worker has written its PID file, which it does once it can take work.
+    - "worker": the worker has also written its PID file, which means that it can take work.
 
     If `steady` is set, the programs must also stay up for another second. This catches programs
     that daemonize, which respond only until their main process exits.
@@ -105,7 +103,7 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
     elif begun < start:
         reason = "is still unpacking files or running init"
     elif check == "worker" and not _has_pid_file(folder, name, start):
-        reason = "has just started"
+        reason = "has not finished starting"
     elif check not in ("", "worker"):
         reason = _check(folder, name, check)
     else:
@@ -122,11 +120,8 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
 def _has_pid_file(folder: str, name: str, start: float) -> bool:
     """Return True if a worker has written its PID file since it started.
 
-    The worker user controls the path, so only the file's time is read. A worker cannot write the
-    file on a full disk, so this also returns True after WORKER_SECONDS.
+    The worker user controls the path, so only the file's modification time is read.
     """
-    if time.time() - start > WORKER_SECONDS:
-        return True
     with suppress(OSError):
         written = os.lstat(f"{folder}/jobs/.workers/{supervisord.short_name(name)}").st_mtime
         return written >= start

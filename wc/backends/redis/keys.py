@@ -6,7 +6,11 @@ registry's keys start with ``wc:``.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
+
+#: Matches the name of any key that faultline creates.
+OWN = re.compile(rb"wc:|\{[^}]+\}:")
 
 #: hash: job name -> specification (JSON)
 REGISTRY = "wc:jobs"
