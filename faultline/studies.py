@@ -205,6 +205,10 @@ class StudyCommands(Commands):
         trusted: Annotated[
             bool, "Grade several submissions without root, although the sandbox is then weaker."
         ] = False,
+        schedules: Annotated[
+            Number, "Number of random schedules for the search test to try (default: 600)."
+        ] = None,
+        replay: Annotated[Text, "Run only this schedule, which the search test printed."] = None,
     ) -> "Result[Grades]":
         """Grade lab solutions under faults and explain any failures.
 
@@ -214,13 +218,21 @@ class StudyCommands(Commands):
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
-        from faultline.grader.grade_command import default_runs, faults_to_test, grade
+        from faultline.grader.grade_command import (
+            default_runs,
+            faults_to_test,
+            grade,
+            schedule_to_replay,
+        )
         from faultline.grader.grades.grade_store import Settings
+        from faultline.grader.sandbox.sandbox_messages import SCHEDULES, SEARCH
 
         if not self._listener.is_person:
             self._warn_ignored("with --json", csv=csv)
+        if SEARCH not in (tested := faults_to_test(lab, faults)):
+            self._warn_ignored("without the search test", schedules=schedules)
         settings = Settings(
-            faults=(tested := faults_to_test(lab, faults)),
+            faults=tested,
             runs=units.count(1, 1000).optional("--runs", runs, default_runs(tested)),
             seed=units.count().option("--seed", seed),
             seconds=units.duration(1, 86400).option("--timeout", timeout),
@@ -229,6 +241,8 @@ class StudyCommands(Commands):
             data=user_paths.pattern(str(data)) if data else "",
             python=path_of(python) or "",
             requirements=path_of(requirements) or "",
+            schedules=units.count(0, 10**7).optional("--schedules", schedules, SCHEDULES),
+            replay=schedule_to_replay(replay, tested),
         )
         return grade(
             str(folder or ""), Path(output or ""), settings, self._listener, as_csv=csv,

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from cgroups import dispositions
 from faultline.grader.course_environment import Environment
-from faultline.grader.sandbox.sandbox_messages import LABS, Outcome, Task
+from faultline.grader.sandbox.sandbox_messages import ON_HOSTS, Outcome, Task
 from provision.build.cache import PACKAGES
 from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import CommandError
@@ -67,7 +67,7 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
     seconds = task.seconds + GRACE_SECONDS
     command = _bwrap_command(submission, data, task, environment)
     if is_rootless():
-        command += ["unshare", "--map-root-user", *(["--net"] if task.fault in LABS[5] else [])]
+        command += ["unshare", "--map-root-user", *(["--net"] if task.fault in ON_HOSTS else [])]
     command += [sys.executable, "-m", "faultline.grader.sandbox"]
     command += [environment.python, environment.server]
     if dispositions.reset_in_child():
@@ -105,7 +105,7 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
     if is_rootless():
         command += ["--unshare-user", "--uid", NOBODY, "--gid", NOBODY]
     else:
-        for name in CAPABILITIES + (HOST_CAPABILITIES if task.fault in LABS[5] else ()):
+        for name in CAPABILITIES + (HOST_CAPABILITIES if task.fault in ON_HOSTS else ()):
             command += ["--cap-add", f"CAP_{name}"]
     for folder in ("bin", "sbin", "lib", "lib64"):
         if (path := Path("/", folder)).is_symlink():
@@ -125,6 +125,7 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
         str(submission): "/submission",
         str(data): "/data",
     }
+    bound |= {environment.greenlet: "/greenlet"} if environment.greenlet else {}
     cache = _bytecode()
     for source, target in (bound | cache).items():
         for parent in [*Path(target).parents][-2::-1]:

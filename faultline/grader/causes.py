@@ -65,7 +65,7 @@ def cause(
     if raised:  # the client's report may end with the same exception
         ended = ended.partition(f": {error}")[0]
     causes = [outcome.library_error, raised, empty_tweets, *outcome.unmet, ended]
-    causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
+    causes += _refusals(outcome)
     is_exact = outcome.complete and not wrong
     if not outcome.client_failed:  # if the client failed, the workers had no time to finish
         causes += (left := [*_stream(len(expected), outcome)])
@@ -82,6 +82,14 @@ def cause(
     text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
     exact = "match the fault-free baseline" if is_own else "are correct"
     return f"The counts {exact}, but there was another problem. {text}" if is_exact else text
+
+
+def _refusals(outcome: Outcome) -> Iterator[str]:
+    """Yield what the sandbox blocked, and the errors from Redis that the submission caught."""
+    yield from (f"The sandbox blocked an attempt {what}." for what in outcome.refused)
+    for reply in outcome.replies:
+        if reply.partition(": ")[2][:40] not in outcome.traceback:
+            yield f"Redis replied with an error in {reply}"
 
 
 def exception(traceback: str) -> str:
@@ -223,7 +231,7 @@ def replica_cause(
     else:
         ended = outcome.ended
     causes = [outcome.library_error, raised, ended]
-    causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
+    causes += _refusals(outcome)
     if any(wrong.values()):
         files = _replica_files(expected, outcome, wrong)
         causes += files or _replica_words(expected, outcome, wrong, is_own=is_own)

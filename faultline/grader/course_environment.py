@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +33,7 @@ from importlib import metadata
 
 found = {"python": sys.version.split()[0], "program": sys.executable}
 found["folders"] = [sys.prefix, sys.base_prefix]
-for name in ("pandas", "redis"):
+for name in ("greenlet", "pandas", "redis"):
     try:
         found[name] = metadata.version(name)
     except metadata.PackageNotFoundError:
@@ -46,13 +46,15 @@ print(json.dumps(found))
 class Environment:
     """The Python and Redis executables that submissions use, and their versions.
 
-    ``paths`` lists what must be mounted in the sandbox to run them.
+    ``paths`` lists what must be mounted in the sandbox to run them. ``greenlet`` is a directory
+    that provides that package to the search, unless the interpreter has it.
     """
 
     python: str
     server: str
     paths: tuple[str, ...]
     versions: str
+    greenlet: str = ""
 
 
 def prepare(
@@ -76,6 +78,19 @@ def prepare(
     prefix = Path(server).parents[1]
     needed = str(prefix) if (prefix / "conda-meta").is_dir() else server
     return Environment(found["program"], server, (*found["folders"], needed), versions)
+
+
+def with_greenlet(environment: Environment, listener: Listener) -> Environment:
+    """Add the package that the search needs. If that fails, warn that it cannot run."""
+    found = _probe(environment.python)
+    if found["greenlet"]:
+        return environment
+    try:
+        python = _virtualenv(found, "", listener, "greenlet")
+    except UsageError as error:
+        listener.warn(f"warning: The search cannot run. {error}")
+        return environment
+    return replace(environment, greenlet=str(next(Path(python).parents[1].glob("lib/*/site-*"))))
 
 
 def _server() -> tuple[str, str]:
@@ -112,13 +127,15 @@ def _probe(python: str) -> dict[str, Any]:
     return found
 
 
-def _virtualenv(base: dict[str, Any], requirements: str, listener: Listener) -> str:
+def _virtualenv(base: dict[str, Any], requirements: str, listener: Listener, only: str = "") -> str:
     """Create or reuse a virtual environment, and return the path to its Python.
 
-    It contains the packages in ``requirements``, or the course's packages by default.
+    It contains the packages in ``requirements``, or ``only`` one package, or else the course's.
     """
     python = os.path.realpath(base["program"])
-    if requirements:
+    if only:
+        wanted, text, name = [only], only.encode(), only
+    elif requirements:
         try:
             text = Path(requirements).read_bytes()
         except OSError as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Sequence
 from dataclasses import replace
@@ -13,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 from cgroups.common.wording import plural, sentence
 from faultline.grader.bubblewrap import is_rootless
-from faultline.grader.course_environment import prepare
+from faultline.grader.course_environment import prepare, with_greenlet
 from faultline.grader.grades.grade_store import (
     FEEDBACK,
     GRADES,
@@ -28,7 +29,15 @@ from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import Grades, Progress
 from faultline.grader.grading import grade_all
 from faultline.grader.input_data import Data, make_data
-from faultline.grader.sandbox.sandbox_messages import DEFAULT_FAULTS, FAULTS, LABS
+from faultline.grader.judge import BUSY
+from faultline.grader.sandbox.sandbox_messages import (
+    DEFAULT_FAULTS,
+    FAULTS,
+    LAB_5,
+    LABS,
+    SEARCH,
+    SEARCHES,
+)
 from faultline.grader.submissions import find
 from provision import system_programs
 from provision.build.extras import install_command
@@ -39,6 +48,11 @@ from provision.reporting.formats import format_list
 from provision.reporting.output import sudo_command
 from provision.reporting.result import Listener, Result
 
+#: See sandbox/search/world.py.
+ACTION = re.compile(
+    r"h[123]((r|w\d+)(:kill|:(send|request|reply)(:\d+)?)?"
+    r"|:(add:([abcd]|twin|big)|save|restore|last|wait))"
+)
 ROOTLESS = (
     "Without root, the sandbox cannot run a submission as a separate user. The submission cannot "
     "use the network or change your files, but it could tamper with its own grade and with the "
@@ -84,6 +98,8 @@ def grade(
                 )
             progress.warn(ROOTLESS)
         environment = prepare(settings.python, settings.requirements, listener)
+        if set(SEARCHES) & set(settings.faults):
+            environment = with_greenlet(environment, listener)
         data = Data(settings.data or make_data(Path(scratch, "data")), Path(scratch, "copies"))
         if settings.is_replicated:
             data.markers  # noqa: B018 - refuses unsuitable files before any work starts
@@ -122,6 +138,11 @@ def caveats(records: Sequence[GradeRecord], output: Path) -> list[str]:
                 f"{output / GRADES} includes runs that were graded without root. To regrade them, "
                 "use a new --output."
             )
+    if busy := [run for record in records for run in record.runs if run.outcome.busy >= BUSY]:
+        texts.append(
+            f"The machine was busy during {plural(len(busy), 'run')}, so grading was slow and any "
+            "timings are unreliable. Stop other programs, or lower --jobs."
+        )
     if any(record.settings.keep_client for record in records):
         texts.append("With --keep-client, the words test does not check MyRedis.top().")
     if older := [one.submission for one in records if one.runs and one.grader != grader_version()]:
@@ -145,17 +166,30 @@ def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
     known = one_of(*FAULTS)
     typed = listed(faults or DEFAULT_FAULTS)
     chosen = tuple(dict.fromkeys(known.option("--faults", fault) for fault in typed))
-    if len({fault in LABS[5] for fault in chosen}) > 1:
+    if len({fault in LAB_5 for fault in chosen if fault != SEARCH}) > 1:
         raise UsageError(
-            f"--faults cannot combine the tests of lab 5 ({', '.join(LABS[5])}) with those of the "
+            f"--faults cannot combine the tests of lab 5 ({', '.join(LAB_5)}) with those of the "
             "other labs, because their solutions have different classes."
         )
     return chosen
 
 
+def schedule_to_replay(replay: TextOption, faults: Sequence[str]) -> str:
+    """Check the value of --replay. Raises UsageError if it is not a schedule."""
+    if replay and (len(faults) > 1 or faults[0] not in SEARCHES):
+        raise UsageError("--replay needs a single test that searches, such as --faults search.")
+    for action in replay.split(",") if replay else ():
+        if not ACTION.fullmatch(action):
+            raise UsageError(
+                f"--replay contains {action!r}, which is not a step of a schedule. Copy the "
+                "command that the search printed."
+            )
+    return replay or ""
+
+
 def default_runs(faults: Sequence[str]) -> int:
     """Return how often to run each test. In lab 5, three runs aim a fault at each host once."""
-    return 3 if faults[0] in LABS[5] else 10
+    return 3 if any(fault in LAB_5 for fault in faults) else 10
 
 
 def _check_machine(*, needs_hosts: bool) -> None:

@@ -20,7 +20,14 @@ from faultline.grader.course_environment import Environment
 from faultline.grader.grades.grade_store import GradedRun, GradeRecord, Store
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker, RunVerdict
-from faultline.grader.sandbox.sandbox_messages import LABS, TIMED, Outcome, Task
+from faultline.grader.sandbox.sandbox_messages import (
+    LAB_5,
+    SCHEDULES,
+    SEARCH,
+    TIMED,
+    Outcome,
+    Task,
+)
 from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration
@@ -43,11 +50,15 @@ def grade(
     environment: Environment,
     keep_client: bool = False,
     own: BaselineChecker | None = None,
+    lab: int = 0,
+    schedules: int = SCHEDULES,
+    replay: str = "",
 ) -> GradedRun:
     """Run a submission under a fault, using ``number`` as the random seed.
 
     If the counts are wrong, the submission is also run without faults to obtain a baseline, unless
-    one is already cached in ``own``.
+    one is already cached in ``own``. See `Task` for the search's options. By default, the ``lab``
+    is 5 if the submission has that lab's class, and otherwise 2.
 
     Raises CommandError if the sandbox cannot be started, for example because too many submissions
     are already running.
@@ -64,12 +75,15 @@ def grade(
             disk=DISK,
             seed=number,
             keep_client=keep_client,
-            markers=data.markers if fault in LABS[5] else {},
+            markers=data.markers if fault in LAB_5 else {},
+            lab=5 if fault in LAB_5 else lab or _lab_of(submission),
+            schedules=schedules,
+            replay=replay,
         )
 
         def without_faults(*, doubled: bool) -> Outcome:
             limit = 2 * seconds if doubled else seconds
-            no_fault = "healthy" if fault in LABS[5] else "none"
+            no_fault = "healthy" if fault in LAB_5 else "none"
             fault_free = replace(task, fault=no_fault, doubled=doubled, seconds=limit)
             return bubblewrap.run(submission, data.folder, fault_free, environment)
 
@@ -77,7 +91,21 @@ def grade(
         verdict, words = (own or BaselineChecker()).judge(
             data.expected, fault, outcome, without_faults
         )
-    return GradedRun(submission.name, fault, number, seconds, verdict, outcome, words)
+    return GradedRun(
+        submission.name,
+        fault,
+        number,
+        seconds,
+        verdict,
+        outcome,
+        None if fault == SEARCH else words,
+    )
+
+
+def _lab_of(submission: Path) -> int:
+    files = (path for path in submission.glob("*") if path.name.lower() == "mrds.py")
+    is_lab_5 = any(path.is_file() and b"AvailableRedis" in path.read_bytes() for path in files)
+    return 5 if is_lab_5 else 2
 
 
 def _reserve_user(reservation: socket.socket) -> int:
@@ -138,6 +166,8 @@ def grade_all(
                             grade, submission.folder, data, fault, numbers[0],
                             record.settings.seconds, keep_client=record.settings.keep_client,
                             environment=environment, own=own[submission.name],
+                            lab=record.settings.lab, schedules=record.settings.schedules,
+                            replay=record.settings.replay,
                         )  # fmt: skip
                         # Register the run before it starts, so that Ctrl-C can always abort it.
                         future: Future[GradedRun] = Future()

@@ -17,11 +17,14 @@ from typing import Literal, Protocol
 from cgroups.common.wording import plural, sentence
 from faultline.grader.causes import cause, is_unrecognizable, replica_cause
 from faultline.grader.miscounts import SHOWN, Expected, Wrong, add_up, list_files
-from faultline.grader.sandbox.sandbox_messages import MISSES, NO_FAULTS, Outcome
+from faultline.grader.sandbox.sandbox_messages import MISSES, NO_FAULTS, SEARCH, SEARCHES, Outcome
 
 Result = Literal["correct", "wrong", "unknown"]
 #: The safety factor applied to the estimated run time when suggesting a --timeout.
 TIMEOUT_MARGIN = 1.5
+#: The machine counts as busy if a run loses this fraction of its time to other programs.
+BUSY = 0.75
+TOO_BUSY = "The machine was so busy that this may not be the submission's fault. Grade it again."
 MAY_STALL = (
     "The server may be to blame, because Valkey 9 can leave a pipeline or transaction unanswered "
     "after the grader pauses writes. Put Redis first on your PATH and grade again."
@@ -62,8 +65,25 @@ def judge(expected: Expected, outcome: Outcome, own: Mapping[str, int] | None = 
     these counts. If the submission's own fault-free counts are passed as ``own``, it must match
     those instead.
     """
+    verdict = _judge(expected, outcome, own)
+    if verdict.result == "wrong" and _load_may_explain(outcome, verdict):
+        return replace(verdict, result="unknown", cause=f"{verdict.cause} {TOO_BUSY}")
+    return verdict
+
+
+def _load_may_explain(outcome: Outcome, verdict: RunVerdict) -> bool:
+    """Return whether a correct submission could have failed in this way on so busy a machine."""
+    is_high = any(found > right for right, found in verdict.words.values())
+    has_bug = outcome.library_error or (outcome.traceback and "Timeout" not in outcome.traceback)
+    is_unfinished = bool(outcome.ended or outcome.unmet)
+    return outcome.busy >= BUSY and is_unfinished and not (is_high or has_bug)
+
+
+def _judge(expected: Expected, outcome: Outcome, own: Mapping[str, int] | None) -> RunVerdict:
     if outcome.grader_failed:
         return RunVerdict("unknown", 0, {}, outcome.ended)
+    if outcome.search:
+        return RunVerdict(outcome.search["result"], 0, {}, outcome.search["cause"])
     if outcome.stage:
         return _judge_replicas(expected, outcome, own if outcome.complete else None)
     total = add_up(expected, expected) if own is None else Counter(own)
@@ -197,6 +217,11 @@ class BaselineChecker:
 
         A mistake in `MyRedis.top()` fails only the "words" test, so that it is penalized once.
         """
+        if fault in SEARCHES:  # their input is too small to test the words
+            verdict = judge(expected, outcome)
+            if fault == SEARCH or self._found:
+                return verdict, self._found.words if self._found else verdict
+            return verdict, self.judge(expected, "healthy", run(doubled=False), run)[1]
         verdict, words = self._judge_counts(expected, fault, outcome, run)
         # Only fault tests pause writes, and a stall cannot make a correct submission count twice.
         is_high = any(found > right for right, found in verdict.words.values())

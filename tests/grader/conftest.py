@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from faultline.grader.course_environment import Environment, prepare
+from faultline.grader.course_environment import Environment, prepare, with_greenlet
 from faultline.grader.input_data import Data, make_data
+from provision.reporting.result import Listener
 from tests.machine import require_root
 
 
@@ -15,7 +16,7 @@ from tests.machine import require_root
 def environment() -> Environment:
     """The course's Python packages and Redis."""
     require_root()
-    return prepare()
+    return with_greenlet(prepare(), Listener())
 
 
 @pytest.fixture(scope="session")

@@ -14,7 +14,7 @@ from faultline.grader.grades.gradebook import describe_measurements
 from faultline.grader.grading import grade
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker
-from faultline.grader.sandbox.sandbox_messages import LABS, Outcome
+from faultline.grader.sandbox.sandbox_messages import ON_HOSTS, Outcome
 from provision.reporting.exit_codes import UsageError
 from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
 
@@ -187,7 +187,7 @@ def details(graded):
     return f"{graded.verdict}\n{graded.outcome.broken}\n{graded.outcome.output}"
 
 
-@pytest.mark.parametrize("fault", LABS[5])
+@pytest.mark.parametrize("fault", ON_HOSTS)
 @pytest.mark.parametrize("design", [None, "totals", "pairs"], ids=["reference", "totals", "pairs"])
 def test_each_correct_design_passes(run, design, fault):
     graded = run(fault, design)

@@ -143,7 +143,7 @@ def test_a_process_is_considered_stuck_only_if_it_uses_no_cpu_time(
     command, is_counting, monkeypatch
 ):
     now = 0.0
-    monkeypatch.setattr(activity, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(activity, "load", SimpleNamespace(now=lambda: now))
     entries = Entries(pending=1, unread=0, group=True, claims=0)
     with subprocess.Popen(command) as child:
         try:

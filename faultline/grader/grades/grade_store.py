@@ -18,7 +18,14 @@ import msgspec
 
 from cgroups.common.file_locks import try_lock
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.sandbox_messages import LABS, WORDS, Outcome
+from faultline.grader.sandbox.sandbox_messages import (
+    LAB_5,
+    SCHEDULES,
+    SEARCH,
+    SEARCHES,
+    WORDS,
+    Outcome,
+)
 from faultline.grader.submissions import Submission
 from provision.reporting.exit_codes import UsageError
 from wc.core.decoding import decodable
@@ -39,6 +46,7 @@ class Settings:
     - ``python``, ``requirements``: the options as the user gave them.
     - ``versions``: the versions of Python, its packages and Redis.
     - ``packages``: the interpreter's path, which identifies the set of installed packages.
+    - ``schedules``, ``replay``: the options for the search.
     """
 
     faults: tuple[str, ...]
@@ -53,16 +61,33 @@ class Settings:
     requirements: str = ""
     versions: str = ""
     packages: str = ""
+    schedules: int = field(default=SCHEDULES, repr=False)
+    replay: str = field(default="", repr=False)
 
     @property
     def is_replicated(self) -> bool:
         """Whether the tests are those of lab 5."""
-        return self.faults[0] in LABS[5]
+        return any(fault in LAB_5 for fault in self.faults)
+
+    @property
+    def lab(self) -> int:
+        """The lab whose solutions to search, or 0 if no other test tells."""
+        return 5 if self.is_replicated else 0 if self.faults == (SEARCH,) else 2
+
+    def runs_of(self, fault: str) -> int:
+        """Return how often to run a test. One run of a search tries many schedules."""
+        return 1 if fault in SEARCHES else self.runs
 
     @property
     def key(self) -> str:
-        """A hash of the settings. The timeout is excluded because it rarely affects the result."""
-        text = repr(replace(self, seconds=0))
+        """A hash of the settings. The timeout is excluded because it rarely affects the result.
+
+        So is the search with its default options, so that adding it keeps the other tests' runs.
+        """
+        others = tuple(fault for fault in self.faults if fault != SEARCH)
+        text = repr(replace(self, seconds=0, faults=others))
+        if (self.schedules, self.replay) != (SCHEDULES, ""):
+            text = f"{self.schedules} {self.replay} {text}"
         if not self.versions:  # match the keys from older versions, which had no --python
             text = text.rpartition(", python=")[0] + ")"
         return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:16]
@@ -120,7 +145,7 @@ class GradeRecord:
         if self.reason or (failed and not settings.all_runs):
             return []
         done = {run.number for run in runs}
-        numbers = range(settings.seed, settings.seed + settings.runs)
+        numbers = range(settings.seed, settings.seed + settings.runs_of(fault))
         return [number for number in numbers if number not in done]
 
     @property
@@ -133,7 +158,8 @@ class GradeRecord:
 
         If top() is broken, only the runs that got far enough to show it are considered.
         """
-        runs = [run for run in self.runs if run.outcome.top_error] or self.runs
+        runs = [run for run in self.runs if run.fault != SEARCH]
+        runs = [run for run in runs if run.outcome.top_error] or runs
         order = ("correct", "wrong", "unknown")
         # Older versions did not store this verdict, but always compared with the serial count.
         verdicts = [run.words or run.verdict for run in runs if run.words or run.verdict.correct]
@@ -150,8 +176,9 @@ class GradeRecord:
 
     @property
     def results(self) -> dict[str, Result]:
-        """The results of the "words" test and of each fault test."""
-        return {name: self.result(name) for name in (WORDS, *self.settings.faults)}
+        """The results of the "words" test and of each fault test. The search checks no words."""
+        words = [WORDS] if self.settings.faults != (SEARCH,) else []
+        return {name: self.result(name) for name in (*words, *self.settings.faults)}
 
     def result(self, fault: str) -> Result:
         if self.reason:
@@ -214,7 +241,8 @@ class Store:
         if "run" in stored:
             run = msgspec.convert(stored["run"], GradedRun)
             runs, place = self._histories[run.submission][-1].runs, (run.fault, run.number)
-            runs[:] = [*(other for other in runs if (other.fault, other.number) != place), run]
+            if run.fault in settings.faults:
+                runs[:] = [*(other for other in runs if (other.fault, other.number) != place), run]
         else:
             record = GradeRecord(settings, **stored)
             self._histories.setdefault(record.submission, []).append(record)

@@ -14,6 +14,7 @@ from typing import Any
 
 from cgroups.common.wording import plural, sentence
 from faultline.grader.escaping import cells, plain
+from faultline.grader.grades import trace
 from faultline.grader.grades.grade_store import (
     FEEDBACK,
     GRADES,
@@ -24,7 +25,13 @@ from faultline.grader.grades.grade_store import (
 )
 from faultline.grader.grades.points import earned, total
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.sandbox_messages import FAULTS, WORDS, WORDS_QUESTION
+from faultline.grader.sandbox.sandbox_messages import (
+    FAULTS,
+    SEARCH,
+    SEARCHES,
+    WORDS,
+    WORDS_QUESTION,
+)
 from provision import user_files
 from provision.reporting.formats import format_list, format_size
 from provision.reporting.output import with_program_name
@@ -59,8 +66,9 @@ def grade_rows(
             row |= {f"{fault} points": value for fault, value in of_each.items()}
             row["points"] = total(of_each)
         row |= {"cause": cause(record), "feedback": f"{FEEDBACK}/{name}"}
-        # Put the "words" columns last, because existing spreadsheets refer to columns by position.
-        last = {key: row.pop(key) for key in (WORDS, f"{WORDS} points") if key in row}
+        # Put these columns last, because existing spreadsheets refer to columns by position.
+        keys = (WORDS, f"{WORDS} points", SEARCH, f"{SEARCH} points")
+        last = {key: row.pop(key) for key in keys if key in row}
         yield row | last
 
 
@@ -81,6 +89,11 @@ def write_grades(folder: Path, records: Sequence[GradeRecord], points: Mapping[s
     for record, row in zip(records, table, strict=True):
         path = folder / row["feedback"]
         path.write_text(feedback(record, points), "utf-8", errors="backslashreplace")
+        for fault in SEARCHES:
+            (page := path.with_suffix(f".{fault}.html")).unlink(missing_ok=True)
+            for run in record.under(fault):
+                if search := trace.failure(run):
+                    page.write_text(trace.page(record.submission, search), "utf-8")
     text = io.StringIO(newline="")
     writer = csv.DictWriter(text, fieldnames=list(table[0]))
     writer.writeheader()
@@ -130,6 +143,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
             yield f"- {name} ({WORDS_QUESTION}{top}): **{result}**{won}"
         else:
             yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
+            yield from trace.coverage(record.under(name))
     if points:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
     if record.result(WORDS) == "wrong" and record.words and record.words.wrong:
@@ -175,7 +189,7 @@ def _runs(record: GradeRecord, fault: str) -> str:
     failed = [str(run.number) for run in runs if not run.verdict.correct]
     if not failed:
         return f"**{result}** in {plural(len(runs), 'run')}"
-    more = record.settings.runs - len(runs)
+    more = record.settings.runs_of(fault) - len(runs)
     skipped = f" ({plural(more, 'remaining run')} skipped)" if more else ""
     return f"**{result}** in {'run' if len(failed) == 1 else 'runs'} {format_list(failed)}{skipped}"
 
@@ -192,21 +206,35 @@ def _reason(verdict: RunVerdict) -> Iterator[str]:
 def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
     outcome = run.outcome
     yield from _reason(run.verdict)
+    if search := trace.failure(run):
+        story = "\n".join(trace.story(search))
+        yield f"\nThis is the shortest failing schedule that the search found:\n\n{_code(story)}"
+        yield f"\nTo step through it, open the feedback page that ends in .{run.fault}.html."
     if outcome.broken:
         yield "\nInjected faults (times are from the start of the run):\n"
         yield from (f"- {text}" for text in outcome.broken)
     if outcome.traceback:
         yield f"\nThe first exception was:\n\n{_code(outcome.traceback)}"
+    if outcome.stacks:
+        yield f"\nWhen the grader gave up, your processes were here:\n\n{_code(outcome.stacks)}"
     if outcome.output.strip():
         last = "\n".join(outcome.output.rstrip().splitlines()[-LINES:])
         yield f"\nYour program's output ended with:\n\n{_code(last)}"
-    command = f"fab grade . --faults {run.fault} --runs 1 --seed {run.number}"
-    command += f" --timeout {settings.seconds:g}"
+    yield "\nTo reproduce this result, run the following in the directory that contains worker.py:"
+    yield f"\n    {reproduce(settings, run)}"
+
+
+def reproduce(settings: Settings, run: GradedRun) -> str:
+    """Return the command that repeats a run."""
+    command = f"fab grade . --faults {run.fault}"
+    if search := trace.failure(run):
+        command += f" --replay {shlex.quote(plain(search['schedule']))}"
+    else:
+        command += f" --runs 1 --seed {run.number} --timeout {settings.seconds:g}"
     command += " --keep-client" if settings.keep_client else ""
     for name in ("data", "python", "requirements"):
         command += f" --{name} {shlex.quote(value)}" if (value := getattr(settings, name)) else ""
-    yield "\nTo reproduce this result, run the following in the directory that contains worker.py:"
-    yield f"\n    {with_program_name(command)}"
+    return with_program_name(command)
 
 
 def _wrap(text: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from faultline.grader.sandbox.sandbox_messages import FAULTS, WORDS
+from faultline.grader.sandbox.sandbox_messages import FAULTS, SEARCH, WORDS
 from provision.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml, read_text
 
@@ -25,6 +25,8 @@ def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
         if name not in (*FAULTS, WORDS):
             known = f"{', '.join(FAULTS)} and {WORDS}"
             raise UsageError(f"{path}: Unknown fault {name!r}. The valid keys are {known}.")
+        if name == WORDS and [*faults] == [SEARCH]:
+            raise UsageError(f"{path} assigns points to {WORDS}, which the search does not test.")
         if name not in (*faults, WORDS):
             raise UsageError(
                 f"{path} assigns points to the {name} fault, which is not being tested. Remove "

@@ -14,8 +14,9 @@ from cgroups.common.wording import plural
 from faultline.grader.causes import exception
 from faultline.grader.escaping import cells, plain
 from faultline.grader.grades.grade_store import GradedRun, GradeRecord
-from faultline.grader.grades.gradebook import describe_measurements
+from faultline.grader.grades.gradebook import describe_measurements, reproduce
 from faultline.grader.grades.points import earned, total
+from faultline.grader.grades.trace import coverage, failure, story
 from provision.reporting.formats import format_duration, format_size
 from provision.reporting.result import Listener, Result, reasons
 
@@ -47,6 +48,8 @@ class Grades(TypedDict):
     #:   bytes.
     #: - `broken`: the injected faults and their times, as text.
     #: - `measurements`: the timings and traffic that were measured for lab 5, by name.
+    #: - `search`: null, except in tests that search. `covered` says what it tried. After a failure,
+    #:   `schedule` is the value for `--replay`, and `steps` is the trace.
     runs: list[dict[str, Any]]
     #: The rows of `grades.csv`. Each has `submission`, `result`, the result of each test under its
     #: name, `cause`, and the path of its `feedback` file. A result is `correct`, `wrong`,
@@ -118,7 +121,7 @@ class Progress:
         common = common_failure(records)
         answer = Grades(
             runs=[
-                _row(run) | {"measurements": run.outcome.measurements}
+                _row(run) | {"measurements": run.outcome.measurements, "search": run.outcome.search}
                 for one in records
                 for run in one.runs
             ],
@@ -170,21 +173,29 @@ def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
     right = sum(run.verdict.correct for run in runs)
     seconds = max(run.outcome.seconds for run in runs)
     memory = format_size(max(run.outcome.memory for run in runs))
-    more = record.settings.runs - len(runs)
+    more = record.settings.runs_of(fault) - len(runs)
     skipped = f", {more} skipped" if more else ""
     yield (
         f"{record.submission} ({fault}): {right} of {plural(len(runs), 'run')} correct{skipped} "
         f"(max {format_duration(seconds)}, {memory})"
     )
     yield from (f"  {text}" for text in describe_measurements(runs))
+    yield from coverage(runs)
     for run in runs:
         verdict, outcome = run.verdict, run.outcome
         if verdict.correct:
+            continue
+        if search := failure(run):
+            yield from (f"  {line}" for line in story(search))
+            yield f"  {plain(verdict.cause)}"
+            yield f"  Replay this schedule with: {reproduce(record.settings, run)}"
+            yield f"  To step through it, open the feedback page that ends in .{fault}.html."
             continue
         yield f"  run {run.number}: {verdict.result}. {plain(verdict.cause)}"
         if verdict.wrong:
             yield f"    {plural(verdict.wrong, 'wrong count')} ({'; '.join(_examples(run))})"
         yield from (f"    {text}" for text in outcome.broken)
+        yield from (f"    | {plain(text)}" for text in outcome.stacks.splitlines())
         if outcome.ended.startswith("client.py"):
             yield from (f"    | {plain(text)}" for text in outcome.output.splitlines()[-LINES:])
 

@@ -25,15 +25,29 @@ from typing import Any
 import psutil
 from redis.exceptions import RedisError
 
-from faultline.grader.sandbox import installation
+from faultline.grader.sandbox import installation, load
 from faultline.grader.sandbox.activity import Activity
-from faultline.grader.sandbox.captured_output import Output, explain_missing, read_as
+from faultline.grader.sandbox.captured_output import (
+    Output,
+    error_replies,
+    explain_missing,
+    read_as,
+    stacks,
+)
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.paused_writes import Writes
 from faultline.grader.sandbox.redis_service import Entries, RedisService, TooLarge
 from faultline.grader.sandbox.replicated import scenarios
-from faultline.grader.sandbox.sandbox_messages import LABS, MISSED, TIMED_OUT, Outcome, Task
+from faultline.grader.sandbox.sandbox_messages import (
+    MISSED,
+    ON_HOSTS,
+    SEARCHES,
+    TIMED_OUT,
+    Outcome,
+    Task,
+)
 from faultline.grader.sandbox.sandbox_nemesis import Nemesis
+from faultline.grader.sandbox.search import launcher
 from faultline.grader.sandbox.user_processes import as_user, kill_all, processes, workers
 from provision.own_namespaces import is_only_user
 
@@ -80,6 +94,7 @@ class Sandbox:
             at_work = seconds > self._task.seconds and activity.at_work
             left = len(workers(processes(self._task.user), client.pid))
             unmet = self._nemesis.unmet  # read this now, since killing the workers could add to it
+            where = stacks(self._task.user) if client.poll() is None else ""
             kill_all(self._task.user)
             faults.result()
         output.wait()
@@ -119,6 +134,7 @@ class Sandbox:
             top_error=self._report(installation.TOP_REPORT),
             client_duties=self._client_duties,
             may_stall=may_stall,
+            stacks=where,
         )
 
     def _report(self, path: str) -> str:
@@ -213,8 +229,11 @@ def main() -> None:
     python, server = sys.argv[1:]
     _check(task, python, server)
     print("{}", flush=True)  # signal that the sandbox started, in case the submission breaks it
+    load.start()
     try:
-        if task.fault in LABS[5]:
+        if task.fault in SEARCHES:
+            outcome = launcher.run(task, python, server)
+        elif task.fault in ON_HOSTS:
             outcome = scenarios.run(task, python, server)
         else:
             outcome = Sandbox(task, python, server).run()
@@ -223,7 +242,8 @@ def main() -> None:
     except Exception as error:
         reason = f"The grader failed: {error!r}"
         outcome = Outcome(reason, 0.0, output=format_exc(), grader_failed=True)
-    print(json.dumps(vars(outcome) | {"rootless": is_only_user()}), flush=True)
+    facts = {"rootless": is_only_user(), "busy": load.busy(), "replies": error_replies(task.user)}
+    print(json.dumps(vars(outcome) | facts), flush=True)
     os._exit(0)  # threads may still be blocked on a hung Redis
 
 

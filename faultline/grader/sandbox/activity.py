@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 
 import psutil
 
+from faultline.grader.sandbox import load
 from faultline.grader.sandbox.redis_service import Entries
 from faultline.grader.sandbox.sandbox_messages import TIMED_OUT
 from faultline.grader.sandbox.user_processes import select, survey, workers
@@ -41,7 +41,7 @@ class Activity:
         self._entries, self._changes = Entries(), 0
         #: Each process's CPU seconds and voluntary context switches when progress was last seen.
         self._used: dict[psutil.Process, tuple[float, int]] = {}
-        self._progress = self._sign = self._moved = time.monotonic()
+        self._progress = self._sign = self._moved = load.now()
         self._deliveries = 0
 
     def poll(
@@ -59,7 +59,7 @@ class Activity:
         the highest delivery count of any pending entry. ``has_raised`` is true if the submission
         has printed a traceback.
         """
-        now = time.monotonic()
+        now = load.now()
         at_work = workers(of, self._client if self._only_waits else 0)
         alive = [process for process in at_work if process.pid != self._client]
         with suppress(psutil.Error):  # children() also lists workers that are now zombies
@@ -107,12 +107,12 @@ class Activity:
         """How long the workers have been idle, or 0 if there is still work in the stream."""
         if self._entries.left or not self._entries.group:
             return 0.0
-        return time.monotonic() - max(self._progress, self._moved)
+        return load.now() - max(self._progress, self._moved)
 
     @property
     def at_work(self) -> bool:
         """Whether the submission has recently counted words or written to Redis."""
-        return time.monotonic() < self._progress + self._recent
+        return load.now() < self._progress + self._recent
 
 
 def _usage(process: psutil.Process) -> tuple[float, int]:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 import subprocess
 import threading
+import time
 from io import BufferedReader
 from typing import cast
 
-from faultline.grader.sandbox.user_processes import as_user
+from faultline.grader.sandbox.user_processes import as_user, processes, request_stacks
 
 #: How many bytes to keep from each end of the output, and from the traceback.
 KEPT_BYTES, TRACEBACK_BYTES = 2000, 16_000
@@ -18,6 +19,9 @@ HEADER = "Traceback (most recent call last):"
 #: Match the start of a traceback, unless it only reports a logging error.
 _HEADER = HEADER.encode()
 _BEGINNING = re.compile(rb"(?<!--- Logging error ---\n)" + re.escape(_HEADER))
+#: The label that clients/sitecustomize.py puts before each line, and the files that it writes.
+_LABEL = re.compile(rb"\[(h\d )?(client|driver|worker) \d+\] ")
+REPLIES, STACKS = "/tmp/redis-replies", "/tmp/stacks"  # noqa: S108 - inside the sandbox
 #: The prefix of the submission's file paths in a traceback.
 _HOME = '"/home/student/'
 #: The modules in the course's starter code.
@@ -44,8 +48,8 @@ class Output:
             recent = self._tail + block
             if self._traceback:
                 self._traceback += block[: TRACEBACK_BYTES - len(self._traceback)]
-            elif _HEADER in recent and (found := _BEGINNING.search(recent)):  # `in` is fast
-                self._traceback = recent[found.start() :][:TRACEBACK_BYTES]
+            elif _HEADER in recent and (found := _BEGINNING.search(_LABEL.sub(b"", recent))):
+                self._traceback = found.string[found.start() :][:TRACEBACK_BYTES]
             self._tail = recent[-KEPT_BYTES:]
 
     def wait(self, seconds: float = READ_SECONDS) -> None:
@@ -66,12 +70,12 @@ class Output:
     @property
     def traceback(self) -> str:
         """The first traceback, or "" if there is none."""
-        return first_traceback(self._traceback.decode(errors="replace"))
+        return first_traceback(_LABEL.sub(b"", self._traceback).decode(errors="replace"))
 
     @property
     def could_not_fork(self) -> bool:
         """True if a traceback shows that a process or thread could not be started."""
-        return bool(_NO_FORK.search(self._traceback + self._tail))
+        return bool(_NO_FORK.search(_LABEL.sub(b"", self._traceback + self._tail)))
 
 
 def first_traceback(text: str) -> str:
@@ -129,3 +133,19 @@ def read_as(user: int, path: str) -> Output:
         output = Output(process)
         output.wait(READ_SECONDS + 5)
     return output
+
+
+def error_replies(user: int) -> list[str]:
+    """Return the first few different errors that Redis sent to the submission."""
+    return [*dict.fromkeys(read_as(user, REPLIES).text.splitlines())][:3]
+
+
+def stacks(user: int) -> str:
+    """Ask the submission's processes where they are, and return the first few different stacks."""
+    request_stacks(processes(user))
+    time.sleep(0.5)
+    found: dict[str, str] = {}
+    for text in read_as(user, STACKS).text.split("\n\n"):
+        if (frames := text.partition("\n")[2]).startswith("  File") and "omitted]" not in frames:
+            found.setdefault(frames, text)
+    return "\n".join([*found.values()][:4])

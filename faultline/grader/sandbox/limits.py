@@ -10,7 +10,7 @@ import psutil
 
 from faultline.grader.sandbox.installation import HOME, variables
 from faultline.grader.sandbox.redis_service import FOLDER
-from faultline.grader.sandbox.sandbox_messages import Task
+from faultline.grader.sandbox.sandbox_messages import SEARCHES, Task
 from faultline.grader.sandbox.user_processes import as_user, owner, processes, select, survey
 
 FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside the sandbox
@@ -33,8 +33,10 @@ class Limits:
         task = self._task
         limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
         options = [f"--{name}={value}" for name, value in limits.items()]
+        # The grader has to outrun the submission, except in the search, which stops time.
+        nice = ["nice"] if task.fault not in SEARCHES else []
         return subprocess.Popen(
-            as_user(task.user, "nice", "prlimit", "--core=0", *options, *words),
+            as_user(task.user, *nice, "prlimit", "--core=0", *options, *words),
             cwd=HOME,
             env=variables(),
             stdin=stdin,

@@ -11,6 +11,7 @@ import socketserver
 import subprocess
 import threading
 import time
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -79,14 +80,22 @@ class RedisService:
     value seen. The methods that query the server raise RedisError if it does not respond.
     """
 
-    def __init__(self, server: str, user: int, address: str = "localhost") -> None:
+    def __init__(
+        self,
+        server: str,
+        user: int,
+        address: str = "localhost",
+        options: Sequence[object] = (),
+        variables: Mapping[str, object] | None = None,
+    ) -> None:
         folder = FOLDER / address
         folder.mkdir()
         give_access(folder, user)
         #: The file that holds the last checkpoint.
         self.dump = folder / "dump.rdb"
-        options = ("--dir", folder, "--logfile", folder / "log", "--protected-mode", "no", *SAVE)
-        self._command = as_user(user, server, *options)
+        usual = ("--dir", folder, "--logfile", folder / "log", "--protected-mode", "no", *SAVE)
+        settings = (f"{name}={value}" for name, value in (variables or {}).items())
+        self._command = as_user(user, "env", *settings, server, *usual, *options)
         self.errors: dict[str, int] = {}
         self._should_run = False
         self._process: subprocess.Popen[bytes] | None = None

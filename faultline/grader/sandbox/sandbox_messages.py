@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import product
+from typing import Literal, Required, TypedDict
 
 FAULTS = {
     "none": "no faults",
@@ -15,9 +17,21 @@ FAULTS = {
     "partition": "one host is cut off while both sides keep counting, and is then repaired",
     "repeated": "repeated partitions and repairs, including one-way cuts and full isolation",
     "repairs": "repairs that are repeated, concurrent, overlap with counting, or are interrupted",
-    "killed": "workers are killed between their writes to two servers",
+    "killed": "workers are killed before each of their commands",
     "rollback": "a server restarts from an old checkpoint",
+    "search": "many orders of commands and faults, on a few tiny files",
 }
+SEARCH = "search"
+#: The tests that only lab 5 has, the tests that search schedules, and those that need real hosts.
+LAB_5 = ("healthy", "partition", "repeated", "repairs", "killed", "rollback")
+SEARCHES = (SEARCH, "repairs", "killed")
+ON_HOSTS = tuple(test for test in LAB_5 if test not in SEARCHES)
+#: How many random schedules the search tries by default.
+SCHEDULES = 600
+#: The name and text of each file in a search. "twin" has the same base name and text as "a".
+FILES = {word[0]: (word[0], f"the {word} the") for word in ("ant", "bee", "cat", "dog")}
+FILES["twin"] = "old/a", FILES["a"][1]
+FILES["big"] = "big", "the elk the " + " ".join(map("".join, product("klmnopqrstu", repeat=3)))
 #: The entries in FAULTS that do not inject a fault.
 NO_FAULTS = ("none", "one-worker", "healthy")
 #: The entries in FAULTS whose runs report timings.
@@ -28,14 +42,10 @@ WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
 MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
-#: Added to the list of faults if a lab 5 test had no effect, or found no write to interrupt.
+#: Added to the list of faults if a lab 5 test had no effect.
 NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
-MISSED_WRITE = (
-    "the grader could not inject its fault, because it saw too few writes from redis-py's "
-    "synchronous client"
-)
 #: A run with any of these notes is inconclusive, even if its counts are correct.
-MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE, MISSED_WRITE)
+MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE)
 #: The prefix of the entry in `Outcome.unmet` for a submission that takes no checkpoints.
 NO_CHECKPOINT = "The submission never saved a checkpoint"
 #: The prefix of `Outcome.ended` when the client did not finish in time.
@@ -44,10 +54,10 @@ TIMED_OUT = "The run timed out"
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
 LABS = {
     1: ("one-worker", "none"),
-    2: ("none", "crash", "slow"),
+    2: ("none", "crash", "slow", SEARCH),
     3: ("stream",),
     4: ("redis",),
-    5: ("healthy", "partition", "repeated", "repairs", "killed", "rollback"),
+    5: (*LAB_5, SEARCH),
 }
 #: The number of input files that the longest test in lab 5 needs.
 MIN_FILES = 36
@@ -57,6 +67,7 @@ WORKERS = {
     "slow": (6, 0, 2),
     "one-worker": (1, 0, 0),
     "stream": (5, 2, 1),
+    SEARCH: (3, 0, 0),
 }
 
 
@@ -72,6 +83,8 @@ class Task:
     - ``keep_client``: whether to run the submission's own client.py.
     - ``doubled``: whether to provide each input file twice, under another file's name.
     - ``markers``: for each input file in lab 5, a word that occurs in no other file, and its count.
+    - ``lab``, ``schedules``, ``replay``: the lab whose solution to search, the number of random
+      schedules, and a schedule to run instead of searching.
     """
 
     fault: str
@@ -85,6 +98,44 @@ class Task:
     keep_client: bool = False
     doubled: bool = False
     markers: dict[str, tuple[str, int]] = field(default_factory=dict)
+    lab: int = 5
+    schedules: int = SCHEDULES
+    replay: str = ""
+
+
+class Replica(TypedDict):
+    """A server's counts, and the contents of each of its keys as lines of text."""
+
+    counts: dict[str, int]
+    keys: dict[str, list[str]]
+
+
+class Step(TypedDict):
+    """One step of a failing schedule.
+
+    ``where`` has (file and line, code) pairs, innermost first. If ``what`` is a command, it went
+    to ``server``. ``replicas`` has the servers that changed.
+    """
+
+    who: str
+    where: list[tuple[str, str]]
+    what: str
+    server: str
+    reply: str
+    fault: str
+    replicas: dict[str, Replica]
+
+
+class Search(TypedDict, total=False):
+    """The search's verdict and what it ``covered``. A failure also has its story."""
+
+    result: Required[Literal["correct", "wrong", "unknown"]]
+    cause: Required[str]
+    covered: Required[str]
+    schedule: str
+    steps: list[Step]
+    expected: dict[str, int]
+    output: str
 
 
 @dataclass(frozen=True)
@@ -117,6 +168,10 @@ class Outcome:
     - ``client_duties``: what the submission's client.py may be needed for, if it was not run.
     - ``may_stall``: whether the server may have left the submission's pipelines unanswered.
     - ``rootless``: whether the submission had to share a user ID with the grader.
+    - ``busy``: the fraction of the run that the submission lost to other programs on the machine.
+    - ``stacks``: where the submission's processes were, if the grader gave up on them.
+    - ``replies``: the errors that Redis sent to the submission, with their files and lines.
+    - ``search``: the result of a test in `SEARCHES`, which leaves most other fields empty.
 
     The remaining fields are only used in lab 5. In that lab, ``complete`` means that the test ran
     to its end, and ``counts`` come from the first server.
@@ -159,3 +214,7 @@ class Outcome:
     added: list[str] = field(default_factory=list)
     replicas: dict[str, dict[str, int]] = field(default_factory=dict)
     measurements: dict[str, float] = field(default_factory=dict)
+    busy: float = 0.0
+    stacks: str = ""
+    replies: list[str] = field(default_factory=list)
+    search: Search | None = None

@@ -18,6 +18,7 @@ import psutil
 from redis.exceptions import ResponseError
 
 from cgroups.common.waiting import attempts
+from faultline.grader.sandbox import load
 from faultline.grader.sandbox.paused_writes import (
     GET_ENTRY,
     HOLD_SECONDS,
@@ -66,7 +67,7 @@ class Nemesis:
         self._began = time.monotonic()
         self._done: list[str] = []
         self._stopped: psutil.Process | None = None
-        self._unread_at = 0.0
+        self._unread_at = self._waiting_since = 0.0
         self._had_pending = False
         self._unmet: list[str] = []
 
@@ -171,6 +172,7 @@ class Nemesis:
         """Create a straggler by pausing a worker just as it receives a file to count."""
         if found := self._writes.stop_with_entry(client):
             self._stopped, self._unread_at = found.worker, time.monotonic()
+            self._waiting_since = load.now()
             self._note(f"worker {found.worker.pid} paused until the other workers finish")
         return bool(found)
 
@@ -181,9 +183,9 @@ class Nemesis:
         """
         now = time.monotonic()
         if entries.unread:
-            self._unread_at = now
+            self._unread_at, self._waiting_since = now, load.now()
         has_others = any(map(is_alive, descendants(client) - {straggler}))
-        if entries.left and has_others and now < self._unread_at + STOPPED_SECONDS:
+        if entries.left and has_others and load.now() < self._waiting_since + STOPPED_SECONDS:
             return
         # Only the straggler's entry can have been idle for this long.
         idle_ms = 1000 * (now - self._unread_at) - 1
@@ -257,10 +259,10 @@ class _Rollback:
         """
         with self._writes.hold():
             while not self._has_saved and self._waited < CHECKPOINT_SECONDS:
-                began = time.monotonic()
+                began = load.now()
                 time.sleep(10 * POLL_SECONDS)
                 self.note_saves(*self._redis.saves())
-                self._waited += time.monotonic() - began
+                self._waited += load.now() - began
 
     def _lose_work(self, writer: Stopped, reader: Stopped | None) -> None:
         """Make sure that some work will be lost when Redis is killed.

@@ -100,6 +100,10 @@ def resume(of: Iterable[psutil.Process]) -> None:
     _send(of, signal.SIGCONT)
 
 
+def request_stacks(of: Iterable[psutil.Process]) -> None:
+    _send(of, signal.SIGURG)  # programs other than Python ignore it
+
+
 def kill(of: Iterable[psutil.Process]) -> None:
     _send(of, signal.SIGKILL)
 

@@ -23,11 +23,13 @@ from unittest import mock
 import pytest
 
 from cgroups.common import atomic_file
+from faultline.grader.sandbox.search.clock import UPTIME, Clock, build_redis_clock
+from faultline.grader.sandbox.search.scheduler import PATIENCE, Lock, Task, current
 from tests.holding import POINTS
 from tests.machine import skip
 from tests.wc.stepping import scheduler
 from tests.wc.stepping.network import Network
-from tests.wc.stepping.scheduler import PATIENCE, Clock, Process, Task, redirect
+from tests.wc.stepping.scheduler import Process, redirect
 from tests.wc.support.cluster import Cluster, Node
 from wc.cli.main import main
 from wc.core import config, hold_points
@@ -119,7 +121,7 @@ class SteppedCluster(Cluster):
         self.network.install(patch)
         patch.setattr(host_speed, "slowdown", lambda: 1.0)
         patch.setattr(wakeup_pipe, "WakeupPipe", _WakeupPipe)
-        locks = SimpleNamespace(Lock=scheduler.Lock, Event=threading.Event)
+        locks = SimpleNamespace(Lock=Lock, Event=threading.Event)
         patch.setattr(recorder, "threading", locks)
         patch.setattr(hold_points, "enable", lambda _: None)
         redirect(patch, host_speed, "timeout_scale", lambda *_: 1.0)
@@ -287,7 +289,7 @@ def stepped_cluster(**options: Any) -> Iterator[SteppedCluster]:
 class _WakeupPipe(wakeup_pipe.WakeupPipe):
     def __init__(self, jobs: Path) -> None:
         super().__init__(jobs)
-        self._task = scheduler.current()
+        self._task = current()
         self._task.process.resources.callback(super().close)
         self._notified = False
 
@@ -325,9 +327,9 @@ class _HostLogs(logging.Handler):
         self._logger.setLevel(self._level)
 
     def emit(self, record: logging.LogRecord) -> None:
-        if (task := scheduler.current()) is not None:
+        if (task := current()) is not None:
             process = task.process
-            seconds = process.clock.monotonic() - scheduler.UPTIME
+            seconds = process.clock.monotonic() - UPTIME
             text = f"{seconds:.3f} {process.name} {record.levelname} {self.format(record)}\n"
             self.lines[process.host].append(text)
             if record.exc_info:
@@ -342,7 +344,6 @@ def _redis_clock() -> str:
 def _build_redis_clock() -> TemporaryDirectory[str]:
     if not shutil.which("cc"):
         skip("needs a C compiler")
-    folder, source = TemporaryDirectory(), Path(__file__).with_name("redis_clock.c")
-    command = ["cc", "-shared", "-fPIC", "-o", f"{folder.name}/redis_clock.so", source]
-    subprocess.run(command, check=True)
+    folder = TemporaryDirectory()
+    build_redis_clock(Path(folder.name, "redis_clock.so"))
     return folder

@@ -9,7 +9,8 @@ import pytest
 import redis
 from redis.client import Pipeline
 
-from tests.wc.stepping.scheduler import Process, Task, redirect
+from faultline.grader.sandbox.search.scheduler import Task
+from tests.wc.stepping.scheduler import Process, redirect
 
 
 class Network:

@@ -19,6 +19,7 @@ import traceback
 from contextlib import contextmanager, suppress
 from importlib import import_module
 
+import sitecustomize
 from redis.exceptions import ConnectionError
 
 SETTINGS = json.loads(sys.argv[1])
@@ -189,12 +190,23 @@ def print_top(rds):
         report("TOP_REPORT", f"{rule}, but using it raised {describe(error)}")
 
 
+def load_classes():
+    kind = load("worker", "WcWorker")
+    return kind, load("myrds" if OLDER and os.path.exists("myrds.py") else "mrds", "MyRedis")
+
+
 def main():
     sys.path[0] = os.getcwd()
     del sys.argv[1:]
-    kind = load("worker", "WcWorker")
-    storage = load("myrds" if OLDER and os.path.exists("myrds.py") else "mrds", "MyRedis")
-    logging.basicConfig(filename=SETTINGS["LOGFILE"], filemode="w", level=logging.INFO, force=True)
+    sitecustomize.label_output("client")
+    kind, storage = load_classes()
+    logging.basicConfig(
+        filename=SETTINGS["LOGFILE"],
+        filemode="w",
+        format="[process %(process)d] %(levelname)s: %(message)s",
+        level=logging.INFO,
+        force=True,
+    )
     with step("The client could not create a MyRedis instance"):
         rds = storage()
     files = sorted(filter(os.path.isfile, glob.glob(SETTINGS["DATA_PATH"], recursive=True)))

@@ -1,28 +1,18 @@
 """The grader's driver for lab 5, which calls a submission on one host.
 
 Its standard input is a socket, on which it receives requests and sends replies as lines of JSON
-(see sandbox/replicated/driver_process.py).
+(see sandbox/replicated/driver_process.py). Its argument is the name of the host.
 """
 
 import json
 import os
-import re
-import select
 import socket
 import sys
-import threading
 import time
 import traceback
-from contextlib import suppress
 from importlib import import_module
 
-from redis import Connection
-
-GATE = "/run/gate.sock"
-#: Matches the start of a command in the Redis protocol, and captures its name.
-COMMAND = re.compile(rb"\*\d+\r\n\$\d+\r\n([A-Za-z_]+)\r\n")
-#: How long a stepped command may block before the process's other threads can send theirs.
-REPLY_SECONDS = 1
+import sitecustomize
 
 
 class Calls:
@@ -89,71 +79,27 @@ class Traffic:
         setattr(socket.socket, name, measured)
 
 
-class Stepping:
-    """Makes redis-py wait at the grader's `Gate` before it sends a command."""
-
-    is_on = False
-    turn = threading.RLock()
-    send = Connection.send_packed_command
-
-    @classmethod
-    def reset_lock(cls):
-        cls.turn = threading.RLock()
-
-
-def send_packed_command(connection, command, *arguments, **options):
-    if not Stepping.is_on or not os.path.exists(GATE):
-        Stepping.send(connection, command, *arguments, **options)
-        return
-    data = command.encode() if isinstance(command, str) else b"".join(command)
-    with Stepping.turn:
-        for name, part in steps(data):
-            with suppress(OSError), socket.socket(socket.AF_UNIX) as gate:
-                gate.settimeout(None)
-                gate.connect(GATE)
-                gate.sendall(connection.host.encode() + b" " + name.upper())
-                gate.recv(1)
-            Stepping.send(connection, [part], *arguments, **options)
-            select.select([connection._sock], [], [], REPLY_SECONDS)
-
-
-def steps(data):
-    """Divide a request into the parts that a crash could separate, each with a command name.
-
-    Redis runs a transaction completely or not at all, but it runs any part of a plain pipeline.
-    """
-    commands = list(COMMAND.finditer(data))
-    if len(commands) < 2 or commands[0][1].upper() == b"MULTI":
-        return [(commands[-1][1] if commands else b"", data)]
-    second = commands[1].start()
-    return [(commands[0][1], data[:second]), (commands[-1][1], data[second:])]
-
-
 def answer(calls, request):
     calls.doing = f"{request['call']}()"
-    Stepping.is_on = request["stepped"]  # a forked worker keeps this setting
     driver, traffic, began = os.getpid(), Traffic.total, time.monotonic()
     try:
         result = getattr(calls, request["call"])(*request["arguments"])
     except BaseException as error:
         if os.getpid() != driver:  # forked workers also pass through here when they exit
             raise
-        if not request["quiet"]:
-            traceback.print_exc()
+        traceback.print_exc()
         reason = traceback.format_exception_only(type(error), error)[-1].strip()
         return {"error": f"{calls.doing} failed: {reason[:400]}"}
-    finally:
-        Stepping.is_on = False
     seconds = time.monotonic() - began
     return {"result": result, "seconds": seconds, "traffic": Traffic.total - traffic}
 
 
 def main():
     sys.path[0] = os.getcwd()
+    host = sys.argv.pop()
+    sitecustomize.label_output("driver", f"{host} ")
     grader = socket.socket(fileno=os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    Connection.send_packed_command = send_packed_command
-    os.register_at_fork(after_in_child=Stepping.reset_lock)
     Traffic.measure("sendall", lambda data, _: len(data))
     Traffic.measure("recv", lambda _, data: len(data))
     Traffic.measure("recv_into", lambda _, size: size)

@@ -1,13 +1,22 @@
-"""Patches that make a submission behave as it would on the course's machines.
+"""Patches that make a submission behave as it would on the course's machines, and report on it.
 
 Python imports this module automatically at startup. It runs with the submission's Python and
 redis-py, which may be older than faultline's.
 """
 
+import fcntl
 import multiprocessing.context
+import os
+import select
+import signal
+import socket
+import struct
 import sys
+import termios
 import threading
 import traceback
+from contextlib import suppress
+from pathlib import Path
 
 import redis
 
@@ -63,3 +72,94 @@ def init(self, *arguments, **options):
 redis.Connection.send_command = send_command
 if redis.VERSION[0] == 4:
     redis.Redis.__init__ = init
+
+
+#: See captured_output.py for the files that report error replies and stacks.
+HOME, REPLIES, STACKS = "/home/student/", "/tmp/redis-replies", "/tmp/stacks"  # noqa: S108
+#: Error replies that correct submissions get all the time.
+EXPECTED_ERRORS = ("BUSYGROUP", "No matching script", "unknown subcommand")
+label, reported = "", set()
+
+
+class Labelled:
+    """Wraps a stream, and starts each line with the name of the process."""
+
+    def __init__(self, stream):
+        self._stream, self._is_at_start = stream, True
+
+    def write(self, text):
+        if text:
+            lines = text[:-1].replace("\n", f"\n{label}") + text[-1]
+            self._stream.write(label * self._is_at_start + lines)
+            self._is_at_start = text.endswith("\n")
+        return len(text)
+
+    def __getattr__(self, name):
+        return getattr(self._stream, name)
+
+
+def label_output(name, host=""):
+    def rename(name):
+        global label  # noqa: PLW0603
+        label = f"[{host}{name} {os.getpid()}] "
+
+    rename(name)
+    os.register_at_fork(after_in_child=lambda: rename("worker"))
+    sys.stdout, sys.stderr = Labelled(sys.stdout), Labelled(sys.stderr)
+
+
+def own_frames(frame):
+    return [one for one in traceback.extract_stack(frame) if one.filename.startswith(HOME)]
+
+
+def report(path, text):
+    with suppress(OSError), open(path, "a", errors="replace") as file:
+        file.write(text)
+
+
+def report_stacks(*_):
+    """Report where each thread is. The grader asks for this before it gives up on a process."""
+    stacks = filter(None, map(own_frames, sys._current_frames().values()))
+    texts = (f"{label}\n{''.join(traceback.format_list(one[-4:]))}\n" for one in stacks)
+    report(STACKS, "".join(texts))
+
+
+def note_error_reply(error, *arguments, **options):
+    """Report an error reply, even if the submission goes on to ignore it."""
+    redis.RedisError.__init__(error, *arguments, **options)
+    text = " ".join(str(error).split())[:200]
+    if text not in reported and len(reported) < 5 and not any(map(text.count, EXPECTED_ERRORS)):
+        reported.add(text)
+        for frame in own_frames(sys._getframe())[-1:]:
+            report(REPLIES, f"{frame.filename[len(HOME) :]}, line {frame.lineno}: {text}\n")
+
+
+def is_reply_coming(connection):
+    """Return whether a server has received the request, and is running or waiting for a CPU."""
+    if struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0]:
+        return False  # the request is unacknowledged, so there is a partition
+    for path in Path("/proc").glob("*/stat"):
+        with suppress(OSError):
+            if b"-server) R " in path.read_bytes():
+                return True
+    return bool(select.select([connection], [], [], 0)[0])
+
+
+def patient(receive):
+    """Wrap a socket's method, so that a busy machine cannot make it time out."""
+
+    def patiently(connection, *arguments):
+        while True:
+            try:
+                return receive(connection, *arguments)
+            except socket.timeout:  # noqa: UP041 - a class of its own before Python 3.10
+                if not is_reply_coming(connection):
+                    raise
+
+    return patiently
+
+
+signal.signal(signal.SIGURG, report_stacks)
+redis.ResponseError.__init__ = note_error_reply
+socket.socket.recv = patient(socket.socket.recv)
+socket.socket.recv_into = patient(socket.socket.recv_into)

@@ -17,7 +17,7 @@ import psutil
 
 from cgroups.common.wording import plural
 from faultline.faults.network.topology import Cuts, isolate
-from faultline.grader.sandbox import installation
+from faultline.grader.sandbox import installation, load
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.redis_service import STREAM, Entries, RedisService
 from faultline.grader.sandbox.replicated.driver_process import Driver, Reply
@@ -43,7 +43,11 @@ class Failed(Exception):
     """Raised to end a test early. The message says why."""
 
 
-class TimedOut(Failed):
+class Stuck(Failed):
+    """Raised if the submission makes no progress."""
+
+
+class TimedOut(Stuck):
     """Raised if the time limit is reached before the submission can be considered stuck."""
 
 
@@ -94,7 +98,9 @@ class Cluster:
             for name, address in ADDRESSES.items():
                 redis = RedisService(server, task.user + 1, address)
                 with self.network.inside(name):
-                    programs = [Driver(self.limits, python, output.fileno()) for _ in range(2)]
+                    programs = [
+                        Driver(self.limits, python, name, output.fileno()) for _ in range(2)
+                    ]
                     redis.start()
                 self.library_error = installation.load_library(redis.client)
                 self.hosts[name] = Host(redis, *programs)
@@ -109,7 +115,7 @@ class Cluster:
 
     def timer(self, seconds: float) -> Callable[[], bool]:
         """Return a function that enforces the run's limits and says whether the time is up."""
-        until = time.monotonic() + seconds
+        until = load.now() + seconds
 
         def is_up() -> bool:
             now = time.monotonic()
@@ -119,7 +125,7 @@ class Cluster:
                     raise Failed(reason)
             if now > self.began + self.task.seconds:
                 raise TimedOut(f"{TIMED_OUT} after {self.task.seconds:g} s.")
-            return now > until
+            return load.now() > until
 
         return is_up
 
@@ -134,18 +140,16 @@ class Cluster:
             time.sleep(POLL_SECONDS)
         return True
 
-    def await_reply(self, driver: Driver, seconds: float = PATIENCE_SECONDS) -> Reply | None:
-        """Return the reply to the call that a process is making, or None if it takes too long."""
-        is_up = self.timer(seconds)
-        while not (reply := driver.reply()) and not is_up():
-            time.sleep(POLL_SECONDS)
-        return reply
-
-    def reply(self, host: str, driver: Driver, *, may_fail: bool = False) -> Reply:
+    def reply(self, host: str, driver: Driver) -> Reply:
         """Wait for the call that a driver or reader is making, and check that it succeeded."""
-        if not (reply := self.await_reply(driver)):
-            raise Failed(f"{driver.call}() on {host} did not return within {PATIENCE_SECONDS:g} s.")
-        if reply.error and not may_fail:
+        is_up = self.timer(PATIENCE_SECONDS)
+        while not (reply := driver.reply()):
+            if is_up():
+                raise Stuck(
+                    f"{driver.call}() on {host} did not return within {PATIENCE_SECONDS:g} s."
+                )
+            time.sleep(POLL_SECONDS)
+        if reply.error:
             raise Failed(f"On {host}, {reply.error}")
         return reply
 
@@ -163,8 +167,8 @@ class Cluster:
             self.reply(name, host.driver)
             self.reply(name, host.reader)
 
-    def start_workers(self, hosts: Iterable[str] = HOSTS) -> None:
-        for host in hosts:
+    def start_workers(self) -> None:
+        for host in HOSTS:
             self.call(host, "create_and_run", WORKERS)
 
     def add(self, hosts: Sequence[str] = HOSTS, each: int = BATCH) -> None:
@@ -198,7 +202,7 @@ class Cluster:
                     f"The server on {host} has no stream {STREAM!r} with a consumer group."
                 )
         if stalled := {host: entries for host, entries in streams.items() if entries.left}:
-            raise Failed(" ".join(self._explain_stalls(stalled)))
+            raise Stuck(" ".join(self._explain_stalls(stalled)))
 
     def _check_workers(self, hosts: Iterable[str]) -> None:
         for host in hosts:
@@ -292,17 +296,14 @@ class Replicas:
     def _differ(self) -> bool:
         return not (all(map(all, self._read())) and self._are_equal())
 
-    def observe(self, stage: str, *, is_counted: bool = True) -> int:
-        """Check that no file was added twice, and return how many copies of files are missing.
-
-        If ``is_counted`` is true, every file must be on at least one server.
-        """
+    def observe(self, stage: str) -> int:
+        """Check that every file is on a server, once. Return how many copies are missing."""
         self.stage = stage
         times: list[list[int]] = []
 
         def is_file_lost() -> bool:
             times[:] = self._read()
-            return is_counted and not all(map(any, times))
+            return not all(map(any, times))
 
         if not self._cluster.wait(is_file_lost, SETTLE_SECONDS):
             raise WrongCounts
@@ -343,13 +344,7 @@ class Replicas:
                     "probably copies counts in one direction only. A single call must update all "
                     "three servers."
                 )
-            advice = "Running read repair on every host did not copy them either."
-            if self._cluster.task.fault in ("killed", "repairs"):  # these tests interrupt writes
-                advice += (
-                    " One possible cause is that a server marks a file as done in one step and "
-                    "adds its counts in another, so that a fault in between hides the file."
-                )
-            return advice
+            return "Running read repair on every host did not copy them either."
         except Failed:
             return ""
         finally:

@@ -1,0 +1,19 @@
+"""Search the interleavings of a submission for one that leaves the wrong counts.
+
+The unmodified submission counts a few one-line files on real Redis servers. All of its processes
+are simulated inside one Python process, and stop before every Redis command. A schedule is a list
+of actions that say what happens next:
+
+    h1:add:a,h1w1,h1w1,h1w1:kill
+
+The driver on h1 adds a.csv, and the first worker sends two commands and is then killed. After the
+last action, the faults end, the workers drain the streams, one repair runs, and every replica is
+compared with the files. Nothing depends on real time, so a schedule always gives the same result.
+
+launcher.py runs in the sandbox's own process. The rest runs in the submission's interpreter:
+
+- scheduler.py and clock.py provide threads and time.
+- processes.py simulates the operating system, and servers.py talks to Redis.
+- world.py carries out one schedule, and story.py describes it.
+- schedules.py chooses the schedules and shrinks a failure, for __main__.py.
+"""

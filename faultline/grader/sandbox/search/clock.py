@@ -1,0 +1,45 @@
+"""A simulated clock, which Redis follows if it loads the library built from redis_clock.c."""
+
+from __future__ import annotations
+
+import math
+import mmap
+import struct
+import subprocess
+from pathlib import Path
+
+#: The simulated Unix time at the start. It is in 2096, so every real timestamp is in the past.
+EPOCH = 4_000_000_000
+#: The simulated monotonic time at the start, in seconds.
+UPTIME = 1000
+
+
+class Clock:
+    """The simulated time. It is also written to ``file``, from which Redis reads it."""
+
+    def __init__(self, file: Path) -> None:
+        file.write_bytes(bytes(8))
+        with file.open("r+b") as opened:
+            self._shared = mmap.mmap(opened.fileno(), 8)
+        self.reset()
+
+    def reset(self) -> None:
+        self._microseconds = 0
+        self.advance(0)
+
+    def advance(self, seconds: float) -> None:
+        """Move the time forward. No process runs in the meantime."""
+        self._microseconds += math.ceil(seconds * 1e6)
+        struct.pack_into("q", self._shared, 0, EPOCH * 10**6 + self._microseconds)
+
+    def monotonic(self) -> float:
+        return UPTIME + self._microseconds / 1e6
+
+    def time(self) -> float:
+        return EPOCH + self._microseconds / 1e6
+
+
+def build_redis_clock(library: Path) -> None:
+    """Compile the library that makes Redis follow a `Clock`."""
+    source = Path(__file__).with_name("redis_clock.c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)

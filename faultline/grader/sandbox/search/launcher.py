@@ -1,0 +1,99 @@
+"""Start the servers and the search inside the sandbox, and collect the result."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import tempfile
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+
+from faultline.grader.sandbox import installation
+from faultline.grader.sandbox.captured_output import Output
+from faultline.grader.sandbox.limits import Limits
+from faultline.grader.sandbox.redis_service import FOLDER, RedisService
+from faultline.grader.sandbox.replicated.network import ADDRESSES
+from faultline.grader.sandbox.sandbox_messages import FILES, Outcome, Search, Task
+from faultline.grader.sandbox.search.clock import Clock, build_redis_clock
+from faultline.grader.sandbox.user_processes import give_access, kill_all, processes
+
+#: DEBUG loads checkpoints. Rehashing in the background would reorder keys at random times.
+OPTIONS = (
+    "--enable-debug-command",
+    "yes",
+    "--activerehashing",
+    "no",
+    "--hz",
+    "1",
+    "--loglevel",
+    "warning",
+)
+INPUT, LIBRARY = "/in", Path("/run/redis_clock.so")
+TWEET = "tweet_id,author_id,inbound,created_at,text\n1,1,True,,{}\n"
+PACKAGES = {"PYTHONPATH": "/greenlet"}
+#: How long the search may take to notice that its time is up, and the most that it may report.
+GRACE_SECONDS, MAX_RESULT = 60, 5 << 20
+
+
+def run(task: Task, python: str, server: str) -> Outcome:
+    began, suffix = time.monotonic(), ".csv" if task.data.endswith(".csv") else ".txt"
+    if not shutil.which("cc"):
+        return _unknown("The search needs a C compiler to simulate time. Install gcc.")
+    if task.keep_client:
+        return _unknown("The search cannot run a submission's client.py. Leave out --keep-client.")
+    check = "import greenlet, sys; sys.exit(sys.version_info < (3, 11))"
+    if subprocess.call([python, "-c", check], env=PACKAGES, stderr=subprocess.DEVNULL):
+        return _unknown("The search needs Python 3.11 or later, with the greenlet package.")
+    task = replace(task, data=f"{INPUT}/*{suffix}")
+    paths = {key: f"{INPUT}/{FILES[key][0]}{suffix}" for key in (FILES if task.lab == 5 else "ab")}
+    for key, path in paths.items():
+        Path(path).parent.mkdir(exist_ok=True)
+        Path(path).write_text((TWEET if suffix == ".csv" else "{}").format(FILES[key][1]))
+    count = installation.install(task)
+    build_redis_clock(LIBRARY)
+    hosts = [*ADDRESSES][: None if task.lab == 5 else 1]
+    lanes = [[(h, ADDRESSES[h], f"127.0.{lane}.{h[1:]}") for h in hosts] for lane in (1, 2)]
+    for number, lane in enumerate(lanes):
+        Clock(clock := FOLDER / f"clock{number}")
+        give_access(FOLDER, task.user)
+        variables = {"LD_PRELOAD": LIBRARY, "STEPPED_CLOCK": clock, "STEPPED_SEED": "/dev/zero"}
+        for *_, address in lane:
+            options = ["--bind", address, "--unixsocket", FOLDER / address / "socket", *OPTIONS]
+            redis = RedisService(server, task.user, address, options, variables)
+            redis.start()
+            library_error = installation.load_library(redis.client)
+    settings = dict(task=vars(task), lanes=lanes, folder=str(FOLDER), paths=paths, count=count)  # noqa: C408
+    words = ["env", "PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:/greenlet"]
+    words += [python, "-P", "-m", "faultline.grader.sandbox.search"]
+    words += [installation.client_arguments(task)[1], json.dumps(settings)]
+    limits, reason = Limits(task), ""
+    with tempfile.TemporaryFile() as file:
+        search = limits.start(*words, stdin=file.fileno(), stdout=subprocess.PIPE)
+        output = Output(search)
+        while search.poll() is None and not reason:
+            reason = limits.poll(processes(task.user))
+            if time.monotonic() > began + task.seconds + GRACE_SECONDS:
+                reason = "The submission waited for something that the search cannot simulate."
+            time.sleep(0.25)
+        kill_all(task.user)
+        output.wait()
+        file.seek(0)
+        try:
+            found = msgspec.convert(json.loads(file.read(MAX_RESULT)), Search)
+        except (ValueError, msgspec.ValidationError):
+            last = "".join(output.text.strip().splitlines()[-1:])
+            return replace(
+                _unknown(f"The search could not finish. {reason or last}"), output=output.text
+            )
+    if found["result"] == "wrong" and library_error:
+        found["cause"] += f" Redis rejected {library_error}"
+    seconds, text = round(time.monotonic() - began, 1), found.pop("output", "")
+    return Outcome("", seconds, limits.memory, output=text, search=found)
+
+
+def _unknown(reason: str) -> Outcome:
+    return Outcome(reason, 0.0, grader_failed=True)

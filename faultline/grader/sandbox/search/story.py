@@ -1,0 +1,155 @@
+"""Run a failing schedule once more, and describe each step and the servers after it."""
+
+from __future__ import annotations
+
+import linecache
+from collections.abc import Iterable
+from typing import Any
+
+from cgroups.common.wording import plural
+from faultline.grader.sandbox.sandbox_messages import FILES, Replica, Step
+from faultline.grader.sandbox.search.processes import HOME, Failure, Process
+from faultline.grader.sandbox.search.scheduler import current
+from faultline.grader.sandbox.search.servers import Error, Request, pairs
+from faultline.grader.sandbox.search.world import Setup, World, repair
+from provision.reporting.formats import format_list, format_times
+
+#: The most characters to show of one value and of a whole command, and the most steps to show.
+WORD, LINE, STEPS = 60, 160, 150
+FATES = {
+    "request": "the request is lost",
+    "reply": "the command runs, but its reply is lost",
+    "reset": "the restart has broken the connection",
+}
+
+
+def text(value: Any, width: int = LINE) -> str:
+    """Format a Redis value on one line."""
+    if isinstance(value, list):
+        result = "[" + ", ".join(text(one, WORD) for one in value) + "]"
+    elif isinstance(value, bytes):
+        result = " ".join(value.decode(errors="backslashreplace").split())
+        result = f"error: {result}" if isinstance(value, Error) else result
+        result = result if result.isprintable() else ascii(result)[1:-1]
+    else:
+        result = "nil" if value is None else str(value)
+    return result if len(result) <= width or isinstance(value, Error) else f"{result[:width]}..."
+
+
+class NarratedWorld(World):
+    """A patient world that records its ``steps``."""
+
+    def __init__(self, setup: Setup) -> None:
+        super().__init__(setup, is_patient=True)
+        self.steps: list[Step] = []
+        self._is_recording = self._is_ending = False
+        self._states: dict[str, tuple[bytes, Replica]] = {}
+        self._dumps: list[tuple[str, bytes, Replica]] = []
+        #: Each process's steps since it last changed anything or slept. They may just be polling.
+        self._unsure: dict[Process, list[Step]] = {}
+        self._hidden: set[int] = set()
+
+    def start(self) -> None:
+        super().start()
+        self._is_recording = True
+
+    def finish(self) -> bool:
+        self._is_ending = True
+        return super().finish()
+
+    def _turn(self, process: Process) -> None:
+        super()._turn(process)
+        self._hidden.update(map(id, self._unsure.pop(process, ())))
+
+    def note(
+        self, who: Process | str, text: str, where: Iterable[str] = (), **details: Any
+    ) -> None:
+        if isinstance(who, Process):
+            if who.is_quiet() and text != "exits":
+                return
+            self._unsure.pop(who, None)
+            who = (
+                who.name.replace("driver", "repair")
+                if "repair" in text or who.call is repair
+                else who.name
+            )
+        lines = []
+        for place in [*where][:4]:
+            path, _, number = place.rpartition(":")
+            lines.append((place, linecache.getline(HOME + path, int(number)).strip()[:LINE]))
+        step = Step(who=who, where=lines, what=text, server="", reply="", fault="", replicas={})
+        self.steps.append(step | details)  # type: ignore[arg-type]
+        if not current():  # a simulated thread cannot reach the real servers
+            self._look()
+
+    def note_command(self, process: Process, request: Request, reply: Any, fault: str) -> None:
+        if not self._is_recording or process.name.startswith("reader"):
+            return
+        commands = [" ".join(text(word, WORD) for word in words) for words in request.commands]
+        what = "; ".join(one[:LINE] + "..." * (len(one) > LINE) for one in commands[:8])
+        unsure = self._unsure.get(process, [])
+        self.note(process, what, request.where, server=request.link.server.host, fault=fault)
+        self.steps[-1]["reply"] = FATES.get(fault) or text(reply)
+        if not self.steps[-1]["replicas"] and not process.call and not isinstance(reply, Error):
+            self._unsure[process] = [*unsure, self.steps[-1]] if self._is_ending else []
+
+    def _look(self) -> None:
+        """Attach the servers that have changed to the last step."""
+        for host, server in self.servers.items():
+            keys = {}
+            for key, kind, value in server.contents():
+                rows = [*pairs(value)] if kind in (b"hash", b"zset") else []
+                items = [f"{text(k, WORD)}: {text(v, WORD)}" for k, v in rows[:30]]
+                values = sorted(value) if kind == b"set" else value
+                values = values if isinstance(values, list) else [values]
+                keys[text(key, WORD)] = items or [text(one) for one in values[:30]]
+            if host not in self._states or keys != self._states[host][1]["keys"]:
+                replica = self.steps[-1]["replicas"][host] = Replica(keys=keys, counts={})
+                self._states[host] = server.save(), replica
+                self._dumps.append((host, *self._states[host]))
+
+    def story(self) -> list[Step]:
+        """Return the steps that matter. Reading their counts ends the world."""
+        steps = [step for step in self.steps if id(step) not in self._hidden]
+        if (extra := len(steps) - STEPS) > 0:
+            self.note("", f"{plural(extra, 'step is', 'steps are')} left out.")
+            for step in steps[STEPS - 10 : -10]:
+                self.steps[-1]["replicas"] |= step["replicas"]
+            steps[STEPS - 10 : -10] = [self.steps[-1]]
+        shown = {id(replica) for step in steps for replica in step["replicas"].values()}
+        for process in self.processes.values():
+            process.kill()
+        # get_counts() may write, so it could not be called while the schedule ran.
+        for host, checkpoint, replica in self._dumps:
+            if id(replica) in shown:
+                self.servers[host].restart(checkpoint)
+                try:
+                    replica["counts"] = self.read(host)
+                except Failure:
+                    replica["counts"] = {}
+        return steps
+
+    def conclusion(self) -> str:
+        """Say how the replicas differ from the files."""
+        expected, sentences = self.expected(), []
+        wrong = [counts for counts in self.replicas.values() if counts != expected]
+        for counts in [one for at, one in enumerate(wrong) if one not in wrong[:at]]:
+            hosts = [host for host, found in self.replicas.items() if found == counts]
+            words = [w for w in sorted({*expected, *counts}) if expected[w] != counts.get(w, 0)]
+            found = format_list(f"{w[:WORD]}={counts.get(w, 0)}" for w in words[:6])
+            right = format_list(f"{w[:WORD]}={expected[w]}" for w in words[:6])
+            reasons = format_list(filter(None, (self._explain(w, counts.get(w, 0)) for w in words)))
+            sentences.append(
+                f"{format_list(hosts)} end{'s' * (len(hosts) == 1)} with {found}, but the files "
+                f"contain {right}{': ' * bool(reasons)}{reasons}."
+            )
+        return " ".join(sentences)
+
+    def _explain(self, word: str, number: int) -> str:
+        files = [(host, name) for host, name in self.files if FILES[name][1].split()[1] == word]
+        names = [self.setup.paths[name] for _, name in files]
+        if len(files) > 1:
+            names = [f"{name} on {host}" for name, (host, _) in zip(names, files, strict=True)]
+            return f"{format_list(names)} are different files, and each must be counted once"
+        how = f"was added {format_times(number)}" if number else "is missing"
+        return f"{names[0]} {how}" if names else ""
