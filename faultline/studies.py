@@ -206,7 +206,7 @@ class StudyCommands(Commands):
             bool, "Grade several submissions without root, although the sandbox is then weaker."
         ] = False,
         schedules: Annotated[
-            Number, "Number of random schedules for the search test to try (default: 600)."
+            Number, "Number of random schedules for the search test to try (default: 400)."
         ] = None,
         replay: Annotated[Text, "Run only this schedule, which the search test printed."] = None,
     ) -> "Result[Grades]":

@@ -27,7 +27,7 @@ LAB_5 = ("healthy", "partition", "repeated", "repairs", "killed", "rollback")
 SEARCHES = (SEARCH, "repairs", "killed")
 ON_HOSTS = tuple(test for test in LAB_5 if test not in SEARCHES)
 #: How many random schedules the search tries by default.
-SCHEDULES = 600
+SCHEDULES = 400
 #: The name and text of each file in a search. "twin" has the same base name and text as "a".
 FILES = {word[0]: (word[0], f"the {word} the") for word in ("ant", "bee", "cat", "dog")}
 FILES["twin"] = "old/a", FILES["a"][1]

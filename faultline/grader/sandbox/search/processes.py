@@ -56,6 +56,13 @@ UNSUPPORTED = {
     "fcntl.flock": "locks a file",
     "_thread.start_new_thread": "starts a thread without the threading module",
 }
+UNSUPPORTED_CALLS = (
+    (os, "pipe"),
+    (os, "waitpid"),
+    (os, "killpg"),
+    (signal, "alarm"),
+    (signal, "pause"),
+)
 #: The global variables that each process has its own value of, as (namespace, name).
 GLOBALS = [
     (vars(multiprocessing.process), "_current_process"),
@@ -113,7 +120,7 @@ class Process(scheduler.Process):
     """A process that runs ``program``, or, given a ``parent``, the child of that process's fork.
 
     ``fork`` selects the fork, counting from 1. ``requests`` holds the commands that its threads
-    want to send, and ``error`` is the last exception that nothing caught.
+    want to send, and ``error`` is the exception that ended its last call.
     """
 
     #: The process whose modules are in `sys.modules`.
@@ -142,7 +149,7 @@ class Process(scheduler.Process):
             parent._log if parent else defaultdict(list)
         )
         self._read: defaultdict[int, int] = defaultdict(int)
-        self._threads: dict[Task, int] = {self.main: 0}
+        self.threads: dict[Task, int] = {self.main: 0}
         self._modules: dict[str, Any] = {}
         self._globals = [copy(_MAIN_PROCESS), itertools.count(1)]
         self._random_state: Any = None
@@ -190,9 +197,10 @@ class Process(scheduler.Process):
             return None
         except Exception as error:
             if self.returncode is None:
-                self.error = traceback.format_exception_only(error)[-1].strip()[:300]
+                text = traceback.format_exception_only(error)[-1].strip()[:300]
+                self.error = text if current() is self.main else self.error
                 frames = [*traceback.walk_tb(error.__traceback__)][::-1]
-                self.system.note(self, f"raises {self.error}", _places(frames))
+                self.system.note(self, f"raises {text}", _places(frames))
                 sys.stderr.write("".join(traceback.format_exception(error)))
             return None
 
@@ -206,27 +214,26 @@ class Process(scheduler.Process):
         if self.returncode is None:
             self._activate()
             logging.disable()
+            self.tasks += [
+                one for one in self.threads if one and one not in self.tasks
+            ]  # see fork()
             super().kill(returncode)
             logging.disable(logging.NOTSET)
             self.requests.clear()
-            for module in (
-                _Importer.found.keys() & sys.modules.keys() if self._exits > MAX_EXITS else ()
-            ):
-                vars(sys.modules[module]).clear()  # the abandoned threads would keep it all alive
+            for name in _Importer.found if self._exits > MAX_EXITS * len(self.threads) else ():
+                if name in sys.modules:  # free what an abandoned thread would keep alive
+                    vars(sys.modules[name]).clear()
 
     def exit_if_killed(self) -> None:
         if self.returncode is not None and (task := current()):
             self._exits += 1
-            if self._exits <= MAX_EXITS * len(self._threads):
+            if self._exits <= MAX_EXITS * len(self.threads):
                 raise GreenletExit
             self._abandoned.append(task)
 
-    def thread_number(self, task: Task) -> int:
-        return self._threads.setdefault(task, len(self._threads))
-
     def observe(self, task: Task, kind: object, read: Callable[[], T]) -> T:
         """Return what ``read`` finds outside the process, or found in the parent before a fork."""
-        number = self.thread_number(task)
+        number = self.threads[task]
         if self._replay_until:
             log, at = self._log[number], self._read[number]
             self._read[number] += 1
@@ -251,7 +258,6 @@ class Process(scheduler.Process):
         random.seed(self.pid)
         self.urandom.seed(f"urandom {self.pid}")
         if not keep_threads:
-            self._abandoned.extend(task for task in self.tasks if task is not self.main)
             self.tasks[:] = [self.main]
         return 0
 
@@ -359,7 +365,7 @@ def _start_thread(task: Task, start: Any, thread: Any) -> None:
     run, thread._ident = thread.run, next(task.process.system.numbers)
 
     def guarded() -> None:
-        task.process.thread_number(current())
+        task.process.threads[current()] = len(task.process.threads)
         task.process.guard(run)
 
     thread.run = guarded
@@ -407,8 +413,8 @@ def install() -> None:
         (os, "urandom", lambda task, _, size: task.process.urandom.randbytes(size)),
         (os, "_exit", _exit),
         (os, "kill", _kill),
-        (os, "pipe", lambda *_: refuse("sends data between processes")),
-        (signal, "alarm", lambda *_: refuse("sets an alarm")),
+        (os, "wait", lambda task, _: task.wait(None)),
+        *((m, n, lambda *_, n=n: refuse(f"calls {n}()")) for m, n in UNSUPPORTED_CALLS),
         (SemLock, "__init__", lambda *_, **__: refuse("shares a lock between processes")),
         (random.Random, "seed", _seed),
         (Future, "__hash__", _hash),

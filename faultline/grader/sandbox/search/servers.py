@@ -6,6 +6,7 @@ import errno
 import io
 import math
 import socket
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +17,8 @@ from redis import Redis, ResponseError
 from faultline.grader.sandbox.search.processes import refuse, running
 
 Command = list[bytes]
+#: How long to wait for a server in real time. Only an endless Lua script takes this long.
+REPLY_SECONDS = 30
 #: Commands that would wait. Inside a transaction, Redis answers them at once.
 BLOCKING = {b"BLPOP", b"BRPOP", b"BLMOVE", b"BRPOPLPUSH", b"BZPOPMIN", b"BZPOPMAX", b"WAIT"}
 #: Commands whose effects happen in real time.
@@ -156,6 +159,7 @@ class Link:
         """Send a request to the real server. Return all the replies, and the last one's value."""
         if not self._file:
             with socket.socket(socket.AF_UNIX) as connection:
+                connection.settimeout(REPLY_SECONDS)
                 connection.connect(self.server.path)
                 self._file = connection.makefile("rwb")
         commands = [[b"SAVE"] if words[0] == b"BGSAVE" else words for words in request.commands]
@@ -164,7 +168,10 @@ class Link:
         self._file.write(b"".join(map(_pack, commands)))
         self._file.flush()
         raw: list[bytes] = []
-        values = [read_value(self._file, raw) for _ in commands]
+        try:
+            values = [read_value(self._file, raw) for _ in commands]
+        except TimeoutError:
+            sys.exit(f"Redis did not answer {commands[-1][0].decode()} within {REPLY_SECONDS} s.")
         if is_blocking:
             is_refused = isinstance(values[1], Error)
             raw, values = (raw[1:2], values[1:2]) if is_refused else (raw[3:], values[2])

@@ -117,8 +117,9 @@ class NarratedWorld(World):
                 self.steps[-1]["replicas"] |= step["replicas"]
             steps[STEPS - 10 : -10] = [self.steps[-1]]
         shown = {id(replica) for step in steps for replica in step["replicas"].values()}
-        for process in self.processes.values():
-            process.kill()
+        while self.processes:
+            self.processes.popitem()[1].kill()
+        self._is_recording = False
         # get_counts() may write, so it could not be called while the schedule ran.
         for host, checkpoint, replica in self._dumps:
             if id(replica) in shown:

@@ -3,8 +3,8 @@
 An action is a subject and an optional verb and argument, joined by colons:
 
     h1w2, h1r     Worker 2 on h1, or the repair in h1's driver, sends its next command.
-      :request    The command is lost. A number after any of these verbs selects a thread.
-      :send       The command arrives.
+      :send:1     The same, but for another thread. The next two verbs also take a number.
+      :request    The command is lost.
       :reply      The command runs, but its reply is lost.
       :kill       The process is killed. A new one takes its place when it is needed.
     h1:add:a      The driver on h1 adds a file.
@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Self
 
 from redis import Connection
@@ -29,12 +30,7 @@ from redis import Connection
 from cgroups.common.wording import plural
 from faultline.grader.sandbox.sandbox_messages import FILES
 from faultline.grader.sandbox.search.clock import Clock
-from faultline.grader.sandbox.search.processes import (
-    Failure,
-    Process,
-    System,
-    Unsearchable,
-)
+from faultline.grader.sandbox.search.processes import Failure, Process, System, Unsearchable
 from faultline.grader.sandbox.search.scheduler import Task, redirected
 from faultline.grader.sandbox.search.servers import Error, Link, Request, Server, pairs
 
@@ -88,6 +84,7 @@ class World:
         self._drivers: dict[str, Process] = {}
         self._checkpoints: dict[str, tuple[bytes, int]] = {}
         self._last = "h1"
+        self._reader: Process | None = None
 
     def __enter__(self) -> Self:
         setattr(Connection, "_connect", redirected(_CONNECT, self._connect))  # noqa: B010
@@ -212,19 +209,15 @@ class World:
         request = process.requests.pop(thread % len(process.requests))
         link, (name, *words) = request.link, request.commands[0]
         target = self._server_at(words[0].decode()) if name == b"MIGRATE" else None
-        if link.is_broken() or (
-            process.name.startswith("reader") and link.server.host != process.host
-        ):
+        if link.is_broken() or (process is self._reader and link.server.host != process.host):
             fault = "reset"
         raw, value = b"", None
         if target and fault == "request":  # lose it between the two servers instead
             value = Error(b"IOERR error or timeout connecting to the client")
             raw, fault = b"-%b\r\n" % value, ""
         elif fault in ("", "reply"):
-            real = (
-                [[name, target.real_address.encode(), *words[1:]]] if target else request.commands
-            )
-            raw, value = link.send(replace(request, commands=real))
+            real = [[name, target.real_address.encode(), *words[1:]]] if target else None
+            raw, value = link.send(replace(request, commands=real or request.commands))
         request.reply = b"" if fault else raw
         process.is_polling = name == b"XAUTOCLAIM" and isinstance(value, list) and not value[1]
         self.note_command(process, request, value, fault)
@@ -262,12 +255,11 @@ class World:
             return not is_done() and process.returncode is None
 
         for _ in range(TURN):  # no time passes, so the hosts' streams choose the same IDs
-            if self._advance(process) and is_running():
-                self._deliver(process)
-        patience = self.setup.patience
-        if not self._run_until(is_running, 1, process) and not self._run_until(
-            is_running, patience
-        ):
+            if not (self._advance(process) and is_running()):
+                break
+            self._deliver(process)
+        patience, run = self.setup.patience, partial(self._run_until, is_running)
+        if not (run(1, process) or run(patience)):
             self.note(process, "is still waiting here", process.where())
             raise Failure(f"{what} did not return on {process.host} within {patience:g} s.")
         if process.error or not is_done():
@@ -289,15 +281,16 @@ class World:
             rows = server.ask("ZRANGE", key, 0, -1, "WITHSCORES") if key in sets else []
             counts = {word.decode(errors="replace"): round(float(n)) for word, n in pairs(rows)}
         else:
-            parent = self._drivers[host]
+            reader = driver = self._drivers[host]
             # Starting a reader takes time, and only a rollback can outdate the driver's memory.
-            if self._is_patient or self._checkpoints or parent.call or not parent.tasks:
-                parent = Process(self.system, host, f"reader on {host}", self._drive, parent, 1)
-            try:
-                counts = self._call(parent, "get_counts()", lambda c: c.get_counts(server.address))
-            finally:
-                if parent is not self._drivers[host]:
-                    parent.kill()
+            is_careful = self._is_patient or self._checkpoints or self._is_fault_free()
+            if is_careful or driver.call or not driver.tasks:
+                reader = Process(self.system, host, f"reader on {host}", self._drive, driver, 1)
+            self._reader = self.processes["reader"] = reader
+            counts = self._call(reader, "get_counts()", lambda c: c.get_counts(server.address))
+            self._reader = None
+            if self.processes.pop("reader") is not driver:
+                reader.kill()
         return {word: number for word, number in counts.items() if number}
 
     # These methods carry out actions.
@@ -398,13 +391,16 @@ class World:
     def expected(self) -> Counter[str]:
         return Counter(word for _, name in self.files for word in FILES[name][1].split())
 
+    def _is_fault_free(self) -> bool:
+        return all(":add:" in action for action in self.actions)
+
     def finish(self) -> bool:
         """End the faults, drain the streams and repair. Return whether every replica is right."""
         self.note("", "From here on, there are no faults.")
         self._drain()
         if self.setup.lab == 2:
             return self._is_right()
-        if all(":add:" in action for action in self.actions) and not self._is_right():
+        if self._is_fault_free() and not self._is_right():
             if all(self.replicas.values()) or not any(self.replicas.values()):
                 return False
             raise Failure("A worker must write its counts to every server that it can reach.")

@@ -1,0 +1,224 @@
+"""The search passes correct solutions however they are written, and explains wrong ones."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from faultline.grader import bubblewrap
+from faultline.grader.grades import trace
+from faultline.grader.grading import grade
+from tests.grader.planted import (
+    ADD_ONCE,
+    NO_PANDAS,
+    NO_TAKEOVER,
+    NOT_ATOMIC,
+    OLDER_LAYOUT,
+    REFERENCE,
+    Planted,
+    copy_with_edits,
+    plant,
+)
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+
+LAB = REFERENCE.parent / "lab5"
+# These lines of lab 5's reference solution are replaced in several variants.
+ID = 'f"{self.ips[0]}:{path}"'
+WRITE = "server.hset(SLOTS, file, value)\n                accepted"
+COPY = "target.hset(SLOTS, file, value)"
+RUN = "def run(self, *, rds):"
+IMPORTS = ("mrds.py", "import json", "import hashlib, json, os, threading, time")
+
+
+def first_in_run(code):
+    return ("worker.py", RUN, f"{RUN}\n        {code}")
+
+
+#: Ways to write a correct solution that the simulation has to support.
+STYLES = {
+    "threads-and-blocking-reads": [
+        first_in_run("__import__('threading').Thread(target=rds.gossip).start()"),
+        (
+            "    def repair(self):",
+            "    def gossip(self):\n        while not threading.Event().wait(2):\n"
+            "            self.repair()\n\n    def repair(self):",
+        ),
+        ("stream.py", "count=1)", "count=1, block=500)"),
+    ],
+    "pipelines-and-migrate": [
+        (
+            WRITE,
+            "server.pipeline(False).set(file, value).hset(SLOTS, file, value).execute()\n"
+            "                accepted",
+        ),
+        (
+            COPY,
+            "source.migrate(target.connection_pool.connection_kwargs['host'], 6379, file, 0, 900, "
+            f"copy=True, replace=True); assert target.get(file); {COPY}",
+        ),
+    ],
+    "globals-fork-and-bare-except": [
+        ("self.ips = ips", "self.ips = ips; global HOST; HOST = ips[0]"),
+        (ID, 'f"{HOST}:{path}"'),
+        ("base.py", "context.Process(", "os.fork() or self._main(**arguments)  # "),
+        ("worker.py", "except RedisError as error:", "except:\n                continue\n            if False:"),
+    ],
+}  # fmt: skip
+#: Each mistake, as (edits, the expected conclusion, a line that the story must have).
+MISTAKES = {
+    "entry-id": (
+        [(ID, "path"), ("worker.py", "rds.write(path,", "rds.write(entry,")],
+        r"/in/\w.csv is missing",
+        r"mrds.py:\d+ +HSET slots 4000000000000-0 .* -> h1: 0",
+    ),
+    "path-without-the-host": ([(ID, "path")], "/in/a.csv on h1 and /in/a.csv on h2 are diff", ""),
+    "base-name": ([(ID, "self.ips[0] + os.path.basename(path)")], "/in/old/a.csv on h1 are", ""),
+    "hash-of-the-counts": (
+        [(ID, "self.ips[0] + hashlib.sha1(repr(counts).encode()).hexdigest()")],
+        "are different files",
+        "",
+    ),
+    "always-acknowledges": (
+        [("return accepted", "return True")],
+        "^h1, h2 and h3 end with ant=0 and the=0, but the files contain ant=1 and the=2: .* missing",
+        r"-> h3: the request is lost\n.*no faults.*\n.* XACK",
+    ),
+    "replicates-only-the-paths": (
+        [("json.dumps(counts)", "path"), ("json.loads(value)", "__import__('worker').words(value)")],
+        r"^get_counts\(\) failed on h2: .* exists on h1, but not on h2",
+        "",
+    ),
+    "keeps-the-counts-on-disk": (
+        [
+            ("json.dumps(counts)", "f'/tmp/{len(file)}'; open(value, 'w').write(json.dumps(counts))"),
+            ("json.loads(value)", "json.load(open(value))"),
+        ],
+        "exists on h1, but not on h2",
+        "",
+    ),
+    "writes-only-to-its-own-server": (
+        [("accepted = True", "return True")],
+        "must write its counts to every server",
+        "",
+    ),
+    "ignores-an-error-reply": (
+        [(WRITE, "server.hset('files', file, value)\n                accepted")],
+        "^The workers on h1 made no progress for 30 s",
+        r"mrds.py:\d+ +HSET files .* -> h1: error: WRONGTYPE",
+    ),
+    "numbers-the-files-in-redis": (
+        [(ID, "self.ips[0] + str(self.local.hsetnx('n', path, self.local.hlen('n')) * 0)"
+              " + self.local.hget('n', path)")],
+        "is missing",
+        "server on h. +restarts from its checkpoint",
+    ),
+    "repair-overwrites-new-counts": (
+        [(COPY, "source.exists(SLOTS) and target.restore(SLOTS, 0, source.dump(SLOTS), replace=True)")],
+        "is missing",
+        "RESTORE slots",
+    ),
+}  # fmt: skip
+
+
+@pytest.fixture
+def search(environment, ten_files, tmp_path):
+    """A function that searches a variant of lab 5's reference solution, or a given directory."""
+
+    def search(edits=(), **options):
+        folder = edits
+        if not isinstance(edits, Path):
+            edits = [edit if len(edit) == 3 else ("mrds.py", *edit) for edit in edits]
+            shutil.rmtree(folder := tmp_path / "submission", ignore_errors=True)
+            copy_with_edits(LAB / "reference", folder, [*NO_PANDAS, IMPORTS, *edits])
+        options = {"schedules": 20, "environment": environment, **options}
+        return grade(folder, ten_files, "search", 1, 300, **options)
+
+    return search
+
+
+def story(graded):
+    return "\n".join(trace.story(found)) if (found := trace.failure(graded)) else ""
+
+
+def details(graded):
+    return f"{graded.verdict}\n{story(graded)}\n{graded.outcome.output}"
+
+
+@pytest.mark.parametrize("name", STYLES)
+def test_a_correct_solution_passes_in_any_style(search, name):
+    graded = search(STYLES[name])
+    assert graded.verdict.result == "correct", details(graded)
+    assert re.match(r"Tried \d+ schedules: 3 .* and 20 at random", graded.outcome.search["covered"])
+
+
+@pytest.mark.parametrize("name", MISTAKES)
+def test_each_mistake_is_found_and_explained(search, name):
+    edits, conclusion, line = MISTAKES[name]
+    graded = search(edits)
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(conclusion, graded.verdict.cause), details(graded)
+    assert re.search(line, story(graded)), details(graded)
+
+
+def test_a_failure_is_minimal_and_replays_exactly(search):
+    # Redis lists a set's members in a random order, and the consumer's name is random too.
+    edits = [
+        ("return accepted", "return True"),
+        ("stream.py", "def read(self, worker):", "def read(self, worker):\n        self.local.sadd('s', *'abcdef'); worker = __import__('uuid').uuid4().hex + ''.join(self.local.keys() + [*self.local.smembers('s')])"),
+    ]  # fmt: skip
+    found = search(edits).outcome.search
+    actions = found["schedule"].split(",")
+    assert search(edits, replay=found["schedule"]).outcome.search["steps"] == found["steps"]
+    assert (actions[0], [one for one in actions[1:] if ":" in one]) == (
+        "h1:add:a",
+        ["h1w1:request"] * 3,
+    )
+    shorter = search(edits, replay=",".join(actions[:-1])).verdict
+    assert (shorter.result, shorter.cause[:21]) == ("unknown", "This schedule passes.")
+
+
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        ("rds.local.pubsub().subscribe('x'); rds.local.execute_command('SUBSCRIBE', 'x')", "uses SUBSCRIBE in worker.py:"),
+        ("__import__('asyncio').new_event_loop()", "opens a socket without redis-py's"),
+        ("__import__('multiprocessing').Lock()", "shares a lock between processes"),
+        ("global words; words = lambda path: ['other']", "Fix the words test first"),
+    ],
+)  # fmt: skip
+def test_a_solution_that_cannot_be_searched_is_not_failed(search, code, reason):
+    graded = search([first_in_run(code)])
+    assert graded.verdict.result == "unknown", details(graded)
+    assert reason in graded.verdict.cause
+
+
+def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path):
+
+
+    edit = ("search/processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
+    monkeypatch.setattr(bubblewrap, "CODE", copy_with_edits(bubblewrap.CODE, tmp_path / "s", [edit]))
+    graded = search([(COPY, "while True: pass")])
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(r"repair on h\d +mrds.py:\d+ +hangs here", story(graded))
+
+
+@pytest.mark.parametrize(
+    ("edits", "deleted", "conclusion"),
+    [
+        ((), (), ""),
+        ((), OLDER_LAYOUT, ""),
+        ((NOT_ATOMIC,), (), "h1 ends with .*, but the files contain"),
+        ((("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do"),), (), "was added twice"),
+        ((NO_TAKEOVER,), (), "made no progress for 90 s"),
+    ],
+    ids=["reference", "older-layout", "not-atomic", "no-deduplication", "no-takeover"],
+)
+def test_lab_2_is_searched_too(search, tmp_path, edits, deleted, conclusion):
+    graded = search(plant(Planted("search", "", edits=edits, deleted=deleted), tmp_path / "lab2"))
+    assert graded.verdict.result == ("wrong" if conclusion else "correct"), details(graded)
+    assert re.search(conclusion, graded.verdict.cause), details(graded)
