@@ -177,7 +177,9 @@ class StudyCommands(Commands):
         data: Annotated[
             File, Value("GLOB"), "Files to count, as a quoted glob (default: generated tweets)."
         ] = None,
-        runs: Annotated[Number, "Number of runs per fault (default: 10, or 3 for lab 5)."] = None,
+        runs: Annotated[
+            Number, "Number of runs per fault (default: 10, or 3 for lab 5). A search runs once."
+        ] = None,
         all_runs: Annotated[bool, "Finish all runs for a fault, even if one fails."] = False,
         lab: Annotated[Number, "Test the requirements of lab 1, 2, 3, 4 or 5."] = None,
         faults: Annotated[

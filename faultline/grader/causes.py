@@ -65,7 +65,7 @@ def cause(
     if raised:  # the client's report may end with the same exception
         ended = ended.partition(f": {error}")[0]
     causes = [outcome.library_error, raised, empty_tweets, *outcome.unmet, ended]
-    causes += _refusals(outcome)
+    causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     is_exact = outcome.complete and not wrong
     if not outcome.client_failed:  # if the client failed, the workers had no time to finish
         causes += (left := [*_stream(len(expected), outcome)])
@@ -79,14 +79,14 @@ def cause(
         causes += ["No counts were found.", outcome.top_error]
     if not empty_tweets:
         causes.append(_other_lab_hint(error) or _keep_client_hint(outcome, error))
+    causes += _replies(outcome)
     text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
     exact = "match the fault-free baseline" if is_own else "are correct"
     return f"The counts {exact}, but there was another problem. {text}" if is_exact else text
 
 
-def _refusals(outcome: Outcome) -> Iterator[str]:
-    """Yield what the sandbox blocked, and the errors from Redis that the submission caught."""
-    yield from (f"The sandbox blocked an attempt {what}." for what in outcome.refused)
+def _replies(outcome: Outcome) -> Iterator[str]:
+    """Yield the errors from Redis that the submission caught."""
     for reply in outcome.replies:
         if reply.partition(": ")[2][:40] not in outcome.traceback:
             yield f"Redis replied with an error in {reply}"
@@ -231,11 +231,11 @@ def replica_cause(
     else:
         ended = outcome.ended
     causes = [outcome.library_error, raised, ended]
-    causes += _refusals(outcome)
+    causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     if any(wrong.values()):
         files = _replica_files(expected, outcome, wrong)
         causes += files or _replica_words(expected, outcome, wrong, is_own=is_own)
-    return " ".join(map(sentence, filter(None, causes)))
+    return " ".join(map(sentence, filter(None, [*causes, *_replies(outcome)])))
 
 
 def _replica_files(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong]) -> list[str]:

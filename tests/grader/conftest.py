@@ -6,10 +6,17 @@ from pathlib import Path
 
 import pytest
 
+from faultline.grader import judge
 from faultline.grader.course_environment import Environment, prepare, with_greenlet
 from faultline.grader.input_data import Data, make_data
 from provision.reporting.result import Listener
 from tests.machine import require_root
+
+
+@pytest.fixture(autouse=True)
+def _ignore_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the tests that run at the same time from turning a wrong verdict into unknown."""
+    monkeypatch.setattr(judge, "BUSY", 1.0)
 
 
 @pytest.fixture(scope="session")

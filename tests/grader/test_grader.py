@@ -166,6 +166,22 @@ def test_the_starter_fails_without_a_timeout_and_says_what_to_write(
     assert run.outcome.ended == "All workers exited while there were still files to count."
 
 
+def test_the_printed_command_replays_the_failing_schedule(environment, tweets, tmp_path):
+    edits = [*NO_PANDAS, ("mrds.py", "return accepted", "return True")]
+    folder = copy_with_edits(REFERENCE.parent / "lab5/reference", tmp_path / "ada", edits)
+    data = f"--data={tweets}/00?.csv"
+    printed = fab_grade(folder, data, "--faults=search", code=1).stdout
+    assert re.search(
+        r"\d\. worker 1 on h1 +mrds.py:\d+ +HSET slots .* h2: the request is lost", printed
+    )
+    options = printed.partition("fab grade . ")[2].splitlines()[0].split()
+    answer = json.loads(fab_grade(folder, *options, "--json", code=1).stdout)
+    assert answer["runs"][0]["cause"] in printed
+    assert answer["runs"][0]["search"]["covered"] == "Tried 1 schedule: 1 from --replay."
+    assert "words" not in answer["submissions"][0]
+    assert "HSET slots" in (tmp_path / "grades/feedback/ada.search.html").read_text()
+
+
 def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
     """One name looks like Rich markup and the other like a formula, so both must be escaped."""
     folder = tmp_path / "submissions"
@@ -189,6 +205,8 @@ def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
         (("--faults=crash,killed",), "cannot combine the tests of lab 5"),
         (("--lab=5", "--keep-client"), "--keep-client cannot be used with lab 5"),
         (("--lab=2", "--faults=crash"), "--lab and --faults"),
+        (("--lab=5", "--replay=h1w1"), "--replay needs a single test"),
+        (("--faults=search", "--replay=h1w1,h4:save"), "'h4:save', which is not a step"),
         (("--points=POINTS",), "Unknown fault 'crahs'"),
     ],
 )

@@ -48,6 +48,15 @@ def run(
     return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 
+def test_adding_the_search_keeps_the_stored_runs_and_the_order_of_columns(tmp_path: Path) -> None:
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none", "search"), runs=1))
+    record = store.record(Submission("ada", digest="1"))
+    assert (record.missing("none"), record.missing("search")) == ([], [1])
+    (row,) = gradebook.grade_rows([record], {})
+    assert [*row][-3:] == ["feedback", "words", "search"]
+
+
 def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path) -> None:
     ada = Submission("ada", digest="1")
     store = Store(tmp_path, SETTINGS)

@@ -31,6 +31,23 @@ def test_a_run_with_exact_counts_is_judged_correct() -> None:
     assert verdict(RIGHT) == RunVerdict("correct", 0, {}, "")
 
 
+@pytest.mark.parametrize(
+    ("counts", "found", "result"),
+    [
+        ({"x": 1}, {"ended": "The workers made no progress."}, "unknown"),
+        ({"x": 1}, {"ended": "Exited.", "traceback": "TimeoutError"}, "unknown"),
+        (RIGHT, {"unmet": [NO_CHECKPOINT]}, "unknown"),
+        ({"x": 1}, {"ended": "Exited.", "traceback": "KeyError"}, "wrong"),
+        (TWICE_B, {"ended": "The workers made no progress."}, "wrong"),
+        ({"x": 1}, {}, "wrong"),
+    ],
+)
+def test_a_failure_that_a_busy_machine_could_cause_is_unknown(counts, found, result) -> None:
+    assert verdict(counts, **found).result == "wrong"
+    busy = verdict(counts, **found, busy=1.0)
+    assert (busy.result, "machine was so busy" in busy.cause) == (result, result == "unknown")
+
+
 def test_the_explanation_says_which_files_were_skipped_or_counted_twice() -> None:
     assert cause(TWICE_B).endswith("counted b more than once.")
     both = cause({"x": 5 - 3 + 1, "y": 5, "z": 4})

@@ -14,7 +14,7 @@ from faultline.grader.grades.gradebook import describe_measurements
 from faultline.grader.grading import grade
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker
-from faultline.grader.sandbox.sandbox_messages import ON_HOSTS, Outcome
+from faultline.grader.sandbox.sandbox_messages import LAB_5, Outcome
 from provision.reporting.exit_codes import UsageError
 from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
 
@@ -27,6 +27,7 @@ IMPATIENT = (("replicated/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS =
 IMPATIENT_WHEN_CUT_OFF = (
     ("replicated/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
 )
+IMPATIENT_WITH_WORKERS = (("replicated/cluster.py", "self.wait(left)", "self.wait(left, 3)"),)
 
 # These lines are replaced in several variants.
 APPLY = "    server.eval(APPLY, 0, path, value)\n"
@@ -38,6 +39,14 @@ ALWAYS = "redis.call('HSET', 'log', ARGV[1], ARGV[2]) do"
 IN_TWO_STEPS = """
 if server.hsetnx("log", path, value):
     server.eval(APPLY.replace("HSETNX", "HEXISTS").replace(", ARGV[2]) ==", ") =="), 0, path, value)
+"""
+IN_CHUNKS = """
+items = list(json.loads(value).items())
+script = APPLY.replace("end\\nend", "end return 1 end")
+if server.eval(script, 0, path, json.dumps(dict(items[:500]))):
+    for word, count in items[500:510]:
+        server.zincrby("totals", count, word)
+    items[510:] and server.zadd("totals", dict(items[510:]))
 """
 TAKE_MAXIMUM = """
 for source in servers:
@@ -59,7 +68,7 @@ MISTAKES = {
         "totals",
         [(ONCE, ALWAYS)],
         "killed",
-        r"^After other workers took over .* of \d+.csv.* were added twice on h\d.* recognize",
+        "^h1 ends with ant=2 .* /in/a.csv was added twice",
     ),
     "no-deduplication-after-a-rollback": (
         "totals",
@@ -97,7 +106,7 @@ MISTAKES = {
         "per_server",
         [("0, ip, path,", "0, (me := __import__('os').getpid()), f'{me}{path}',")],
         "killed",
-        "were added twice on h1.* whichever worker",
+        "^h1, h2 and h3 end with .* was added twice",
     ),
     "repairs-only-the-local-server": (
         "totals",
@@ -109,19 +118,19 @@ MISTAKES = {
         "totals",
         [(APPLY, indented(IN_TWO_STEPS, 1)), ("ThreadPoolExecutor()", "ThreadPoolExecutor(1)")],
         "killed",
-        r"killed and read repair ran, .* missing the counts of .* marks a file as done in one step",
+        "^h1 ends with ant=0 .* is missing",
     ),
     "repair-checks-and-then-adds": (
         "totals",
         [(REPAIR, indented(ADD_WITHOUT_CHECKING, 4))],
         "repairs",
-        "^After concurrent repairs on h1 and h2, .* were added twice on h1",
+        "was added twice",
     ),
     "repair-marks-a-file-in-a-separate-step": (
         "totals",
         [(REPAIR, indented(f"value = merged[path]{IN_TWO_STEPS}", 4))],
         "repairs",
-        "^After interrupted repairs on h3 .* was missing the counts of .* marks a file as done",
+        "is missing",
     ),
     "reads-other-servers-instead-of-repairing": (
         "pairs",
@@ -138,6 +147,13 @@ MISTAKES = {
         ],
         "partition",
         "^After read repair on h2, .*h1 was missing the counts of",
+    ),
+    # The mistake shows only in a file that needs several chunks.
+    "marks-a-file-with-its-first-chunk": (
+        "totals",
+        [(APPLY, indented(IN_CHUNKS, 1))],
+        "killed",
+        "^h1 ends with .*, but the files contain",
     ),
     "shuts-down-its-server": (
         "totals",
@@ -187,7 +203,7 @@ def details(graded):
     return f"{graded.verdict}\n{graded.outcome.broken}\n{graded.outcome.output}"
 
 
-@pytest.mark.parametrize("fault", ON_HOSTS)
+@pytest.mark.parametrize("fault", LAB_5)
 @pytest.mark.parametrize("design", [None, "totals", "pairs"], ids=["reference", "totals", "pairs"])
 def test_each_correct_design_passes(run, design, fault):
     graded = run(fault, design)
@@ -211,6 +227,25 @@ def test_a_design_that_also_repairs_in_the_background_passes(run):
     idle = ("worker.py", "time.sleep(0.05)", "rds.repair()")
     graded = run("repairs", edits=[idle])
     assert graded.verdict.result == "correct", details(graded)
+
+
+def test_a_server_that_is_still_working_does_not_make_a_call_time_out(run):
+    """On a busy machine, any command can take longer than the solution's timeout."""
+    slow = "self.local.eval('for i = 1, 5e7 do end', 0); self.repair()"
+    edits = [("self.repair()", slow), ("stream.py", 'timeout": 1,', 'timeout": 0.1,')]
+    graded = run("partition", edits=edits)
+    assert graded.verdict.result == "correct", details(graded)
+
+
+def test_the_feedback_has_error_replies_labelled_output_and_the_stacks_of_a_stall(run):
+    edits = [
+        ("server.hset(SLOTS, file, value)", "server.hset('files', file, value)"),
+        ("worker.py", "entry, path = item", "entry, path = item; print('counting')"),
+    ]
+    graded = run("healthy", edits=edits, sandbox_edits=IMPATIENT_WITH_WORKERS)
+    assert re.search(r"error in mrds.py, line \d+: WRONGTYPE", graded.verdict.cause)
+    assert re.search(r"^\[h\d worker \d+\] counting$", graded.outcome.output, re.MULTILINE)
+    assert re.match(r'\[h\d worker \d+\]\n(.*\n)*.*worker.py", line \d+', graded.outcome.stacks)
 
 
 def test_the_verdict_is_unknown_if_the_tokenizer_makes_the_files_unrecognizable(run):

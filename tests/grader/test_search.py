@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 from faultline.grader import bubblewrap
 from faultline.grader.grades import trace
 from faultline.grader.grading import grade
+from tests.browser import browser  # noqa: F401 - a fixture
 from tests.grader.planted import (
     ADD_ONCE,
     NO_PANDAS,
@@ -32,6 +32,7 @@ ID = 'f"{self.ips[0]}:{path}"'
 WRITE = "server.hset(SLOTS, file, value)\n                accepted"
 COPY = "target.hset(SLOTS, file, value)"
 RUN = "def run(self, *, rds):"
+IGNORE = "except:\n                continue\n            if False:"
 IMPORTS = ("mrds.py", "import json", "import hashlib, json, os, threading, time")
 
 
@@ -66,7 +67,7 @@ STYLES = {
         ("self.ips = ips", "self.ips = ips; global HOST; HOST = ips[0]"),
         (ID, 'f"{HOST}:{path}"'),
         ("base.py", "context.Process(", "os.fork() or self._main(**arguments)  # "),
-        ("worker.py", "except RedisError as error:", "except:\n                continue\n            if False:"),
+        ("worker.py", "except RedisError as error:", IGNORE),
     ],
 }  # fmt: skip
 #: Each mistake, as (edits, the expected conclusion, a line that the story must have).
@@ -85,17 +86,18 @@ MISTAKES = {
     ),
     "always-acknowledges": (
         [("return accepted", "return True")],
-        "^h1, h2 and h3 end with ant=0 and the=0, but the files contain ant=1 and the=2: .* missing",
-        r"-> h3: the request is lost\n.*no faults.*\n.* XACK",
+        "^h1, h2 and h3 end with ant=0 and the=0, but the files contain ant=1 and the=2: /in/a",
+        r"-> h3: the request is lost\n.*no more faults.*\n.* XACK",
     ),
     "replicates-only-the-paths": (
-        [("json.dumps(counts)", "path"), ("json.loads(value)", "__import__('worker').words(value)")],
+        [("json.dumps(counts)", "path"),
+         ("json.loads(value)", "__import__('worker').words(value)")],
         r"^get_counts\(\) failed on h2: .* exists on h1, but not on h2",
         "",
     ),
     "keeps-the-counts-on-disk": (
         [
-            ("json.dumps(counts)", "f'/tmp/{len(file)}'; open(value, 'w').write(json.dumps(counts))"),
+            ("json.dumps(counts)", "'/tmp/a'; open(value, 'w').write(json.dumps(counts))"),
             ("json.loads(value)", "json.load(open(value))"),
         ],
         "exists on h1, but not on h2",
@@ -118,7 +120,7 @@ MISTAKES = {
         "server on h. +restarts from its checkpoint",
     ),
     "repair-overwrites-new-counts": (
-        [(COPY, "source.exists(SLOTS) and target.restore(SLOTS, 0, source.dump(SLOTS), replace=True)")],
+        [(COPY, "target.restore(SLOTS, 0, source.dump(SLOTS), replace=True)")],
         "is missing",
         "RESTORE slots",
     ),
@@ -166,11 +168,10 @@ def test_each_mistake_is_found_and_explained(search, name):
 
 
 def test_a_failure_is_minimal_and_replays_exactly(search):
-    # Redis lists a set's members in a random order, and the consumer's name is random too.
-    edits = [
-        ("return accepted", "return True"),
-        ("stream.py", "def read(self, worker):", "def read(self, worker):\n        self.local.sadd('s', *'abcdef'); worker = __import__('uuid').uuid4().hex + ''.join(self.local.keys() + [*self.local.smembers('s')])"),
-    ]  # fmt: skip
+    # Redis lists its keys in a random order, and a UUID is random too.
+    name = "__import__('uuid').uuid4().hex + ''.join(self.local.execute_command('KEYS', '*'))"
+    setup = f"self.local.mset(dict.fromkeys('abcdef', 1)); worker = {name}\n        unread ="
+    edits = [("return accepted", "return True"), ("stream.py", "unread =", setup)]
     found = search(edits).outcome.search
     actions = found["schedule"].split(",")
     assert search(edits, replay=found["schedule"]).outcome.search["steps"] == found["steps"]
@@ -185,7 +186,7 @@ def test_a_failure_is_minimal_and_replays_exactly(search):
 @pytest.mark.parametrize(
     ("code", "reason"),
     [
-        ("rds.local.pubsub().subscribe('x'); rds.local.execute_command('SUBSCRIBE', 'x')", "uses SUBSCRIBE in worker.py:"),
+        ("rds.local.pubsub().subscribe('x')", "uses SUBSCRIBE in worker.py:"),
         ("__import__('asyncio').new_event_loop()", "opens a socket without redis-py's"),
         ("__import__('multiprocessing').Lock()", "shares a lock between processes"),
         ("global words; words = lambda path: ['other']", "Fix the words test first"),
@@ -197,11 +198,33 @@ def test_a_solution_that_cannot_be_searched_is_not_failed(search, code, reason):
     assert reason in graded.verdict.cause
 
 
+@pytest.mark.needs("chromium", "chromium-driver")
+def test_the_page_steps_through_the_story_and_keeps_the_solutions_text_as_text(
+    search,
+    browser,
+    tmp_path,  # noqa: F811
+):
+    markup = "</script><img src=x onerror=alert(1)>"
+    graded = search([('SLOTS = "slots"', f"SLOTS = {markup!r}"), (ID, "os.urandom(4).hex()")])
+    (page := tmp_path / "page.html").write_text(trace.page(markup, graded.outcome.search))
+    browser.get(page.as_uri())
+    assert "ant0 of 1" in browser.find_element("css selector", "aside").text
+    browser.find_elements("css selector", ".row")[-1].click()
+    shown = browser.find_element("css selector", "aside").text
+    assert "ant2 of 1" in shown
+    assert markup in shown
+    browser.find_element("id", "back").click()
+    assert len(browser.find_elements("css selector", ".later")) == 1
+    assert not browser.find_elements("css selector", "img")
+    assert not browser.get_log("browser")
+
+
 def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path):
 
-
     edit = ("search/processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
-    monkeypatch.setattr(bubblewrap, "CODE", copy_with_edits(bubblewrap.CODE, tmp_path / "s", [edit]))
+    monkeypatch.setattr(
+        bubblewrap, "CODE", copy_with_edits(bubblewrap.CODE, tmp_path / "s", [edit])
+    )
     graded = search([(COPY, "while True: pass")])
     assert graded.verdict.result == "wrong", details(graded)
     assert re.search(r"repair on h\d +mrds.py:\d+ +hangs here", story(graded))

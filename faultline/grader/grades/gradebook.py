@@ -189,7 +189,7 @@ def _runs(record: GradeRecord, fault: str) -> str:
     failed = [str(run.number) for run in runs if not run.verdict.correct]
     if not failed:
         return f"**{result}** in {plural(len(runs), 'run')}"
-    more = record.settings.runs_of(fault) - len(runs)
+    more = max(0, record.settings.runs_of(fault) - len(runs))
     skipped = f" ({plural(more, 'remaining run')} skipped)" if more else ""
     return f"**{result}** in {'run' if len(failed) == 1 else 'runs'} {format_list(failed)}{skipped}"
 

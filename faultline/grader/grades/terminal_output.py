@@ -173,7 +173,7 @@ def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
     right = sum(run.verdict.correct for run in runs)
     seconds = max(run.outcome.seconds for run in runs)
     memory = format_size(max(run.outcome.memory for run in runs))
-    more = record.settings.runs_of(fault) - len(runs)
+    more = max(0, record.settings.runs_of(fault) - len(runs))
     skipped = f", {more} skipped" if more else ""
     yield (
         f"{record.submission} ({fault}): {right} of {plural(len(runs), 'run')} correct{skipped} "

@@ -26,12 +26,12 @@ def story(search: Search) -> Iterator[str]:
     widths = max((len(step["who"]) for step in steps), default=0), max(map(len, ["", *places]))
     for step, place in zip(steps, places, strict=True):
         if not step["who"]:
-            yield f"    ({plain(step['what'])})"
+            yield f"     ({plain(step['what'])})"
             continue
         number += 1
         reply = f" -> {step['server']}: {step['reply']}" if step["server"] else ""
         yield plain(
-            f"{number:2}. {step['who']:{widths[0]}}  {place:{widths[1]}}  {step['what']}{reply}"
+            f"{number:3}. {step['who']:{widths[0]}}  {place:{widths[1]}}  {step['what']}{reply}"
         )
 
 

@@ -77,7 +77,7 @@ if redis.VERSION[0] == 4:
 #: See captured_output.py for the files that report error replies and stacks.
 HOME, REPLIES, STACKS = "/home/student/", "/tmp/redis-replies", "/tmp/stacks"  # noqa: S108
 #: Error replies that correct submissions get all the time.
-EXPECTED_ERRORS = ("BUSYGROUP", "No matching script", "unknown subcommand")
+EXPECTED_ERRORS = ("BUSYGROUP", "No matching script", "already in progress", "unknown subcommand")
 label, reported = "", set()
 
 
@@ -120,7 +120,7 @@ def report(path, text):
 def report_stacks(*_):
     """Report where each thread is. The grader asks for this before it gives up on a process."""
     stacks = filter(None, map(own_frames, sys._current_frames().values()))
-    texts = (f"{label}\n{''.join(traceback.format_list(one[-4:]))}\n" for one in stacks)
+    texts = (f"{label.strip()}\n{''.join(traceback.format_list(one[-4:]))}\n" for one in stacks)
     report(STACKS, "".join(texts))
 
 

@@ -43,8 +43,6 @@ def run(task: Task, python: str, server: str) -> Outcome:
     began, suffix = time.monotonic(), ".csv" if task.data.endswith(".csv") else ".txt"
     if not shutil.which("cc"):
         return _unknown("The search needs a C compiler to simulate time. Install gcc.")
-    if task.keep_client:
-        return _unknown("The search cannot run a submission's client.py. Leave out --keep-client.")
     check = "import greenlet, sys; sys.exit(sys.version_info < (3, 11))"
     if subprocess.call([python, "-c", check], env=PACKAGES, stderr=subprocess.DEVNULL):
         return _unknown("The search needs Python 3.11 or later, with the greenlet package.")
@@ -69,7 +67,10 @@ def run(task: Task, python: str, server: str) -> Outcome:
     settings = dict(task=vars(task), lanes=lanes, folder=str(FOLDER), paths=paths, count=count)  # noqa: C408
     words = ["env", "PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:/greenlet"]
     words += [python, "-P", "-m", "faultline.grader.sandbox.search"]
-    words += [installation.client_arguments(task)[1], json.dumps(settings)]
+    words += [
+        installation.client_arguments(replace(task, keep_client=False))[1],
+        json.dumps(settings),
+    ]
     limits, reason = Limits(task), ""
     with tempfile.TemporaryFile() as file:
         search = limits.start(*words, stdin=file.fileno(), stdout=subprocess.PIPE)
@@ -91,6 +92,9 @@ def run(task: Task, python: str, server: str) -> Outcome:
             )
     if found["result"] == "wrong" and library_error:
         found["cause"] += f" Redis rejected {library_error}"
+    if found["result"] == "wrong" and task.keep_client:
+        found["result"] = "unknown"
+        found["cause"] += " However, the search cannot run client.py, which may prevent this."
     seconds, text = round(time.monotonic() - began, 1), found.pop("output", "")
     return Outcome("", seconds, limits.memory, output=text, search=found)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 import math
+import re
 import socket
 import sys
 from collections.abc import Iterator
@@ -21,11 +22,10 @@ Command = list[bytes]
 REPLY_SECONDS = 30
 #: Commands that would wait. Inside a transaction, Redis answers them at once.
 BLOCKING = {b"BLPOP", b"BRPOP", b"BLMOVE", b"BRPOPLPUSH", b"BZPOPMIN", b"BZPOPMAX", b"WAIT"}
-#: Commands whose effects happen in real time.
-UNSUPPORTED = {
-    b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE", b"MONITOR", b"REPLICAOF", b"SLAVEOF", b"SHUTDOWN",
-    b"BLMPOP", b"BZMPOP", b"WAITAOF", b"DEBUG",
-}  # fmt: skip
+#: Matches the commands whose effects happen in real time.
+UNSUPPORTED = re.compile(
+    rb"(?i)\*\d+\s+\$\d+\s+(.?SUBSCRIBE|MONITOR|REPLICAOF|SLAVEOF|SHUTDOWN|B.MPOP|WAITAOF|DEBUG)\r"
+)
 #: The command that reads each type of key, and its arguments after the key.
 READERS = {
     b"string": ("GET",),
@@ -180,8 +180,6 @@ class Link:
 
     def _round_trip(self, commands: list[Command]) -> bytes:
         task, process = running()
-        if commands[0][0] in UNSUPPORTED:
-            refuse(f"uses {commands[0][0].decode()}")
         request = Request(self, commands, process.where())
         patience = math.inf if self.timeout is None else self.timeout
         began, seconds = process.clock.monotonic(), request.wait_seconds()
@@ -214,6 +212,8 @@ class Link:
 
     def sendall(self, data: bytes) -> None:
         self._outgoing += data
+        if found := UNSUPPORTED.match(data):
+            refuse(f"uses {found[1].decode()}")
 
     def recv(self, size: int, *_: int) -> bytes:
         file, self._outgoing = io.BytesIO(sent := self._outgoing), b""

@@ -26,14 +26,22 @@ FATES = {
 def text(value: Any, width: int = LINE) -> str:
     """Format a Redis value on one line."""
     if isinstance(value, list):
-        result = "[" + ", ".join(text(one, WORD) for one in value) + "]"
+        result = (
+            "["
+            + ", ".join(text(one, LINE if isinstance(one, list) else WORD) for one in value)
+            + "]"
+        )
     elif isinstance(value, bytes):
-        result = " ".join(value.decode(errors="backslashreplace").split())
+        result = " ".join(value.decode(errors="surrogateescape").split()) or '""'
+        result = result if result.isprintable() else repr(value)
         result = f"error: {result}" if isinstance(value, Error) else result
-        result = result if result.isprintable() else ascii(result)[1:-1]
     else:
         result = "nil" if value is None else str(value)
     return result if len(result) <= width or isinstance(value, Error) else f"{result[:width]}..."
+
+
+def _aside(what: str) -> Step:
+    return Step(who="", where=[], what=what, server="", reply="", fault="", replicas={})
 
 
 class NarratedWorld(World):
@@ -48,6 +56,7 @@ class NarratedWorld(World):
         #: Each process's steps since it last changed anything or slept. They may just be polling.
         self._unsure: dict[Process, list[Step]] = {}
         self._hidden: set[int] = set()
+        self._times: dict[int, float] = {}
 
     def start(self) -> None:
         super().start()
@@ -77,8 +86,9 @@ class NarratedWorld(World):
         for place in [*where][:4]:
             path, _, number = place.rpartition(":")
             lines.append((place, linecache.getline(HOME + path, int(number)).strip()[:LINE]))
-        step = Step(who=who, where=lines, what=text, server="", reply="", fault="", replicas={})
-        self.steps.append(step | details)  # type: ignore[arg-type]
+        self.steps.append(step := _aside(text))
+        step.update(who=who, where=lines, **details)  # type: ignore[call-arg]
+        self._times[id(step)] = self.clock.monotonic()
         if not current():  # a simulated thread cannot reach the real servers
             self._look()
 
@@ -110,12 +120,16 @@ class NarratedWorld(World):
 
     def story(self) -> list[Step]:
         """Return the steps that matter. Reading their counts ends the world."""
-        steps = [step for step in self.steps if id(step) not in self._hidden]
+        steps: list[Step] = []
+        for step in [one for one in self.steps if id(one) not in self._hidden]:
+            if steps and (seconds := self._times[id(step)] - self._times[id(steps[-1])]) >= 1.5:
+                steps.append(_aside(f"{seconds:.0f} s later"))
+            steps.append(step)
         if (extra := len(steps) - STEPS) > 0:
-            self.note("", f"{plural(extra, 'step is', 'steps are')} left out.")
+            gap = _aside(f"{plural(extra, 'step is', 'steps are')} left out")
             for step in steps[STEPS - 10 : -10]:
-                self.steps[-1]["replicas"] |= step["replicas"]
-            steps[STEPS - 10 : -10] = [self.steps[-1]]
+                gap["replicas"] |= step["replicas"]
+            steps[STEPS - 10 : -10] = [gap]
         shown = {id(replica) for step in steps for replica in step["replicas"].values()}
         while self.processes:
             self.processes.popitem()[1].kill()

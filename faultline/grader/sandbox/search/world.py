@@ -260,7 +260,7 @@ class World:
             self._deliver(process)
         patience, run = self.setup.patience, partial(self._run_until, is_running)
         if not (run(1, process) or run(patience)):
-            self.note(process, "is still waiting here", process.where())
+            self.note(process, "is here when the grader gives up", process.where())
             raise Failure(f"{what} did not return on {process.host} within {patience:g} s.")
         if process.error or not is_done():
             raise Failure(
@@ -338,9 +338,7 @@ class World:
 
     def _act_on_host(self, host: str, verb: str, name: str) -> bool:
         if verb == "wait":
-            self.note(
-                "", f"{self.setup.patience:g} s pass while all processes are stalled.", fault=verb
-            )
+            self.note("", "all processes stall", fault=verb)
             self.clock.advance(self.setup.patience)
         elif self.setup.lab == 2:
             return False
@@ -396,7 +394,7 @@ class World:
 
     def finish(self) -> bool:
         """End the faults, drain the streams and repair. Return whether every replica is right."""
-        self.note("", "From here on, there are no faults.")
+        self.note("", "no more faults: all processes run, and idle polling is not shown")
         self._drain()
         if self.setup.lab == 2:
             return self._is_right()
@@ -431,7 +429,7 @@ class World:
         if not self._run_until(left, self.setup.patience):
             for name in self.workers:
                 if name[:2] in unfinished() and (worker := self.processes[name]).tasks:
-                    self.note(worker, "is still waiting here", worker.where())
+                    self.note(worker, "is here when the grader gives up", worker.where())
             host, number = min(unfinished().items())
             raise Failure(
                 f"The workers on {host} made no progress for {self.setup.patience:g} s, although "
