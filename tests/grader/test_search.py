@@ -108,6 +108,11 @@ MISTAKES = {
         "must write its counts to every server",
         "",
     ),
+    "crashes-on-every-file": (
+        [("accepted = False", "raise NotImplementedError('Write this.')")],
+        "^The workers on h1 keep failing with NotImplementedError: Write this",
+        r"mrds.py:\d+ +raises NotImplementedError",
+    ),
     "ignores-an-error-reply": (
         [(WRITE, "server.hset('files', file, value)\n                accepted")],
         "^The workers on h1 made no progress for 30 s",
@@ -201,8 +206,8 @@ def test_a_solution_that_cannot_be_searched_is_not_failed(search, code, reason):
 @pytest.mark.needs("chromium", "chromium-driver")
 def test_the_page_steps_through_the_story_and_keeps_the_solutions_text_as_text(
     search,
-    browser,
-    tmp_path,  # noqa: F811
+    browser,  # noqa: F811
+    tmp_path,
 ):
     markup = "</script><img src=x onerror=alert(1)>"
     graded = search([('SLOTS = "slots"', f"SLOTS = {markup!r}"), (ID, "os.urandom(4).hex()")])

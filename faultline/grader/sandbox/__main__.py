@@ -94,7 +94,8 @@ class Sandbox:
             at_work = seconds > self._task.seconds and activity.at_work
             left = len(workers(processes(self._task.user), client.pid))
             unmet = self._nemesis.unmet  # read this now, since killing the workers could add to it
-            where = stacks(self._task.user) if client.poll() is None else ""
+            is_stuck = client.poll() is None and (left or not output.traceback)
+            where = stacks(self._task.user) if is_stuck else ""
             kill_all(self._task.user)
             faults.result()
         output.wait()

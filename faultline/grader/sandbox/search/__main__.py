@@ -159,6 +159,9 @@ def main() -> None:
     gc.freeze()
     gc.disable()  # finalizers must run at the same point every time
     setup = Setup(task.lab, servers, clock, settings["paths"], settings["count"], *clients)
+    with World(setup) as world:
+        if not world.supports_client():
+            sys.exit("The search does not support this version of redis-py.")
     searcher = Searcher(task, setup, passed)
     searcher.run_share(lane)
     if helper:

@@ -133,7 +133,7 @@ class Process(scheduler.Process):
         system: System,
         host: str,
         name: str,
-        program: Callable[[Process], None],
+        program: Callable[[Process], object],
         parent: Process | None = None,
         fork: int = 0,
     ) -> None:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from redis import Redis, ResponseError
+from redis import ConnectionError, Redis, ResponseError
 
 from faultline.grader.sandbox.search.processes import refuse, running
 
@@ -141,6 +141,13 @@ class Request:
         return 0
 
 
+def can_read(connection: Any, *_: float, **__: float) -> bool:
+    """Replace the check that redis-py makes before it reuses a connection."""
+    if connection._sock and connection._sock.is_broken():
+        raise ConnectionError("Connection closed by server.")
+    return False
+
+
 class Link:
     """Stands in for redis-py's socket, and turns what it sends into requests.
 
@@ -225,8 +232,6 @@ class Link:
                 task, process = running()
                 self._incoming += process.observe(task, name, lambda: self._round_trip(commands))  # noqa: B023
                 commands = []
-        if not self._incoming and not self.is_broken():
-            raise BlockingIOError(errno.EWOULDBLOCK, "There is nothing to read.")
         data, self._incoming = self._incoming[:size], self._incoming[size:]
         return data
 

@@ -136,7 +136,7 @@ class NarratedWorld(World):
         self._is_recording = False
         # get_counts() may write, so it could not be called while the schedule ran.
         for host, checkpoint, replica in self._dumps:
-            if id(replica) in shown:
+            if id(replica) in shown and host in self._drivers:
                 self.servers[host].restart(checkpoint)
                 try:
                     replica["counts"] = self.read(host)

@@ -25,14 +25,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Self
 
-from redis import Connection
+from redis import Connection, Redis
 
 from cgroups.common.wording import plural
 from faultline.grader.sandbox.sandbox_messages import FILES
 from faultline.grader.sandbox.search.clock import Clock
 from faultline.grader.sandbox.search.processes import Failure, Process, System, Unsearchable
 from faultline.grader.sandbox.search.scheduler import Task, redirected
-from faultline.grader.sandbox.search.servers import Error, Link, Request, Server, pairs
+from faultline.grader.sandbox.search.servers import Error, Link, Request, Server, can_read, pairs
 
 #: The commands that set up a connection. They are not steps.
 HANDSHAKE = {b"AUTH", b"HELLO", b"CLIENT", b"SELECT"}
@@ -88,6 +88,7 @@ class World:
 
     def __enter__(self) -> Self:
         setattr(Connection, "_connect", redirected(_CONNECT, self._connect))  # noqa: B010
+        setattr(Connection, "can_read", can_read)  # noqa: B010
         self.clock.reset()
         for server in self.servers.values():
             server.restart(server.empty)
@@ -162,6 +163,12 @@ class World:
             self.workers |= {f"{host}w{n}": (driver, fork) for n, fork in enumerate(forks, 1)}
             if not forks:
                 raise Unsearchable("does not fork its workers")
+
+    def supports_client(self) -> bool:
+        """Return whether this version of redis-py works in the simulation."""
+        process = Process(self.system, "h1", "", lambda _: Redis().ping())
+        self._turn(process)
+        return process.returncode == 0
 
     def is_busy(self, name: str) -> bool:
         """Return whether a process seems to be in the middle of a file or a repair."""
@@ -410,6 +417,8 @@ class World:
 
     def _drain(self) -> None:
         hosts = sorted({host for host, _ in self.files})
+        # A fault may crash a worker, but those that start from now on should survive.
+        seen, errors = set(self.processes.values()), []
 
         def unfinished() -> dict[str, int]:
             return {host: number for host in hosts if (number := self.servers[host].unfinished())}
@@ -417,6 +426,11 @@ class World:
         def left() -> object:
             waiting = unfinished()
             for name in self.workers:
+                if (worker := self.processes.get(name)) and worker.error and worker not in seen:
+                    seen.add(worker)
+                    errors.append(f"The workers on {worker.host} keep failing with {worker.error}")
+                if waiting and len(errors) > 1:
+                    raise Failure(errors[-1])
                 if self.setup.lab == 5 and (self._is_patient or name[:2] in waiting):
                     self._process(name)
             return waiting
