@@ -85,6 +85,8 @@ def grade(
     _check_machine(needs_hosts=settings.is_replicated)
     # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
     jobs = jobs or len(os.sched_getaffinity(0))
+    if (load := os.getloadavg()[0]) > 2 * len(os.sched_getaffinity(0)):
+        listener.warn(f"The machine is busy (its load is {load:.0f}), so grading will be slow.")
     handle_hangup()  # so that unpacked submissions are cleaned up
     progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
     place = output.absolute()

@@ -13,8 +13,9 @@ from tempfile import mkdtemp
 
 import pytest
 
-from faultline.grader.course_environment import prepare
+from faultline.grader.course_environment import prepare, with_greenlet
 from provision.build.cache import cache
+from provision.reporting.result import Listener
 from tests.docs.blocks import shell_blocks
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll, unique_name
@@ -204,8 +205,14 @@ def test_a_student_can_grade_their_own_work(student):
     # Copy the course's packages, which are slow to install.
     packages = student.home / "packages"
     subprocess.run(["cp", "-a", Path(prepare().python).parents[1], packages], check=True)
+    (site,) = packages.glob("lib/*/site-packages")
+    subprocess.run(["cp", "-aT", with_greenlet(prepare(), Listener()).greenlet, site], check=True)
     grade = f".venv/bin/fab grade --python {packages}/bin/python --runs 1 --output ~/grades"
-    for arguments in ("labs/reference --faults crash", "labs/lab5/reference --faults partition"):
+    for arguments in (
+        "labs/reference --faults crash",
+        "labs/lab5/reference --faults partition",
+        "labs/lab5/reference --faults search --schedules 1",
+    ):
         printed = student.run(f"{grade} {arguments}")
         assert "1 of 1 run correct" in printed
         assert printed.count("cannot run a submission as a separate user") == 1

@@ -16,7 +16,8 @@ def coverage(runs: Sequence[GradedRun]) -> list[str]:
 
 
 def failure(run: GradedRun) -> Search | None:
-    return run.outcome.search if "steps" in (run.outcome.search or ()) else None
+    search = run.outcome.search
+    return search if search and {"steps", "schedule"} <= search.keys() else None
 
 
 def story(search: Search) -> Iterator[str]:

@@ -3,6 +3,9 @@
 Design a CRDT, and write the three methods marked TODO. How you store the counts is up to you. Use
 this docstring to explain why your design stays correct.
 
+Two files are different if they were added on different hosts or have different paths, even if they
+have the same name or the same text. A host cannot read another host's files.
+
 Check your work with `fab grade . --lab 5`. The grader starts WcWorker from worker.py, and calls
 AvailableRedis(ips), add_file(), get_counts() and get_top_words(). You may change everything else,
 as long as the files go through the stream "files" on the local server and you use redis-py's
