@@ -11,6 +11,7 @@ import pytest
 from faultline.grader import bubblewrap
 from faultline.grader.grades import trace
 from faultline.grader.grading import grade
+from faultline.grader.input_data import Data
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.grader.planted import (
     ADD_ONCE,
@@ -170,6 +171,14 @@ def test_each_mistake_is_found_and_explained(search, name):
     assert graded.verdict.result == "wrong", details(graded)
     assert re.search(conclusion, graded.verdict.cause), details(graded)
     assert re.search(line, story(graded)), details(graded)
+
+
+def test_the_search_uses_the_format_of_the_data_whatever_its_pattern(environment, tweets, tmp_path):
+    only_csv = ("worker.py", "with open(path) as file:", "with None as file:")
+    folder = copy_with_edits(LAB / "reference", tmp_path / "csv", [only_csv])
+    data = Data(f"{tweets}/00*")
+    graded = grade(folder, data, "search", 1, 300, environment=environment, replay="h1:add:a")
+    assert graded.verdict.cause.startswith("This schedule passes"), details(graded)
 
 
 def test_a_failure_is_minimal_and_replays_exactly(search):

@@ -53,7 +53,7 @@ def _settings(task: Task) -> dict[str, Any]:
         "LOGFILE": LOG,
         "DATA_PATH": data,
         "GLOB": data,
-        "N_FILES": len(_files(task)) * (2 if task.doubled else 1),
+        "N_FILES": len(input_files(task)) * (2 if task.doubled else 1),
         "N_WORKERS": normal + crashing + sleeping,
         "N_NORMAL_WORKERS": normal,
         "N_CRASHING_WORKERS": crashing,
@@ -99,7 +99,7 @@ def uses_pipelines() -> bool:
     return any(re.search(rb"\.(pipeline|transaction)\b", path.read_bytes()) for path in files)
 
 
-def _files(task: Task) -> list[Path]:
+def input_files(task: Task) -> list[Path]:
     return sorted(filter(Path.is_file, map(Path, glob.iglob(task.data, recursive=True))))
 
 
@@ -127,7 +127,7 @@ def install(task: Task) -> str:
     _copy()
     values = _settings(task)
     for copy in ("a", "b") if task.doubled else ():
-        _link(_files(task), DOUBLED / copy)
+        _link(input_files(task), DOUBLED / copy)
     if has_older_layout():
         names = {**NAMES, **_constants()}
         # Keep the original type (bytes or str), because the submission may compare against it.

@@ -22,16 +22,7 @@ from faultline.grader.sandbox.search.clock import Clock, build_redis_clock
 from faultline.grader.sandbox.user_processes import give_access, kill_all, processes
 
 #: DEBUG loads checkpoints. Rehashing in the background would reorder keys at random times.
-OPTIONS = (
-    "--enable-debug-command",
-    "yes",
-    "--activerehashing",
-    "no",
-    "--hz",
-    "1",
-    "--loglevel",
-    "warning",
-)
+OPTIONS = ("--enable-debug-command", "yes", "--activerehashing", "no", "--hz", "1")
 INPUT, LIBRARY = "/in", Path("/run/redis_clock.so")
 TWEET = "tweet_id,author_id,inbound,created_at,text\n1,1,True,,{}\n"
 PACKAGES = {"PYTHONPATH": "/greenlet"}
@@ -40,7 +31,8 @@ GRACE_SECONDS, MAX_RESULT = 60, 5 << 20
 
 
 def run(task: Task, python: str, server: str) -> Outcome:
-    began, suffix = time.monotonic(), ".csv" if task.data.endswith(".csv") else ".txt"
+    began, formats = time.monotonic(), {path.suffix for path in installation.input_files(task)}
+    suffix = ".csv" if ".csv" in formats else ".txt"
     if not shutil.which("cc"):
         return _unknown("The search needs a C compiler to simulate time. Install gcc.")
     check = "import greenlet, sys; sys.exit(sys.version_info < (3, 11))"
@@ -61,6 +53,7 @@ def run(task: Task, python: str, server: str) -> Outcome:
         variables = {"LD_PRELOAD": LIBRARY, "STEPPED_CLOCK": clock, "STEPPED_SEED": "/dev/zero"}
         for *_, address in lane:
             options = ["--bind", address, "--unixsocket", FOLDER / address / "socket", *OPTIONS]
+            options += ["--loglevel", "warning"]  # or the log would fill the disk
             redis = RedisService(server, task.user, address, options, variables)
             redis.start()
             library_error = installation.load_library(redis.client)

@@ -26,11 +26,8 @@ FATES = {
 def text(value: Any, width: int = LINE) -> str:
     """Format a Redis value on one line."""
     if isinstance(value, list):
-        result = (
-            "["
-            + ", ".join(text(one, LINE if isinstance(one, list) else WORD) for one in value)
-            + "]"
-        )
+        items = (text(one, LINE if isinstance(one, list) else WORD) for one in value)
+        result = f"[{', '.join(items)}]"
     elif isinstance(value, bytes):
         result = " ".join(value.decode(errors="surrogateescape").split()) or '""'
         result = result if result.isprintable() else repr(value)

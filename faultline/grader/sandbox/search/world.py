@@ -294,10 +294,12 @@ class World:
             if is_careful or driver.call or not driver.tasks:
                 reader = Process(self.system, host, f"reader on {host}", self._drive, driver, 1)
             self._reader = self.processes["reader"] = reader
-            counts = self._call(reader, "get_counts()", lambda c: c.get_counts(server.address))
-            self._reader = None
-            if self.processes.pop("reader") is not driver:
-                reader.kill()
+            try:
+                counts = self._call(reader, "get_counts()", lambda c: c.get_counts(server.address))
+            finally:
+                self._reader = None
+                if self.processes.pop("reader") is not driver:
+                    reader.kill()
         return {word: number for word, number in counts.items() if number}
 
     # These methods carry out actions.
@@ -381,7 +383,10 @@ class World:
         """
         if len({FILES[name][1] for _, name in self.files}) < len(self.files):
             return False  # the counts do not show which of two equal files a server has
-        others = [self.read(other) for other in self.servers if other != host]
+        try:
+            others = [self.read(other) for other in self.servers if other != host]
+        except Failure:  # get_counts() need not work in the middle of a write
+            return False
         # A server that has part of a file has too few of the word that all files share.
         whole = [one for one in others if 3 * one.get("the", 0) >= 2 * sum(one.values())]
         for number, (origin, name) in enumerate(self.files):
