@@ -8,6 +8,7 @@ import io
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -174,7 +175,7 @@ def test_the_printed_command_replays_the_failing_schedule(environment, tweets, t
     assert re.search(
         r"\d\. worker 1 on h1 +mrds.py:\d+ +HSET slots .* h2: the request is lost", printed
     )
-    options = printed.partition("fab grade . ")[2].splitlines()[0].split()
+    options = shlex.split(printed.partition("fab grade . ")[2].splitlines()[0])
     answer = json.loads(fab_grade(folder, *options, "--json", code=1).stdout)
     assert answer["runs"][0]["cause"] in printed
     assert answer["runs"][0]["search"]["covered"] == "Tried 1 schedule: 1 from --replay."
