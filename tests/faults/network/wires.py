@@ -17,7 +17,8 @@ from tests.end_to_end.support import host_names, inside
 from tests.netns import SECONDS, TestCluster, poll
 
 #: A port that no program uses. Each host has its own namespace, so tests cannot collide on it.
-PORT = 40404
+#: Below the ephemeral range, so that no outgoing connection can be using it.
+PORT = 20404
 #: How long to listen for a packet that should not arrive. If the wait is too short, a test may
 #: miss a bug, but it cannot fail spuriously.
 SILENCE_SECONDS = 0.1
