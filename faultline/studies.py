@@ -82,6 +82,7 @@ class StudyCommands(Commands):
         runs: Runs = None,
         seed: Order = None,
         folder: Folder = "report",
+        lab: Annotated[Number, "Run and report only the experiments of this lab (0 to 5)."] = None,
     ) -> "Result[Report]":
         """Run all experiments and write a report with charts.
 
@@ -92,7 +93,8 @@ class StudyCommands(Commands):
         """
         from faultline.experiments.experiment_commands import report
 
-        return report(_plan(folder, quick, runs, seed), self._listener)
+        number = units.count(0, 5).optional("--lab", lab, None)
+        return report(_plan(folder, quick, runs, seed), self._listener, number)
 
     @own_process
     @command

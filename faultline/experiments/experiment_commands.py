@@ -37,7 +37,7 @@ class Questions(TypedDict):
 
 
 class Report(TypedDict):
-    """The result of running all experiments.
+    """The result of running all experiments, or those of one lab.
 
     `experiment` returns a single entry of `results`. An arm is one of the configurations that an
     experiment compares.
@@ -126,9 +126,11 @@ def _select(name: str) -> Experiment:
     return declared[name]
 
 
-def report(plan: Plan, listener: Listener) -> Outcome[Report]:
-    results, failed = _run(list(all_experiments().values()), plan, listener, again=False)
-    _write_page(plan.folder)
+def report(plan: Plan, listener: Listener, lab: int | None = None) -> Outcome[Report]:
+    """Run and report the experiments of one lab, or all of them if ``lab`` is None."""
+    selected = [one for one in all_experiments().values() if lab is None or one.lab == f"Lab {lab}"]
+    results, failed = _run(selected, plan, listener, again=False)
+    _write_page(plan.folder, [] if lab is None else [item.name for item in selected])
     for name, error in failed.items():
         listener.warn(f"The {name} experiment failed: {error}")
     if failed:
@@ -179,11 +181,14 @@ def _is_reusable(result: Result, item: Experiment, plan: Plan) -> bool:
     return is_final and answers(result, item) and plan.accepts(result)
 
 
-def _write_page(folder: Path) -> None:
-    """Write a report of all completed experiments, with the built-in ones first."""
+def _write_page(folder: Path, only: Sequence[str] = ()) -> None:
+    """Write a report of the completed experiments, or only of the named ones.
+
+    The built-in experiments come first.
+    """
     names = all_experiments()
     others = sorted(path.stem for path in folder.glob("*.json") if path.stem not in names)
-    results = [stored(folder, name) for name in (*names, *others)]
+    results = [stored(folder, name) for name in only or (*names, *others)]
     report_pages.write(folder, [result for result in results if result and result.complete])
 
 

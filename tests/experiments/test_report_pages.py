@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import json
+import re
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from faultline.experiments import report_pages
 from faultline.experiments.experiment_result import Result
-from faultline.experiments.experiment_runner import Plan, answers, as_dict
+from faultline.experiments.experiment_runner import Plan, answers, as_dict, save
 from faultline.experiments.model import all_experiments
+from tests.netns import CHECKOUT
 
 #: An experiment's result, in the format of an older version of faultline.
 CRASHES = Result.of({
@@ -58,3 +65,30 @@ def test_a_stored_result_is_not_reused_if_the_user_asks_for_more_runs_or_another
 def test_a_dollar_sign_in_a_label_is_drawn_literally(tmp_path: Path) -> None:
     report_pages.write(tmp_path, [replace(CRASHES, figures={"$a_b_c$": [1]}, wrong=[])])
     assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()
+
+
+def fab_report(folder: Path, lab: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", "from faultline import program; program.run()", "report"]
+    command += ["--quick", "--json", "--folder", str(folder), "--lab", lab]
+    return subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+
+
+def test_the_report_of_one_lab_leaves_out_the_stored_results_of_the_others(tmp_path: Path) -> None:
+    done = replace(CRASHES, figures={"1 worker": [1, 1, 1], "2 workers": [2, 2, 2]}, wrong=[])
+    for one in all_experiments().values():
+        save(
+            tmp_path, replace(done, name=one.name, lab=one.lab, question=one.question, yes=one.yes)
+        )
+    save(tmp_path, replace(done, name="mine", lab="Your own questions"))
+    results = json.loads(fab_report(tmp_path, "0").stdout)["results"]
+    assert {result["lab"] for result in results} == {"Lab 0"}
+    assert re.findall("<h2>(.*)</h2>", (tmp_path / "report.html").read_text()) == ["Lab 0"]
+    assert re.findall("(?m)^## (.*)", (tmp_path / "report.md").read_text()) == ["Lab 0"]
+
+
+@pytest.mark.parametrize("lab", ["6", "mapreduce", ""])
+def test_an_unknown_lab_is_refused_before_anything_is_written(tmp_path: Path, lab: str) -> None:
+    refused = fab_report(tmp_path / "report", lab)
+    assert refused.returncode == 2
+    assert "--lab must be an integer between 0 and 5" in refused.stdout
+    assert not (tmp_path / "report").exists()
