@@ -12,7 +12,7 @@ function lane(name, status) {
     const span = node.appendChild(make("span"));
     span.style.right = `${(100 * (status.at - to)) / LANE_SECONDS}%`;
     span.style.width = `${(100 * (to - from)) / LANE_SECONDS}%`;
-    span.title = title;
+    span.title = tooltip(title);
     return span;
   };
   for (const band of status.bands.filter((one) => `${one.host} ${one.target}` === name)) {

@@ -16,12 +16,18 @@ const FAULTS = JSON.parse(document.documentElement.dataset.faults);
 const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
 const HOST_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsHost);
 
-function make(name, text = "", kind = "") {
+function make(name, contents = [], kind = "") {
   const node = document.createElement(name);
-  node.textContent = text;
+  node.append(...[contents].flat());
   if (kind) node.className = kind;
   return node;
 }
+
+// Return a message as strings and <code> elements, with one element for each `quoted` part.
+const QUOTED = /`([^`\n]+)`/g;
+const prose = (text) => text.split(QUOTED).map((part, i) => (i % 2 ? make("code", part) : part));
+const tooltip = (text) => text.replace(QUOTED, "“$1”");
+const message = (name, text, kind) => make(name, prose(text), kind);
 
 // Replace an element's children, unless they are unchanged. This keeps tooltips and selections open.
 function update(id, children) {
@@ -50,7 +56,7 @@ function label(node) {
 
 function note(text) {
   const pane = element("typed");
-  pane.append(`${text}\n`);
+  pane.append(...prose(`${text}\n`));
   pane.scrollTop = pane.scrollHeight;
 }
 
@@ -66,7 +72,7 @@ async function run(command, pressed) {
   const output = make("output", "running");
   if (!pressed.closest("#six")) pressed.after(output);
   const report = (text, hasFailed) => {
-    output.textContent = text;
+    output.replaceChildren(...prose(text));
     output.className = hasFailed ? "bad" : "";
     output.scrollTop = output.scrollHeight;
     note(text);
@@ -101,9 +107,8 @@ element("word").addEventListener("submit", (event) => {
 
 function showHelp(status) {
   const reasons = Object.entries(status.hosts).filter(([, host]) => host.error);
-  const help = element("help");
-  help.hidden = !reasons.length;
-  help.replaceChildren(...reasons.flatMap(([name, host]) => [`${name}: ${host.error}`, make("br")]));
+  element("help").hidden = !reasons.length;
+  update("help", reasons.map(([name, host]) => message("p", `${name}: ${host.error}`)));
 }
 
 // Keep this in sync with format_wait() in faultline/jobs/progress/job_state.py.
@@ -119,11 +124,11 @@ function showJob({job, explanation}) {
   if (job) {
     const splits =
       job.total == null ? plural(job.applied, "split") : `${number(job.applied)}/${number(job.total)} splits`;
-    line.textContent = `${job.name}: ${job.headline}, ${splits}`;
+    line.replaceChildren(...prose(`${job.name}: ${job.headline}, ${splits}`));
   } else {
     line.textContent = explanation ? "job unknown" : "no jobs yet";
   }
-  line.title = (job?.waits_for ?? []).map(formatWait).join("\n");
+  line.title = tooltip((job?.waits_for ?? []).map(formatWait).join("\n"));
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
   element("progress").value = job?.total ? job.applied / job.total : sent;
 }
@@ -158,7 +163,7 @@ function showWorkers(status) {
     label.append(age(status, one.host));
     return tableRow("td", [
       label, one.splits === null ? "?" : number(one.splits), figure(one.speed, " MB/s", 1e6, 1), figure(one.cpu, "%"),
-      figure(one.memory, " MB", 1e6), one.faults.join("; "), lane(name, status),
+      figure(one.memory, " MB", 1e6), message("span", one.faults.join("; ")), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
   const titles = ["worker", "splits", "throughput", "CPU", "memory", "fault"];
@@ -213,10 +218,10 @@ function showFaults({faults, vanished}) {
   const rows = Object.values(Object.groupBy(faults, (one) => one.id)).map((parts) => {
     const left = parts.some((one) => one.stale) ? "stale" : `${Math.round(parts[0].seconds_left)} s left`;
     const texts = parts.map((one) => `${one.host}${one.id === one.target ? "" : ` ${one.target}`}: ${one.text}`);
-    return make("li", `${texts.join("; ")}, ${left}`);
+    return message("li", `${texts.join("; ")}, ${left}`);
   });
   for (const one of vanished) {
-    rows.push(make("li", `${one.host}: ${one.text}, ended early because ${one.reason}`));
+    rows.push(message("li", `${one.host}: ${one.text}, ended early because ${one.reason}`));
   }
   element("faults").replaceChildren(...(rows.length ? rows : [make("li", "none", "weak")]));
 }
@@ -265,7 +270,7 @@ function showProcess(row, one, faults) {
   const texts =
     running ? [`running (uptime ${one.uptime})`, ...faults.map((fault) => fault.text)] : [one.state];
   const summary = row.querySelector("summary");
-  summary.textContent = `${one.name}: ${texts.join(", ")}${restarts}`;
+  summary.replaceChildren(...prose(`${one.name}: ${texts.join(", ")}${restarts}`));
   summary.className = running && !faults.length ? "" : "bad";
   showButtons(row, PROCESS_FAULTS, faults);
 }
@@ -278,9 +283,9 @@ function showHost(name, status) {
   if (replica) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
-    about.textContent = replica.reachable
+    about.replaceChildren(...prose(replica.reachable
       ? `replica: ${plural(replica.applied, "split")}${missing}, digest ${replica.short_digest}${memory}`
-      : `replica unreachable: ${replica.error}`;
+      : `replica unreachable: ${replica.error}`));
     about.className = `replica ${replica.reachable ? "" : "bad"}`;
   }
   const rows = card.querySelector(".processes");

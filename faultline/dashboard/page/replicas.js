@@ -55,7 +55,7 @@ function replicaRow(name, status) {
   node.appendChild(make("th", name)).append(age(status, name));
   if (!row) {
     const reason = replica.error || "It did not report its splits. Run `fab provision`.";
-    node.appendChild(make("td", `unknown: ${reason}`, "unknown bad")).colSpan = 5;
+    node.appendChild(message("td", `unknown: ${reason}`, "unknown bad")).colSpan = 5;
     return node;
   }
   const missing = inState(row, "missing", "missing_retraction");
@@ -99,9 +99,8 @@ function showReplicas(status) {
   const names = Object.keys(status.replicas);
   element("theory").hidden = names.length < 2;
   element("rows").hidden = element("legend").hidden = !rows;
-  element("explanation").textContent =
-    status.explanation || "Start a job to see each replica's splits here.";
-  element("latest-repair").textContent = status.latest_repair;
+  update("explanation", [message("span", status.explanation || "Start a job to see each replica's splits here.")]);
+  update("latest-repair", [message("span", status.latest_repair)]);
   if (!rows) return;
   // The heading names the word that was counted, even while the user is typing another one.
   element("counted").textContent = `count of “${status.word}”`;

@@ -1,0 +1,115 @@
+"""What the dashboard's page shows for a given status, in a real browser but without a cluster."""
+
+import html
+import json
+import shutil
+
+import pytest
+from selenium.webdriver.common.by import By
+
+from faultline.dashboard.web_app import FAULTS, PAGE
+from tests.browser import browser, resize  # noqa: F401 - a fixture
+
+pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
+
+NOW = 1_000_000
+#: Stands in for the server's event stream, so that the test decides when a status arrives.
+NO_SERVER = "<script>window.EventSource = class extends EventTarget {};</script>"
+
+
+class Page:
+    def __init__(self, chrome):
+        self.chrome = chrome
+
+    def show(self, status):
+        self.chrome.execute_script("show(JSON.parse(arguments[0]))", json.dumps(status))
+
+    def find(self, selector):
+        return self.chrome.find_element(By.CSS_SELECTOR, selector)
+
+    def texts(self, selector):
+        """Return the text of each matching element that is visible."""
+        nodes = self.chrome.find_elements(By.CSS_SELECTOR, selector)
+        return [node.text for node in nodes if node.is_displayed()]
+
+    def all_text(self):
+        """Return everything that can be read on the page, including its tooltips."""
+        return self.chrome.execute_script("""
+            const tooltips = [...document.querySelectorAll("[title]")].map((node) => node.title);
+            return [document.body.innerText, ...tooltips].join("\\n");
+        """)
+
+
+@pytest.fixture
+def page(browser, tmp_path):  # noqa: F811
+    index = shutil.copytree(PAGE, tmp_path / "page") / "index.html"
+    text = index.read_text().replace("FAULTS", html.escape(json.dumps(FAULTS)))
+    index.write_text(text.replace("PROGRAM", "fab").replace("<head>", f"<head>{NO_SERVER}"))
+    index.with_name("plotly.js").touch()
+    resize(browser, 1366, 768)
+    browser.get(index.as_uri())
+    yield Page(browser)
+    assert browser.get_log("browser") == []
+
+
+def healthy(hosts=3):
+    """Return the status of a cluster whose replicas all have the 6 splits of a running job."""
+    names = [f"h{n + 1}" for n in range(hosts)]
+    process = {"name": "worker-0", "state": "RUNNING", "uptime": "0:00:12", "restarts": 0}
+    replica = {"reachable": True, "error": "", "applied": 6, "missing": 0, "twice": 0}
+    replica |= {"digest": "abc", "short_digest": "abc", "redis": None}
+    worker = {"name": "worker-0", "splits": 2, "speed": None, "cpu": None, "memory": None}
+    row = {"h1": [{"held": 1}] * 6}
+    job = {"name": "tweets", "headline": "counting", "ended": False, "applied": 6, "total": 9}
+    job |= {"repair": "manual", "missing": dict.fromkeys(names, 0), "waits_for": []}
+    job["rows"] = {"per_box": 1, "union": row, "replicas": dict.fromkeys(names, row)}
+    return {
+        "cluster": "lab", "at": NOW, "unit": "split", "solution": None, "problems": [], "job": job,
+        "hosts": {name: {"error": "", "idle": False, "processes": [process]} for name in names},
+        "replicas": {name: dict(replica) for name in names},
+        "workers": [worker | {"host": name, "faults": []} for name in names],
+        "reachability": {name: dict.fromkeys(names, True) for name in names},
+        "converged": True, "in_step": True, "explanation": "", "latest_repair": "",
+        "word": "the", "counts": dict.fromkeys(names, 40), "ages": dict.fromkeys(names, 0),
+        "top": {"host": "h1", "at": NOW, "applied": 6, "digest": "abc", "words": [["the", 40]]},
+        "figures": {"at": NOW, "job": "tweets", "missing": {}},
+        "faults": [], "vanished": [], "pending": [], "bands": [], "lanes": {}, "log": [],
+    }  # fmt: skip
+
+
+def fault(kind, host="h3", text="active"):
+    return {"id": "f1", "fault": kind, "host": host, "target": "worker-0", "text": text} | {
+        "seconds_left": 30,
+        "stale": False,
+    }
+
+
+def test_backticks_in_messages_become_code_and_html_stays_text(page):
+    text = "Run `fab <b>heal</b>` <img src=x> now."
+    status = healthy() | {"explanation": text, "latest_repair": text}
+    status["hosts"]["h3"]["error"] = text
+    status["replicas"]["h3"] |= {"reachable": False, "error": text}
+    del status["job"]["rows"]["replicas"]["h3"]
+    status["job"] |= {"headline": text, "waits_for": [text]}
+    status["faults"] = [fault("slow", "h1", text)]
+    status["vanished"] = [{"host": "h1", "text": "slow", "reason": text}]
+    status["workers"][0]["faults"] = [text]
+    page.show(status)
+    page.chrome.execute_script(
+        "post = async () => new Response(arguments[0], {status: 403});"
+        "return run('restore', document.querySelector('[data-run=restore]'))",
+        text,
+    )
+    places = "#explanation #latest-repair #help #job #faults #workers #typed"
+    for place in (*places.split(), ".unknown", ".replica", "summary", "output"):
+        assert set(page.texts(f"{place} code")) == {"fab <b>heal</b>"}, place
+    assert page.texts("#explanation") == ["Run fab <b>heal</b> <img src=x> now."]
+    assert "`" not in page.all_text()
+
+
+def test_words_and_unpaired_backticks_are_shown_as_they_are(page):
+    status = healthy() | {"explanation": "A stray ` stays."}
+    status["top"]["words"] = [["`word`", 1]]
+    page.show(status)
+    assert page.texts("#explanation") == ["A stray ` stays."]
+    assert page.texts("#top td") == ["1", "`word`"]
