@@ -113,3 +113,29 @@ def test_words_and_unpaired_backticks_are_shown_as_they_are(page):
     page.show(status)
     assert page.texts("#explanation") == ["A stray ` stays."]
     assert page.texts("#top td") == ["1", "`word`"]
+
+
+@pytest.mark.parametrize(
+    ("age", "digest", "remark"),
+    [
+        (0, "older", " (based on 6 splits)"),
+        (10, "older", " (based on 6 splits)"),
+        (90, "older", " (out of date: counted 90 s ago, in 6 splits)"),
+        (90, "abc", ""),
+    ],
+)
+def test_the_top_words_are_red_only_if_they_are_old_and_behind(page, age, digest, remark):
+    status = healthy()
+    status["top"] |= {"at": NOW - age, "digest": digest}
+    page.show(status)
+    assert page.texts("#top caption") == [f"most frequent words on h1{remark}"]
+    assert bool(page.texts("#top .bad")) == ("out of date" in remark)
+
+
+def test_the_top_words_do_not_turn_red_when_an_idle_replica_changes(page):
+    status = healthy()
+    status["top"]["at"] = NOW - 90
+    page.show(status)
+    status["replicas"]["h1"]["digest"] = "newer"
+    page.show(status | {"at": NOW + 1})
+    assert not page.texts("#top .bad")

@@ -12,6 +12,8 @@ const points = [];
 const FAULT_SECONDS = 60;
 // Figures normally arrive every second. Older ones than this are marked as out of date.
 const FRESH_SECONDS = 3;
+// The top words are counted less often, so they are normally a little behind a running job.
+const FRESH_WORDS_SECONDS = 30;
 const FAULTS = JSON.parse(document.documentElement.dataset.faults);
 const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
 const HOST_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsHost);
@@ -139,15 +141,20 @@ function tableRow(cell, contents, kind = "") {
   return row;
 }
 
+let wordsMatchedAt = 0; // when the top words last matched their replica
 function showWords({top, replicas, at}) {
   const shown = (word) => (word === "" ? "(empty word)" : word.slice(0, 60));
   const rows = (top?.words ?? []).map(
     ([word, count]) => tableRow("td", [number(count), shown(word)]));
   if (rows.length) {
     const caption = make("caption", `most frequent words on ${top.host}`);
-    const basis = `${Math.round(at - top.at)} s ago, in ${plural(top.applied, "split")}`;
-    if (top.digest !== replicas[top.host]?.digest) {
-      caption.append(make("span", ` (out of date: counted ${basis})`, "bad"));
+    const basis = plural(top.applied, "split");
+    if (top.digest === replicas[top.host]?.digest) {
+      wordsMatchedAt = at;
+    } else if (at - Math.max(top.at, wordsMatchedAt) > FRESH_WORDS_SECONDS) {
+      caption.append(make("span", ` (out of date: counted ${Math.round(at - top.at)} s ago, in ${basis})`, "bad"));
+    } else {
+      caption.append(` (based on ${basis})`);
     }
     rows.unshift(caption);
   }
