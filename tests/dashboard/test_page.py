@@ -139,3 +139,31 @@ def test_the_top_words_do_not_turn_red_when_an_idle_replica_changes(page):
     status["replicas"]["h1"]["digest"] = "newer"
     page.show(status | {"at": NOW + 1})
     assert not page.texts("#top .bad")
+
+
+#: Return the number of labels in the network picture, and those that touch a line or a circle.
+FIND_COLLISIONS = """
+const labels = [...document.querySelectorAll("#picture :is(.warning, path)")];
+const shapes = [...document.querySelectorAll("#picture :is(line, circle)")];
+const touches = ({x, y, width, height}, shape) => {
+  for (let along = 0; along <= shape.getTotalLength(); along++) {
+    const point = shape.getPointAtLength(along);
+    if (point.x > x && point.x < x + width && point.y > y && point.y < y + height) return true;
+  }
+  return false;
+};
+const colliding = labels.filter((one) => shapes.some((shape) => touches(one.getBBox(), shape)));
+return [labels.length, colliding.map((one) => one.outerHTML)];
+"""
+
+
+@pytest.mark.parametrize("hosts", [2, 3, 4, 5])
+def test_no_label_in_the_network_picture_touches_a_line(page, hosts):
+    status = healthy(hosts)
+    for name, host in status["hosts"].items():
+        host["error"] = "The host is not responding."
+        status["reachability"][name] = dict.fromkeys(status["hosts"], False)
+    page.show(status)
+    links = hosts * (hosts - 1) // 2
+    assert page.chrome.execute_script(FIND_COLLISIONS) == [links + hosts, []]
+    assert page.texts("#slow-links")[0].startswith("✕ cut")

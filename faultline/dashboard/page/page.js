@@ -178,9 +178,17 @@ function showWorkers(status) {
   element("workers").replaceChildren(heading, ...rows);
 }
 
+// Return the point near the middle of a link that has room for a mark between the other links.
+function clearPoint([[x1, y1], [x2, y2]], others) {
+  const room = ([x, y]) => Math.min(11, ...others.map(([[ax, ay], [bx, by]]) =>
+    Math.abs((bx - ax) * (y - ay) - (by - ay) * (x - ax)) / Math.hypot(bx - ax, by - ay)));
+  return [0.5, 0.44, 0.56, 0.38, 0.62].map((t) => [x1 + t * (x2 - x1), y1 + t * (y2 - y1)])
+    .reduce((best, point) => (room(point) > room(best) ? point : best));
+}
+
 function showLinks(status) {
   const names = Object.keys(status.hosts);
-  const [centre, radius] = names.length === 3 ? [92, 70] : [75, 54]; // a triangle needs less room below
+  const [centre, radius] = names.length === 3 ? [112, 78] : [96, 62]; // a triangle needs less room below
   const place = (index) => {
     const angle = (2 * Math.PI * index) / names.length - Math.PI / 2;
     return [120 + 92 * Math.cos(angle), centre + radius * Math.sin(angle)];
@@ -196,12 +204,19 @@ function showLinks(status) {
   const links = element("links");
   // Links are tested by connecting to Redis, so a server that is down says nothing about its links.
   const isRedisDown = (name) => status.replicas[name]?.reachable === false && !status.hosts[name].error;
-  names.forEach((from, first) => names.slice(first + 1).forEach((to, offset) => {
+  const pairs = names.flatMap((from, first) => names.slice(first + 1).map((to) => [from, to]));
+  const ends = pairs.map((pair) => pair.map((name) => place(names.indexOf(name))));
+  pairs.forEach(([from, to], index) => {
     const reached = (a, b) => isRedisDown(b) || (status.reachability[a]?.[b] ?? true);
     const cut = !reached(from, to) || !reached(to, from);
-    const [[x1, y1], [x2, y2]] = [place(first), place(first + 1 + offset)];
-    draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
-    if (cut) draw("text", {x: (x1 + x2) / 2, y: (y1 + y2) / 2, class: "warning"}, "✕ cut");
+    const [x, y] = clearPoint(ends[index], ends.toSpliced(index, 1));
+    // Draw each half of the link. If it is cut, leave a gap between the halves for the mark.
+    for (const [x2, y2] of ends[index]) {
+      const gap = cut ? 10 / Math.hypot(x2 - x, y2 - y) : 0;
+      const [x1, y1] = [x + gap * (x2 - x), y + gap * (y2 - y)];
+      draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
+    }
+    if (cut) draw("path", {d: `M${x - 4.5},${y - 4.5} l9,9 m0,-9 l-9,9`});
     if (!links.querySelector(`[data-link="${from}:${to}"]`)) {
       const cuts = `${hasReplicas(status) ? "--links" : "--between"} ${from}:${to}`;
       const node = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
@@ -209,13 +224,13 @@ function showLinks(status) {
       label(node);
       links.append(node);
     }
-  }));
+  });
   names.forEach((name, index) => {
     const [cx, cy] = place(index);
     draw("circle", {cx, cy, r: 19, class: status.hosts[name].error ? "away" : ""});
     draw("text", {x: cx, y: cy}, name);
     const trouble = status.hosts[name].error ? "no response" : isRedisDown(name) && "no Redis";
-    if (trouble) draw("text", {x: cx, y: cy + 16, class: "warning"}, trouble);
+    if (trouble) draw("text", {x: cx + (cx - 120) / 20, y: cy + (cy > centre + 1 ? 30 : -30), class: "warning"}, trouble);
   });
   element("slow-links").hidden = !picture.querySelector(".cut");
 }
