@@ -167,3 +167,47 @@ def test_no_label_in_the_network_picture_touches_a_line(page, hosts):
     links = hosts * (hosts - 1) // 2
     assert page.chrome.execute_script(FIND_COLLISIONS) == [links + hosts, []]
     assert page.texts("#slow-links")[0].startswith("✕ cut")
+
+
+def behind(repair="manual"):
+    status = healthy() | {"converged": False, "in_step": False}
+    status["job"] |= {"repair": repair, "missing": {"h1": 0, "h2": 0, "h3": 2}}
+    return status
+
+
+def with_h3(**changes):
+    status = healthy() | {"job": None}
+    status["hosts"]["h3"] |= changes
+    status["replicas"]["h3"]["reachable"] = False
+    return status
+
+
+def test_only_the_obvious_next_step_stands_out(page):
+    cases = {
+        "unreachable host": (with_h3(error="Not provisioned."), "provision"),
+        "no processes": (with_h3(processes=[]), "provision"),
+        "first response pending": (with_h3(error="Waiting.") | {"pending": ["h3"]}, None),
+        "power cut": (with_h3(processes=[]) | {"faults": [fault("power-cut")]}, None),
+        "job unknown": (with_h3(), None),
+        "no job": (healthy() | {"job": None}, "start-job"),
+        "no word count": (healthy() | {"job": None, "replicas": {}, "workers": []}, None),
+        "running": (healthy(), "partition"),
+        "one host": (healthy(1), None),
+        "partitioned": (behind() | {"faults": [fault("partition")]}, "heal"),
+        "healed": (behind(), "read-repair"),
+        "still cut": (behind() | {"reachability": {"h1": {"h3": False}}}, None),
+        "automatic repair": (behind("auto"), None),
+        "finished": (healthy() | {"job": healthy()["job"] | {"ended": True}}, None),
+    }
+    for name, (status, command) in cases.items():
+        page.show(status)
+        marked = [text.split()[1] for text in page.texts("#six [aria-current] code")]
+        assert marked == ([command] if command else []), name
+
+
+def test_the_next_step_is_labelled_until_the_connection_is_lost(page):
+    page.show(healthy())
+    label = "return getComputedStyle(arguments[0], '::after').content"
+    assert page.chrome.execute_script(label, page.find('[data-run="partition"]')) == '"next"'
+    page.chrome.execute_script("events.onerror()")
+    assert not page.texts("[aria-current]")

@@ -326,6 +326,24 @@ function hasReplicas(status) {
   return Object.keys(status.replicas).length > 0;
 }
 
+// Return the command that is the obvious next step, or null if there is none.
+function nextStep(status, isWell) {
+  const {job, faults, hosts} = status;
+  const down = Object.keys(hosts).filter((name) =>
+    hosts[name].error || !(hosts[name].processes.length || hosts[name].idle));
+  // Provisioning does not help a host that has yet to answer, or that a fault has taken down.
+  const isExplained = (name) => status.pending.includes(name) || faults.some((one) => one.host === name);
+  if (!down.every(isExplained)) return "provision";
+  if (!job && hasReplicas(status) && Object.values(status.replicas).every((one) => one.reachable)) return "start-job";
+  if (faults.some((one) => FAULTS[one.fault]?.effect === "cuts")) return "heal";
+  if (!job || down.length || Object.values(status.reachability).flatMap(Object.values).includes(false)) return null;
+  if (job.repair === "manual" && Object.values(job.missing).some(Boolean)) return "read-repair";
+  return isWell && !job.ended && Object.keys(hosts).length > 1 ? "partition" : null;
+}
+
+const showNextStep = (command) => element("six").querySelectorAll("button")
+  .forEach((node) => { node.ariaCurrent = node.dataset.run.split(" ")[0] === command ? "step" : null; });
+
 function showState(status) {
   const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
   const differ = status.in_step ? "the replicas are keeping up with new splits" : "the replicas differ";
@@ -338,6 +356,7 @@ function showState(status) {
   const own = runs ? "all programs are running" : "some programs are not running";
   element("state").textContent = hasReplicas(status) ? same : own;
   element("state").className = good ? "good" : "bad";
+  showNextStep(nextStep(status, good));
 }
 
 function show(status) {
@@ -370,6 +389,7 @@ function markStale() {
   element("state").textContent = `connection lost${since}`;
   element("state").className = "bad";
   document.body.classList.add("stale");
+  showNextStep(null);
 }
 
 document.querySelectorAll("button[data-run]").forEach(label);
