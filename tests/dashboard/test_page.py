@@ -211,3 +211,36 @@ def test_the_next_step_is_labelled_until_the_connection_is_lost(page):
     assert page.chrome.execute_script(label, page.find('[data-run="partition"]')) == '"next"'
     page.chrome.execute_script("events.onerror()")
     assert not page.texts("[aria-current]")
+
+
+def solution(lab=5):
+    return healthy(3 if lab == 5 else 1) | {"unit": "file", "solution": lab, "workers": []}
+
+
+@pytest.mark.parametrize("lab", [1, 5])
+def test_a_solution_is_described_in_files(page, lab):
+    running, unread = solution(lab) | {"converged": False}, solution(lab)
+    running["top"]["digest"] = "older"
+    del unread["job"]["rows"]["replicas"]["h1"]
+    for status in (solution(lab) | {"job": None}, unread, running):
+        page.show(status)
+        assert "split" not in page.all_text()
+    assert page.texts("#job") == ["tweets: counting, 6/9 files"]
+    assert page.texts("figcaption") == ["missing files per replica", "files per second"]
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_a_solution_is_shown_without_the_answer_to_the_lab(page, is_ours):
+    page.show(healthy() if is_ours else solution())
+    for selector in ("#theory", ".union", "#working", "#latency"):
+        assert bool(page.texts(selector)) == is_ours, selector
+    assert ("a split is a piece of the input" in page.all_text()) == is_ours
+    option = "--links" if is_ours else "--between"
+    assert page.texts("#links code")[0] == f"fab partition {option} h1:h2 --for 60"
+
+
+def test_hiding_the_workers_leaves_no_gap(page):
+    page.show(solution())
+    network, replicas = page.find("#network").rect, page.find("#replicas").rect
+    assert network["y"] == replicas["y"]
+    assert page.find("#commands").rect["width"] == page.find("#hosts").rect["width"]

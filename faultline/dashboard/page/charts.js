@@ -20,7 +20,7 @@ function lane(name, status) {
     bar(band.began, band.ended ?? status.at, band.text).style.background = band.colour + opacity;
   }
   for (const [from, to, splits] of status.lanes[name] ?? []) {
-    const title = `${plural(splits, "split")} in ${Math.round(1000 * (to - from))} ms`;
+    const title = `${plural(splits, unit)} in ${Math.round(1000 * (to - from))} ms`;
     bar(from, to, title).className = "batch";
   }
   return node;
@@ -65,5 +65,5 @@ function showCharts(allPoints, status) {
   const replicas = Object.keys(status.replicas);
   draw("missing", replicas.map((name) => line(name, (one) => one.missing[name])), shapes);
   draw("rate", [line("rate", (one) => one.rate)], shapes);
-  draw("latency", ["p50", "p99"].map((name) => line(name, (one) => one[name])), shapes);
+  if (!status.solution) draw("latency", ["p50", "p99"].map((name) => line(name, (one) => one[name])), shapes);
 }

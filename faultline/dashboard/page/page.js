@@ -9,6 +9,7 @@ const number = (value) => NUMBERS.format(value);
 const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
 const points = [];
+let unit = "split"; // what the replicas are made of: splits, or files for a student's solution
 const FAULT_SECONDS = 60;
 // Figures normally arrive every second. Older ones than this are marked as out of date.
 const FRESH_SECONDS = 3;
@@ -125,7 +126,7 @@ function showJob({job, explanation}) {
   const line = element("job");
   if (job) {
     const splits =
-      job.total == null ? plural(job.applied, "split") : `${number(job.applied)}/${number(job.total)} splits`;
+      job.total == null ? plural(job.applied, unit) : `${number(job.applied)}/${number(job.total)} ${unit}s`;
     line.replaceChildren(...prose(`${job.name}: ${job.headline}, ${splits}`));
   } else {
     line.textContent = explanation ? "job unknown" : "no jobs yet";
@@ -148,7 +149,7 @@ function showWords({top, replicas, at}) {
     ([word, count]) => tableRow("td", [number(count), shown(word)]));
   if (rows.length) {
     const caption = make("caption", `most frequent words on ${top.host}`);
-    const basis = plural(top.applied, "split");
+    const basis = plural(top.applied, unit);
     if (top.digest === replicas[top.host]?.digest) {
       wordsMatchedAt = at;
     } else if (at - Math.max(top.at, wordsMatchedAt) > FRESH_WORDS_SECONDS) {
@@ -173,7 +174,7 @@ function showWorkers(status) {
       figure(one.memory, " MB", 1e6), message("span", one.faults.join("; ")), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
-  const titles = ["worker", "splits", "throughput", "CPU", "memory", "fault"];
+  const titles = ["worker", `${unit}s`, "throughput", "CPU", "memory", "fault"];
   const heading = tableRow("th", [...titles, `activity in the last ${LANE_SECONDS} s`]);
   element("workers").replaceChildren(heading, ...rows);
 }
@@ -218,7 +219,7 @@ function showLinks(status) {
     }
     if (cut) draw("path", {d: `M${x - 4.5},${y - 4.5} l9,9 m0,-9 l-9,9`});
     if (!links.querySelector(`[data-link="${from}:${to}"]`)) {
-      const cuts = `${hasReplicas(status) ? "--links" : "--between"} ${from}:${to}`;
+      const cuts = `${hasReplicas(status) && !status.solution ? "--links" : "--between"} ${from}:${to}`;
       const node = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
       node.dataset.link = `${from}:${to}`;
       label(node);
@@ -306,7 +307,7 @@ function showHost(name, status) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
     about.replaceChildren(...prose(replica.reachable
-      ? `replica: ${plural(replica.applied, "split")}${missing}, digest ${replica.short_digest}${memory}`
+      ? `replica: ${plural(replica.applied, unit)}${missing}, digest ${replica.short_digest}${memory}`
       : `replica unreachable: ${replica.error}`));
     about.className = `replica ${replica.reachable ? "" : "bad"}`;
   }
@@ -346,7 +347,7 @@ const showNextStep = (command) => element("six").querySelectorAll("button")
 
 function showState(status) {
   const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
-  const differ = status.in_step ? "the replicas are keeping up with new splits" : "the replicas differ";
+  const differ = status.in_step ? `the replicas are keeping up with new ${unit}s` : "the replicas differ";
   const unequal = isSilent ? "some replicas are unreachable" : differ;
   const same = status.converged ? "all replicas are identical" : unequal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
@@ -362,6 +363,10 @@ function showState(status) {
 function show(status) {
   element("cluster").textContent = status.cluster;
   document.querySelectorAll("[data-counts]").forEach((node) => { node.hidden = !hasReplicas(status); });
+  unit = status.unit ?? "split";
+  document.querySelectorAll("[data-unit]").forEach((node) => { node.textContent = `${unit}s`; });
+  element("working").hidden = !status.workers.length;
+  element("latency").parentNode.hidden = Boolean(status.solution);
   showState(status);
   showHelp(status);
   showJob(status);

@@ -54,7 +54,7 @@ function replicaRow(name, status) {
   node.dataset.replica = name;
   node.appendChild(make("th", name)).append(age(status, name));
   if (!row) {
-    const reason = replica.error || "It did not report its splits. Run `fab provision`.";
+    const reason = replica.error || `It did not report its ${unit}s. Run \`${program} provision\`.`;
     node.appendChild(message("td", `unknown: ${reason}`, "unknown bad")).colSpan = 5;
     return node;
   }
@@ -75,7 +75,7 @@ function unionRow({union, per_box: perBox}) {
   node.append(make("th", "union"));
   node.appendChild(make("td")).append(boxesOf(union, perBox));
   node.append(make("td", number(inState(union, "held")), "splits"));
-  node.appendChild(make("td", "splits if the rows above are merged", "weak")).colSpan = 3;
+  node.appendChild(make("td", `${unit}s if the rows above are merged`, "weak")).colSpan = 3;
   return node;
 }
 
@@ -91,22 +91,25 @@ function legend(rows) {
       item.append(text);
       return item;
     });
-  return [...items, make("span", `1 box = ${plural(rows.per_box, "split")} (a split is a piece of the input)`)];
+  const remark = unit === "split" ? " (a split is a piece of the input)" : "";
+  return [...items, make("span", `1 box = ${plural(rows.per_box, unit)}${remark}`)];
 }
 
 function showReplicas(status) {
   const rows = status.job?.rows;
   const names = Object.keys(status.replicas);
-  element("theory").hidden = names.length < 2;
+  // For a student's solution, the theory and the union row would give away the answer to the lab.
+  const showsMerging = names.length > 1 && !status.solution;
+  element("theory").hidden = !showsMerging;
   element("rows").hidden = element("legend").hidden = !rows;
-  update("explanation", [message("span", status.explanation || "Start a job to see each replica's splits here.")]);
+  update("explanation", [message("span", status.explanation || `Start a job to see each replica's ${unit}s here.`)]);
   update("latest-repair", [message("span", status.latest_repair)]);
   if (!rows) return;
   // The heading names the word that was counted, even while the user is typing another one.
   element("counted").textContent = `count of “${status.word}”`;
   element("origins").replaceChildren(
-    groups(rows.union, (group, origin) => group.append(make("span", "splits from ", "optional"), origin)));
-  const union = names.length > 1 ? [unionRow(rows)] : [];
+    groups(rows.union, (group, origin) => group.append(make("span", `${unit}s from `, "optional"), origin)));
+  const union = showsMerging ? [unionRow(rows)] : [];
   update("replica-rows", [...names.map((name) => replicaRow(name, status)), ...union]);
   update("legend", legend(rows));
 }
