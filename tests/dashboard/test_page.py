@@ -244,3 +244,27 @@ def test_hiding_the_workers_leaves_no_gap(page):
     network, replicas = page.find("#network").rect, page.find("#replicas").rect
     assert network["y"] == replicas["y"]
     assert page.find("#commands").rect["width"] == page.find("#hosts").rect["width"]
+
+
+def test_files_that_were_counted_twice_stand_out_even_if_the_replicas_are_identical(page):
+    status = solution()
+    status["job"]["rows"]["replicas"]["h2"] = {"h1": [{"held": 1}] * 4 + [{"twice": 1}] * 2}
+    status["replicas"]["h2"]["twice"] = 2
+    status["replicas"]["h3"]["twice"] = None
+    page.show(status)
+    assert page.texts("#state.bad") == ["h2 counted 2 files twice; all replicas are identical"]
+    assert page.texts("#rows thead th")[2:5] == ["files", "missing", "counted twice"]
+    assert page.texts("[data-replica=h2] td")[1:4] == ["6", "0", "2"]
+    assert page.texts("#replica-rows tr > :nth-child(5)") == ["0", "2", "unknown"]
+    assert page.texts("#replica-rows .bad") == ["2"]
+    assert page.find("#replica-rows .bad").value_of_css_property("font-weight") == "700"
+    assert len(page.texts("[data-replica=h2] .box .twice")) == 2
+    assert page.find("#rows .twice").value_of_css_property("background-image") != "none"
+    assert "counted twice" in page.texts("#legend > span")
+    assert page.texts(".replica.bad") == ["replica: 6 files, 2 counted twice, digest abc"]
+    assert not page.texts("[aria-current]")
+
+
+def test_our_word_count_does_not_mention_counting_twice(page):
+    page.show(healthy())
+    assert "counted twice" not in page.all_text()

@@ -305,11 +305,13 @@ function showHost(name, status) {
   const about = card.querySelector(".replica");
   if (replica) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";
+    const wrong = missing + (replica.twice ? `, ${replica.twice} counted twice` : "");
+    const row = status.solution && status.job?.rows?.replicas[name];
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
     about.replaceChildren(...prose(replica.reachable
-      ? `replica: ${plural(replica.applied, unit)}${missing}, digest ${replica.short_digest}${memory}`
+      ? `replica: ${plural(row ? present(row) : replica.applied, unit)}${wrong}, digest ${replica.short_digest}${memory}`
       : `replica unreachable: ${replica.error}`));
-    about.className = `replica ${replica.reachable ? "" : "bad"}`;
+    about.className = `replica ${replica.reachable && !replica.twice ? "" : "bad"}`;
   }
   const rows = card.querySelector(".processes");
   const names = host.processes.map((one) => one.name);
@@ -353,9 +355,11 @@ function showState(status) {
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
-  const good = hasReplicas(status) ? status.converged || status.in_step : runs;
+  const twice = Object.entries(status.replicas).filter(([, replica]) => replica.twice)
+    .map(([name, replica]) => `${name} counted ${plural(replica.twice, unit)} twice`);
+  const good = hasReplicas(status) ? (status.converged || status.in_step) && !twice.length : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
-  element("state").textContent = hasReplicas(status) ? same : own;
+  element("state").textContent = hasReplicas(status) ? [...twice, same].join("; ") : own;
   element("state").className = good ? "good" : "bad";
   showNextStep(nextStep(status, good));
 }

@@ -9,10 +9,12 @@ const STATES = {
   missing_retraction: "retraction missing",
   arriving: "still arriving",
   missing: "missing",
+  twice: "counted twice",
 };
 const ORIGIN_COLOURS = 6;
 const inState = (row, ...states) =>
   Object.values(row).flat().reduce((sum, box) => states.reduce((n, s) => n + (box[s] ?? 0), sum), 0);
+const present = (row) => inState(row, "held", "filled", "missing_retraction", "twice");
 
 // Build one group for each origin. Groups have the same width in every row, so that boxes line up.
 function groups(row, fill) {
@@ -55,17 +57,19 @@ function replicaRow(name, status) {
   node.appendChild(make("th", name)).append(age(status, name));
   if (!row) {
     const reason = replica.error || `It did not report its ${unit}s. Run \`${program} provision\`.`;
-    node.appendChild(message("td", `unknown: ${reason}`, "unknown bad")).colSpan = 5;
+    node.appendChild(message("td", `unknown: ${reason}`, "unknown bad")).colSpan = status.solution ? 6 : 5;
     return node;
   }
   const missing = inState(row, "missing", "missing_retraction");
+  const twice = Number.isInteger(replica.twice) ? number(replica.twice) : "unknown";
   const count = replica.digest ? status.counts[name] : 0;
   node.appendChild(make("td")).append(boxesOf(row, rows.per_box));
   node.append(
-    make("td", number(inState(row, "held", "filled", "missing_retraction")), "splits"),
+    make("td", number(present(row)), "splits"),
     make("td", number(missing), missing ? "holes bad" : "holes"),
+    ...(status.solution ? [make("td", twice, replica.twice ? "doubles bad" : "doubles")] : []),
     countCell(count),
-    make("td", replica.short_digest, "weak"),
+    make("td", replica.short_digest, "digest weak"),
   );
   return node;
 }
@@ -79,10 +83,10 @@ function unionRow({union, per_box: perBox}) {
   return node;
 }
 
-function legend(rows) {
+function legend(rows, solution) {
   const boxes = Object.values(rows.replicas).flatMap((row) => Object.values(row).flat());
   // "Still arriving" comes and goes every second, so it is always listed.
-  const always = ["held", "missing", "arriving"];
+  const always = ["held", "missing", "arriving", ...(solution ? ["twice"] : [])];
   const items = Object.entries(STATES)
     .filter(([state]) => always.includes(state) || boxes.some((box) => box[state]))
     .map(([state, text]) => {
@@ -105,11 +109,12 @@ function showReplicas(status) {
   update("explanation", [message("span", status.explanation || `Start a job to see each replica's ${unit}s here.`)]);
   update("latest-repair", [message("span", status.latest_repair)]);
   if (!rows) return;
+  element("twice").hidden = !status.solution;
   // The heading names the word that was counted, even while the user is typing another one.
   element("counted").textContent = `count of “${status.word}”`;
   element("origins").replaceChildren(
     groups(rows.union, (group, origin) => group.append(make("span", `${unit}s from `, "optional"), origin)));
   const union = showsMerging ? [unionRow(rows)] : [];
   update("replica-rows", [...names.map((name) => replicaRow(name, status)), ...union]);
-  update("legend", legend(rows));
+  update("legend", legend(rows, status.solution));
 }
