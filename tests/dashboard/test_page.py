@@ -268,3 +268,27 @@ def test_files_that_were_counted_twice_stand_out_even_if_the_replicas_are_identi
 def test_our_word_count_does_not_mention_counting_twice(page):
     page.show(healthy())
     assert "counted twice" not in page.all_text()
+
+
+def test_a_solutions_problems_are_shown_as_text_until_they_are_fixed(page):
+    problems = ["h1 worker-0: mrds.py, line 40, in <module>: NotImplementedError", "h2: <b>no</b>"]
+    page.show(solution() | {"problems": problems})
+    assert page.texts("#problems p") == problems
+    assert page.find("#problems").rect["y"] < page.find("main").rect["y"]
+    assert not page.texts("[aria-current]")
+    page.show(solution())
+    assert not page.texts("#problems")
+
+
+def test_a_replica_whose_counts_cannot_be_read_shows_its_whole_error(page):
+    error = f"get_counts() raised KeyError: {'x' * 400}"
+    status = solution() | {"problems": [error]}
+    status["replicas"]["h2"]["error"] = error
+    del status["job"]["rows"]["replicas"]["h2"]
+    page.show(status)
+    assert page.texts(".unknown") == [f"unknown: {error}"]
+    assert page.texts(".replica.bad") == [f"replica unknown: {error}"]
+    assert page.texts("#state.bad") == ["some replicas could not be read"]
+    for selector in ("html", "#replicas", "#problems", "#host-h2"):
+        node = page.find(selector)
+        assert node.get_property("scrollWidth") <= node.get_property("clientWidth"), selector

@@ -8,6 +8,7 @@ const NUMBERS = new Intl.NumberFormat("en");
 const number = (value) => NUMBERS.format(value);
 const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
+const isRead = (replica) => replica.reachable && !replica.error; // reading can fail even if Redis responds
 const points = [];
 let unit = "split"; // what the replicas are made of: splits, or files for a student's solution
 const FAULT_SECONDS = 60;
@@ -112,6 +113,8 @@ function showHelp(status) {
   const reasons = Object.entries(status.hosts).filter(([, host]) => host.error);
   element("help").hidden = !reasons.length;
   update("help", reasons.map(([name, host]) => message("p", `${name}: ${host.error}`)));
+  element("problems").hidden = !status.problems?.length;
+  update("problems", (status.problems ?? []).map((text) => message("p", text)));
 }
 
 // Keep this in sync with format_wait() in faultline/jobs/progress/job_state.py.
@@ -308,10 +311,10 @@ function showHost(name, status) {
     const wrong = missing + (replica.twice ? `, ${replica.twice} counted twice` : "");
     const row = status.solution && status.job?.rows?.replicas[name];
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
-    about.replaceChildren(...prose(replica.reachable
+    about.replaceChildren(...prose(isRead(replica)
       ? `replica: ${plural(row ? present(row) : replica.applied, unit)}${wrong}, digest ${replica.short_digest}${memory}`
-      : `replica unreachable: ${replica.error}`));
-    about.className = `replica ${replica.reachable && !replica.twice ? "" : "bad"}`;
+      : `replica ${replica.reachable ? "unknown" : "unreachable"}: ${replica.error}`));
+    about.className = `replica ${isRead(replica) && !replica.twice ? "" : "bad"}`;
   }
   const rows = card.querySelector(".processes");
   const names = host.processes.map((one) => one.name);
@@ -351,17 +354,18 @@ function showState(status) {
   const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
   const differ = status.in_step ? `the replicas are keeping up with new ${unit}s` : "the replicas differ";
   const unequal = isSilent ? "some replicas are unreachable" : differ;
-  const same = status.converged ? "all replicas are identical" : unequal;
+  const isUnread = !isSilent && !Object.values(status.replicas).every(isRead);
+  const same = isUnread ? "some replicas could not be read" : status.converged ? "all replicas are identical" : unequal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
   const twice = Object.entries(status.replicas).filter(([, replica]) => replica.twice)
     .map(([name, replica]) => `${name} counted ${plural(replica.twice, unit)} twice`);
-  const good = hasReplicas(status) ? (status.converged || status.in_step) && !twice.length : runs;
+  const good = hasReplicas(status) ? (status.converged || status.in_step) && !twice.length && !isUnread : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
   element("state").textContent = hasReplicas(status) ? [...twice, same].join("; ") : own;
   element("state").className = good ? "good" : "bad";
-  showNextStep(nextStep(status, good));
+  showNextStep(nextStep(status, good && !status.problems?.length));
 }
 
 function show(status) {
