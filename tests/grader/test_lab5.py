@@ -212,7 +212,41 @@ def test_each_correct_design_passes(run, design, fault):
     if fault == "healthy":
         assert re.search(r"three servers and .* with one\. The ratio was \d", measured)
     if fault == "partition":
-        assert re.search(r"kB of extra traffic to restore 8 missing copies", measured)
+        assert re.search(r"kB of traffic to restore 8 missing copies", measured)
+
+
+COPY = "target.hset(SLOTS, file, value)"
+#: Sends a file from server to server, so that the driver only sees the name of a temporary key.
+MIGRATE = """
+source.eval("redis.call('SET', 'copy', redis.call('HGET', 'slots', ARGV[1]))", 0, file)
+source.migrate(target.connection_pool.connection_kwargs["host"], 6379, "copy", 0, 5000)
+target.eval("redis.call('HSET', 'slots', ARGV[1], redis.call('GETDEL', 'copy'))", 0, file)
+"""
+#: Edits that make a process other than the driver copy the files.
+INDIRECT_REPAIRS = {
+    "servers": [
+        ("value := source.hget(", "source.hexists("),
+        (COPY, indented(MIGRATE, 6).strip()),
+        # MIGRATE would compress the value.
+        ("self.ips = ips", "self.ips = ips; connect(ips[0]).config_set('rdbcompression', 'no')"),
+    ],
+    "workers": [
+        ("self.repair()", "self.local.rpush('repairs', 1)"),
+        ("worker.py", "time.sleep(0.05)", "rds.local.blpop('repairs', 0.01) and rds.repair()"),
+    ],
+}
+
+
+# Eight copies are missing. A worker also has to fetch the two that it passes between other hosts.
+@pytest.mark.parametrize(("copier", "transfers"), [("servers", 8), ("workers", 10)])
+def test_the_traffic_of_a_repair_counts_each_transfer_once_whoever_makes_it(run, copier, transfers):
+    size = 500_000  # large enough to make the commands and packet headers negligible
+    padding = ("json.dumps(counts)", f"json.dumps(counts).ljust({size})")
+    graded = run("partition", edits=[padding, *INDIRECT_REPAIRS[copier]])
+    assert graded.verdict.result == "correct", details(graded)
+    measured = graded.outcome.measurements
+    assert round(measured["repair_bytes"] / size) == transfers
+    assert round(measured["idle_repair_bytes"] / size) == round(measured["read_bytes"] / size) == 0
 
 
 @pytest.mark.parametrize("name", MISTAKES)

@@ -252,36 +252,46 @@ def describe_measurements(runs: Sequence[GradedRun]) -> Iterator[str]:
     They help students answer the questions of lab 5.
     """
     found = [run.outcome.measurements for run in runs if run.verdict.correct]
-
-    def middle(name: str) -> float:
-        return median(one[name] for one in found if name in one)
-
-    def cost(name: str) -> str:
-        extra = format_size(max(0, middle(f"{name}_bytes") - middle("read_bytes")))
-        return f"{1000 * middle(f'{name}_seconds'):,.0f} ms and {extra} of extra traffic"
-
-    if ratios := [
-        one["three_servers_seconds"] / one["one_server_seconds"]
-        for one in found
-        if "one_server_seconds" in one
-    ]:
-        spread = f" (between {min(ratios):.2f} and {max(ratios):.2f})" if len(ratios) > 1 else ""
-        yield (
-            f"Counting took {middle('three_servers_seconds'):.2f} s with three servers and "
-            f"{middle('one_server_seconds'):.2f} s with one. The ratio was "
-            f"{median(ratios):.2f}{spread}."
-        )
+    if compared := [one for one in found if "one_server_seconds" in one]:
+        yield _describe_slowdown(compared)
     elif any("three_servers_seconds" in one for one in found):
         yield (
             "The slowdown could not be measured, because the submission did not finish when "
             "AvailableRedis was given a single address."
         )
-    if any("repair_seconds" in one for one in found):
-        yield (
-            f"Without repair, get_top_words() took {1000 * middle('read_seconds'):,.0f} ms and "
-            f"transferred {format_size(middle('read_bytes'))} for {middle('files'):.0f} files."
-        )
-        yield (
-            f"With read repair, it took {cost('repair')} to restore {middle('missing_copies'):.0f} "
-            f"missing copies of files, or {cost('idle_repair')} if nothing was missing."
-        )
+    if repairs := [one for one in found if "repair_seconds" in one]:
+        yield from _describe_repair(repairs)
+
+
+def _describe_slowdown(runs: Sequence[Mapping[str, float]]) -> str:
+    """Compare three servers with one. The ratio is that of the two times as they are printed."""
+    pairs = [(run["three_servers_seconds"], run["one_server_seconds"]) for run in runs]
+    three, one = (max(0.01, round(median(times), 2)) for times in zip(*pairs, strict=True))
+    # Rounding the times can move their ratio just outside the range of the runs.
+    ratios = [three / one, *(slow / fast for slow, fast in pairs)]
+    spread = f" (between {min(ratios):.2f} and {max(ratios):.2f})" if len(runs) > 1 else ""
+    return (
+        f"Counting took {three:.2f} s with three servers and {one:.2f} s with one. The ratio was "
+        f"{three / one:.2f}{spread}."
+    )
+
+
+def _describe_repair(runs: Sequence[Mapping[str, float]]) -> Iterator[str]:
+    with_traffic = [run for run in runs if "traffic_between_hosts" in run]
+
+    def middle(name: str) -> float:
+        return median(run[name] for run in with_traffic or runs)
+
+    def cost(name: str) -> str:
+        traffic = f" and {format_size(middle(f'{name}_bytes'))} of traffic" if with_traffic else ""
+        return f"{1000 * middle(f'{name}_seconds'):,.0f} ms{traffic}"
+
+    yield f"Without repair, get_top_words() took {cost('read')} for {middle('files'):.0f} files."
+    yield (
+        f"With read repair, it took {cost('repair')} to restore {middle('missing_copies'):.0f} "
+        f"missing copies of files, or {cost('idle_repair')} if nothing was missing."
+    )
+    if with_traffic:
+        yield "Traffic is all packets between hosts, including those of any background repair."
+    else:
+        yield "The traffic is not shown, because an older grader measured only part of it."

@@ -62,26 +62,9 @@ def integer(count):
     return int(float(count))
 
 
-class Traffic:
-    """Counts the bytes that this process sends and receives, as redis-py does it."""
-
-    total = 0
-
-    @classmethod
-    def measure(cls, name, size):
-        method = getattr(socket.socket, name)
-
-        def measured(self, first, *others):
-            result = method(self, first, *others)
-            cls.total += size(first, result) if self.family != socket.AF_UNIX else 0
-            return result
-
-        setattr(socket.socket, name, measured)
-
-
 def answer(calls, request):
     calls.doing = f"{request['call']}()"
-    driver, traffic, began = os.getpid(), Traffic.total, time.monotonic()
+    driver, began = os.getpid(), time.monotonic()
     try:
         result = getattr(calls, request["call"])(*request["arguments"])
     except BaseException as error:
@@ -90,8 +73,7 @@ def answer(calls, request):
         traceback.print_exc()
         reason = traceback.format_exception_only(type(error), error)[-1].strip()
         return {"error": f"{calls.doing} failed: {reason[:400]}"}
-    seconds = time.monotonic() - began
-    return {"result": result, "seconds": seconds, "traffic": Traffic.total - traffic}
+    return {"result": result, "seconds": time.monotonic() - began}
 
 
 def main():
@@ -100,9 +82,6 @@ def main():
     sitecustomize.label_output("driver", f"{host} ")
     grader = socket.socket(fileno=os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    Traffic.measure("sendall", lambda data, _: len(data))
-    Traffic.measure("recv", lambda _, data: len(data))
-    Traffic.measure("recv_into", lambda _, size: size)
     calls = Calls()
     for line in grader.makefile():
         grader.sendall(json.dumps(answer(calls, json.loads(line))).encode() + b"\n")

@@ -10,7 +10,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import psutil
@@ -154,8 +154,11 @@ class Cluster:
         return reply
 
     def call(self, host: str, name: str, *arguments: object) -> Reply:
+        """Make a call in a host's driver, and measure the traffic between the hosts meanwhile."""
+        before = self.network.traffic()
         self.hosts[host].driver.send(name, *arguments)
-        return self.reply(host, self.hosts[host].driver)
+        reply = self.reply(host, self.hosts[host].driver)
+        return replace(reply, traffic=self.network.traffic() - before)
 
     def connect(self, servers: Sequence[str] = HOSTS) -> None:
         """Create an `AvailableRedis` in every driver and reader, with its own server first."""
@@ -312,8 +315,9 @@ class Replicas:
 
     def have_converged(self) -> bool:
         """Return whether all replicas are equal and contain every file."""
-        if not self._cluster.wait(self._differ, SETTLE_SECONDS):
-            return False
+        return self._cluster.wait(self._differ, SETTLE_SECONDS) and self._agree_in_isolation()
+
+    def _agree_in_isolation(self) -> bool:
         # Isolate the hosts, so that a reader cannot fill in gaps from another server.
         self._cluster.cut(isolate(HOSTS, HOSTS), is_noted=False)
         result = not self._differ()
@@ -324,8 +328,13 @@ class Replicas:
         """Run read repair on one host, and check that it leaves every replica correct."""
         self.stage = stage or f"After read repair on {host}"
         self._cluster.note(f"read repair on {host}")
+        before = self._cluster.network.traffic()
         reply = self._cluster.call(host, "get_top_words", TOP, True)
-        if not self.have_converged():
+        # Workers may finish the repair after the call returns, so measure until the replicas agree.
+        # Only the readers run meanwhile, and each of them stays on its own host.
+        has_settled = self._cluster.wait(self._differ, SETTLE_SECONDS)
+        reply = replace(reply, traffic=self._cluster.network.traffic() - before)
+        if not (has_settled and self._agree_in_isolation()):
             raise WrongCounts(self._diagnose(host))
         self.check_top(reply.result)
         return reply

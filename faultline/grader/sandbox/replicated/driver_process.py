@@ -17,7 +17,7 @@ MAX_REPLY = 100 << 20
 
 @dataclass(frozen=True)
 class Reply:
-    """A call's result or error, with its duration and the bytes that it sent and received."""
+    """A call's result or error, with its duration. `Cluster.call` adds the traffic, in bytes."""
 
     result: Any = None
     error: str = ""

@@ -71,6 +71,15 @@ class Network:
                 iptables.remove(*FAULT, rules)
         self.cuts, self._rules = frozenset(), {}
 
+    def traffic(self) -> int:
+        """Return how many bytes the hosts have sent to the bridge so far, including packet headers.
+
+        This covers every process and server, and counts each packet once. A worker that polls its
+        own host's server does not use the bridge.
+        """
+        ports = psutil.net_io_counters(pernic=True)
+        return sum(ports[host].bytes_recv for host in ADDRESSES)
+
     def open_connections(self, host: str) -> set[str]:
         """Return the local address and port of each connection that is open on a host."""
         with self.inside(host):

@@ -89,6 +89,8 @@ def partition(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> Non
     idle = replicas.repair(hosts[0], f"After a second read repair on {hosts[0]}")
     read = cluster.call(hosts[0], "get_top_words", TOP, False)
     cluster.measurements |= {"files": len(cluster.added), "missing_copies": missing}
+    # Older runs lack this key. Their bytes are only those on the driver's own sockets.
+    cluster.measurements["traffic_between_hosts"] = 1
     for name, reply in (("repair", repair), ("idle_repair", idle), ("read", read)):
         cluster.measurements |= {f"{name}_seconds": reply.seconds, f"{name}_bytes": reply.traffic}
 
