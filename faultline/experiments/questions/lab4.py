@@ -129,6 +129,29 @@ def kills(lab: LabCluster) -> Arms:
 
 
 @experiment("Lab 4")
+def failure_sizes(lab: LabCluster) -> Arms:
+    """Does a Redis crash make a job take longer, whether its files are small or large?"""
+    sizes = {"small files": (1,) * 800, "large files": (1,) * 8}
+    texts = {name: lab.text(lab.pick(120, 240), files) for name, files in sizes.items()}
+    lab.explain(
+        "A crash costs the time that Redis takes to restart, and the time to recount the splits "
+        "that were committed since the last checkpoint. Large files are divided into splits, so "
+        "the lost work depends on the age of the checkpoint rather than on the file size.",
+        {f"{name}, one crash": HIGHER for name in texts},
+    )
+
+    def count(pattern: str, *faults: str) -> float:
+        lab.cluster(slow=True, redis=FREQUENT_CHECKPOINTS)
+        return float(lab.job(pattern, faults=faults, under_way=True)["seconds"])
+
+    crashes = {"no crash": (), "one crash": (KILL,)}
+    return [
+        {f"{name}, {label}": partial(count, text, *faults) for label, faults in crashes.items()}
+        for name, text in texts.items()
+    ]
+
+
+@experiment("Lab 4")
 def synchronous(lab: LabCluster) -> Arms:
     """Does a job take longer if each commit must reach two of three servers?"""
     size = lab.pick(50, 200)
