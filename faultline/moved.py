@@ -27,6 +27,7 @@ MOVED = {
     "faultline.dashboard.commands": "faultline.dashboard.dashboard_server",
     "faultline.experiments.commands": "faultline.experiments.experiment_commands",
     "faultline.grader.grades.printed": "faultline.grader.grades.terminal_output",
+    "faultline.grader.miscounts": "faultline.solution.miscounts",
     "faultline.grader.sandbox_main": "faultline.grader.sandbox.__main__",
     "faultline.history.judges": "faultline.history.checker",
     "faultline.observe.status.gathering": "faultline.observe.cluster_status",

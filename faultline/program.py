@@ -243,6 +243,8 @@ def install() -> None:
     """Turn the running Fabric program into a `Program`. Called while the fabfile is loading."""
     _prepare()
     main.program.__class__ = Program
+    if os.path.basename(sys.argv[0]) == "fab":  # for example, with a starter's fabfile
+        output.ProgramName.called("fab", COMMANDS)
 
 
 def run() -> None:

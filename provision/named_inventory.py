@@ -13,6 +13,7 @@ from provision.connect.placement import placed
 from provision.inventory.inventory_file import load
 from provision.inventory.renaming import with_current_name
 from provision.inventory.schema import Host, Inventory
+from provision.inventory.solution import with_solution
 from provision.inventory.units import ListOption, TextOption, listed
 from provision.reporting.exit_codes import UsageError
 
@@ -32,7 +33,7 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"
     inventory = load(path or os.environ.get("FAULTLINE_INVENTORY") or default)
-    inventory = placed(with_current_name(inventory))
+    inventory = with_solution(placed(with_current_name(inventory)))
     if reaches_hosts and capabilities(inventory).has_namespace:
         own_namespaces.enter_unless_root(inventory.cluster.name)
     if reaches_hosts and inventory.workers.user and inventory.redis_user == "root":
@@ -83,6 +84,11 @@ def named_host(
 
 def require_counting(inventory: Inventory) -> None:
     """Raise UsageError if word counting is disabled for this cluster."""
+    if inventory.solution.lab:
+        raise UsageError(
+            f"This command only works with faultline's own word count, but {inventory.path} runs"
+            " your solution. See docs/how-to/labs.md for the commands that you can use."
+        )
     if not inventory.cluster.counting:
         raise UsageError(
             f"This cluster has no Redis or workers, because {inventory.path} sets"

@@ -57,7 +57,7 @@ def run(
         provision(inventory, list(hosts), Options(check=check, diff=diff, serial=serial), reporter)
     result = reporter.recap()
     if not (result.failed or check) and listener.is_person and reporter.console.is_terminal:
-        if inventory.cluster.counting:
+        if inventory.has_word_count:
             listener.say("Next, run `fab start-job` to start counting words.")
         else:
             listener.say("Next, run `fab status` to see your programs.")

@@ -67,9 +67,9 @@ class Verdict(TypedDict, total=False):
     reason: Required[str]
     #: The first differences, each as `[replica, source, word, expected, found]`. The source is
     #: `merged` (the sum of the splits' counts), `published` (the sorted set) or `extent` (the
-    #: recorded size of that set, with a field name in place of the word). With `output`, each is
-    #: `[word, expected, found]`. For a map-reduce job, these are the names of the files that
-    #: differ.
+    #: recorded size of that set, with a field name in place of the word), and `counts` for a
+    #: solution. With `output`, each is `[word, expected, found]`. For a map-reduce job, these are
+    #: the names of the files that differ.
     differences: Required[list[Any]]
     #: When the job was created, as a Unix time.
     created: float
@@ -453,18 +453,23 @@ def verdict_lines(answer: Verdict, seconds: float) -> list[str]:
             f"Checked {checked}.",
             *skipped,
         ]
+    if answer["reason"]:
+        skipped.append(f"Some replicas could not be compared. {answer['reason']}")
+    return mismatch_lines(answer) + skipped
+
+
+def mismatch_lines(answer: Verdict) -> list[str]:
+    """Format an invalid verdict and its first differences."""
     mismatches = ", ".join(
         f"{plural(result['different'], 'difference')} on {name}"
-        for name, result in replicas.items()
+        for name, result in answer["replicas"].items()
     )
-    lines = [f"invalid: {job} does not match an independent recount ({mismatches})"]
+    lines = [f"invalid: {answer['job']} does not match an independent recount ({mismatches})"]
     for replica, form, word, expected, found in answer["differences"]:
         lines.append(
             f"  {replica} ({form}): expected {expected:,} for {quote_word(word)}, found {found:,}"
         )
-    if answer["reason"]:
-        skipped.append(f"Some replicas could not be compared. {answer['reason']}")
-    return lines + skipped
+    return lines
 
 
 def _output_line(answer: Verdict) -> str:

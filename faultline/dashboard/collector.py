@@ -113,7 +113,8 @@ class Collector:
         asked, pause = ("", ""), SECONDS
         while not self._closed.wait(pause):
             (job, _), begun = (wanted := self._counts), time.monotonic()
-            if job and wanted != asked and begun - self.viewed_at < SILENCE_SECONDS:
+            is_viewed = begun - self.viewed_at < SILENCE_SECONDS
+            if job and wanted != asked and is_viewed and self.inventory.replicas:
                 with suppress(HostError):
                     top, asked = read_top_words(self._cluster, job, WORDS), wanted
                     self._top = {**top, "at": time.time()}
@@ -162,11 +163,17 @@ class Collector:
         status["log"] = list(self._log)
         job = status["figures"]["job"] or ""
         self._counts = job, "".join(replica["digest"] for replica in status["replicas"].values())
-        status["top"] = self._top if self._top.get("job") == job else None
         hosts = {name: answer for name, answer in answers.items() if isinstance(answer, dict)}
+        jobs = facts_of(job, {name: host["state"] for name, host in hosts.items()})
+        for name, facts in reversed(jobs.items()):  # a solution's snapshots include its top words
+            if "solution" in facts and "dots" in facts:
+                basis = {key: status["replicas"][name][key] for key in ("applied", "digest")}
+                self._top = {**basis, "job": job, "host": name, "at": status["at"]}
+                self._top["words"] = facts["solution"]["top"]
+        status["top"] = self._top if self._top.get("job") == job else None
         status["counts"] = {
             name: facts["counts"].get(status["word"])
-            for name, facts in facts_of(job, {n: h["state"] for n, h in hosts.items()}).items()
+            for name, facts in jobs.items()
             if "counts" in facts
         }
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}

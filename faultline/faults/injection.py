@@ -115,7 +115,7 @@ class Injection(FaultReport[S]):
         if self.targets[0].is_client and not kind.targets_clients:
             raise UsageError(f"`{kind.name}` cannot target a client. Use `pause` or `kill`.")
         # If word counting is disabled, a program named redis belongs to the user.
-        self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
+        self.kind = kind.on(self.targets[0].program) if request.inventory.has_word_count else kind
         self.connect(request.inventory)
         self.shared_id = self.kind.id(secrets.token_hex(3))  # for a fault that affects whole hosts
         if seed is not None:

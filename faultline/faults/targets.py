@@ -51,7 +51,8 @@ class Target:
     @property
     def program(self) -> str:
         """The program name. The word count's workers all share the name "worker"."""
-        return "worker" if self.name.startswith("worker-") and not self.is_own else self.name
+        is_worker = self.name.startswith("worker-") and self.inventory.has_word_count
+        return "worker" if is_worker else self.name
 
     @property
     def is_own(self) -> bool:
@@ -87,7 +88,8 @@ def select(
     Raises UsageError if the options are invalid or conflict with each other.
     """
     # These refer to the word count's processes, even if a user's program has the same name.
-    if program in ("redis", "worker") or request.worker is not None:
+    needs_word_count = program in ("redis", "worker") or request.worker is not None
+    if needs_word_count and not request.inventory.has_word_count:
         require_counting(request.inventory)
     if program == HOST:
         hosts = named_hosts(request.inventory, "--host", request.host)
@@ -128,7 +130,7 @@ def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Ta
     program, _, number = name.partition("-")
     if request.worker is not None and name != "worker":
         raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")
-    if program == "worker" and inventory.cluster.counting:
+    if program == "worker" and inventory.has_word_count:
         hosts = named_hosts(inventory, "--host", request.host)
         workers = {host: inventory.workers_of(host) for host in hosts}
         if (worker := number or request.worker) is None:

@@ -10,7 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
 from cgroups.common.wording import plural, sentence
-from faultline.grader.miscounts import (
+from faultline.grader.sandbox.sandbox_messages import NO_CHECKPOINT, TIMED_OUT, Outcome
+from faultline.solution.miscounts import (
     Expected,
     Wrong,
     add_up,
@@ -20,7 +21,6 @@ from faultline.grader.miscounts import (
     tokenizer_difference,
     word_rule,
 )
-from faultline.grader.sandbox.sandbox_messages import NO_CHECKPOINT, TIMED_OUT, Outcome
 from provision.reporting.formats import format_list, format_times
 
 #: The errors that Python raises when a float is used as a string.

@@ -28,7 +28,7 @@ from faultline.grader.grades.gradebook import grade_rows, write_grades
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import Grades, Progress
 from faultline.grader.grading import grade_all
-from faultline.grader.input_data import Data, make_data
+from faultline.grader.input_data import Data
 from faultline.grader.judge import BUSY
 from faultline.grader.sandbox.sandbox_messages import (
     DEFAULT_FAULTS,
@@ -39,6 +39,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     SEARCHES,
 )
 from faultline.grader.submissions import find
+from faultline.solution.tweets import make_data
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement

@@ -7,6 +7,7 @@ Each host's agent sends a snapshot (see provision/agent/snapshot.py), and `compo
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, NotRequired, TypedDict
@@ -27,6 +28,7 @@ from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline.wc_client.split_rows import Rows, SplitRows, holes
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import TakeSnapshots
+from provision.agent.solution import AskDriver
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.hosts import split_results
@@ -40,6 +42,8 @@ from wc.core.versions import FORMAT
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4
+#: How long a solution may take to read its counts for the dashboard, which reads them every second.
+SOLUTION_SECONDS = 3.0
 
 
 class HostStatus(TypedDict):
@@ -95,6 +99,8 @@ class ReplicaStatus(TypedDict):
     short_digest: str
     #: The number of splits that only other replicas have, or None if that is unknown.
     missing: int | None
+    #: The number of files that a solution has counted more than once, or None if that is unknown.
+    twice: int | None
 
 
 class JobStatus(StateFigures):
@@ -121,6 +127,8 @@ class JobStatus(StateFigures):
     stream: StreamFacts | None
     #: How many splits each reachable replica is missing, by host.
     missing: dict[str, int]
+    #: How many files a solution has acknowledged although no replica has their counts.
+    lost: int
     #: How the job's replicas are repaired: `auto` or `manual`.
     repair: str
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
@@ -143,6 +151,12 @@ class Status(TypedDict):
 
     #: The name of the cluster.
     cluster: str
+    #: The lab of the solution that the cluster runs, or None if it does not run one.
+    solution: int | None
+    #: What the replicas' figures count: `split`, or `file` for a solution.
+    unit: str
+    #: The exceptions and hangs in a solution's code during the job, each with its file and line.
+    problems: list[str]
     #: The status of each host, by name.
     hosts: dict[str, HostStatus]
     #: The requested job or the latest one, or None if no reachable replica has a job.
@@ -195,7 +209,7 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: take_snapshot(cluster.connector(host), inventory, job))
     status = compose(inventory, answers)
-    if status["job"] and any(status["job"]["missing"].values()):
+    if status["job"] and any(status["job"]["missing"].values()) and inventory.replicas:
         found, _ = split_results(answers)
         states = {name: one["state"] for name, one in found.items() if name in status["replicas"]}
         for name, state in recheck(cluster, states).items():
@@ -238,7 +252,7 @@ def follow_snapshots(
 
 def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSnapshots:
     seconds = PROBE_SECONDS if every else reachability.ANSWER_SECONDS
-    return TakeSnapshots(
+    request = TakeSnapshots(
         counting=inventory.cluster.counting,
         format=FORMAT,
         job=job,
@@ -247,6 +261,11 @@ def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSn
         ready=AwaitReady(checks={} if every else readiness_checks(inventory, host)),
         every=every,
     )
+    if host in inventory.solution_replicas:
+        patience = SOLUTION_SECONDS if every else 3 * SOLUTION_SECONDS
+        user = inventory.worker_user
+        request.state = AskDriver(user=user, call="state", values={}, seconds=patience)
+    return request
 
 
 def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
@@ -276,7 +295,9 @@ def compose(
         name: unanswered(answer) if isinstance(answer, HostError) else answer["state"]
         for name, answer in answers.items()
     }
-    with_redis = {host.name: states[host.name] for host in inventory.replicas}
+    with_redis = {
+        host.name: states[host.name] for host in inventory.replicas or inventory.solution_replicas
+    }
     newest = latest(states.values())
     reached = reachability.reached_by_host(
         {name: one["reaches"] for name, one in snapshots.items() if one["reaches"]}
@@ -289,6 +310,9 @@ def compose(
     digests = {replica["digest"] for replica in replicas.values()}
     return {
         "cluster": inventory.cluster.name,
+        "solution": inventory.solution.lab,
+        "unit": "file" if inventory.solution.lab else "split",
+        "problems": problems(states.values()),
         "hosts": {
             host.name: _host(inventory, host, answers[host.name]) for host in inventory.hosts
         },
@@ -296,7 +320,7 @@ def compose(
         "workers": [
             worker
             for name, snapshot in snapshots.items()
-            if replicas
+            if inventory.replicas
             for worker in workers.of_snapshot(name, snapshot, newest, has_ended=has_ended)
         ],
         "replicas": replicas,
@@ -309,7 +333,8 @@ def compose(
         # one host and the next.
         "in_step": bool(job and job["state"] in COUNTING_PHASES and not job["disputed"])
         and all(replica["missing"] == 0 for replica in replicas.values()),
-        "converged": len(digests) <= 1 and all(r["reachable"] for r in replicas.values()),
+        "converged": len(digests) <= 1
+        and all(r["reachable"] and not (job and r["error"]) for r in replicas.values()),
         "unreadable": {j: w for s in states.values() for j, w in s["unreadable"].items()},
         "planning": max(state["planning"] or 0 for state in states.values()) or None,
         "errors": _errors(states.values()),
@@ -322,6 +347,18 @@ def compose(
         ],
         "reachability": reached,
     }
+
+
+def problems(states: Iterable[HostState]) -> list[str]:
+    """List what has gone wrong in a solution, naming each problem once."""
+    processes = defaultdict(list)
+    for state in states:
+        for process, text in state.get("problems", {}).items():
+            processes[text].append(process)
+    return [
+        f"{first}{f' and {len(more)} more' if more else ''}: {text}"
+        for text, (first, *more) in processes.items()
+    ]
 
 
 def _host(inventory: Inventory, host: Host, answer: Snapshot | HostError) -> HostStatus:
@@ -370,6 +407,7 @@ def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
         "refuses": state["refuses"],
         "short_digest": short_digest(digest),
         "missing": missing,
+        "twice": drift.counted_twice(of_job) if of_job and "dots" in of_job else None,
     }
 
 
@@ -409,6 +447,7 @@ def _job(
         "losses": losses(jobs),
         "stream": job_status.stream,
         "missing": {host: holes(row) for host, row in rows["replicas"].items()},
+        "lost": drift.lost(by_host) if len(reported) == len(states) == len(by_host) else 0,
         "repair": "manual" if job_status.manual_repair else "auto",
         "repairs": drift.repairs(by_host),
         "rows": rows,

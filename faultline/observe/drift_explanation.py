@@ -20,11 +20,15 @@ def explain(status: Status) -> str:
         silent = format_list(n for n, one in status["replicas"].items() if not one["reachable"])
         return silent and f"{silent} could not be read, so it is not known whether there is a job."
     rows = {name: totals_of(row) for name, row in job["rows"]["replicas"].items()}
+    if not rows and status["solution"]:
+        return "The replicas could not be read."
     if not rows:
         return "The replicas did not report their splits. Run `fab doctor` to see why."
     reaches = status["reachability"]
     is_cut = any(not reaches.get(a, {}).get(b, True) for a in rows for b in rows)
-    if behind := {name: row for name, row in rows.items() if job["missing"][name]}:
+    if miscounts := _miscounts(status, job):
+        sentences = [miscounts]
+    elif behind := {name: row for name, row in rows.items() if job["missing"][name]}:
         sentences = [_why_behind(status, job, behind)]
     else:
         although = ", although the network is partitioned" if is_cut else ""
@@ -32,8 +36,29 @@ def explain(status: Status) -> str:
     if is_cut and not job["ended"] and any(row["action"] == "adopted" for row in job["repairs"]):
         sentences.append("In a long partition, each side adopts and recounts the other's splits.")
     if unread := format_list(name for name in status["replicas"] if name not in rows):
-        sentences.append(f"{unread} could not be read, and may hold other splits.")
+        sentences.append(f"{unread} could not be read, and may hold other {status['unit']}s.")
     return " ".join(sentences)
+
+
+def _miscounts(status: Status, job: JobStatus) -> str:
+    """Say what a solution has got wrong, without giving away how to fix it."""
+    hosts = defaultdict(list)
+    for name, replica in status["replicas"].items():
+        hosts[replica["twice"]].append(name)
+    sentences = [
+        f"{format_list(names)} counted {plural(number, 'file')} more than once."
+        for number, names in hosts.items()
+        if number
+    ]
+    if lost := job["lost"]:
+        sentences.append(f"No replica has the counts of {plural(lost, 'acknowledged file')}.")
+    if not sentences and job["state"] == "incomplete":
+        sentences.append("The counts differ from a serial count.")
+    return (
+        " ".join([*sentences, "Run `fab verify` for details."])
+        if sentences and status["solution"]
+        else ""
+    )
 
 
 def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:
@@ -44,13 +69,17 @@ def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:
     for cause, rows in by_cause.items():
         # A restart can also lose splits, so do not say "because" if there has been one.
         link = ", and" if rows.keys() & job["restarted"] else " because"
-        clauses.append(_missing(rows) + (f"{link} {cause[len(rows) > 1]}" if cause else ""))
+        clauses.append(
+            _missing(rows, status["unit"]) + (f"{link} {cause[len(rows) > 1]}" if cause else "")
+        )
     text, is_manual = "; ".join(clauses), job["repair"] == "manual"
     if any(by_cause):
         return f"{text}. Once that is fixed, run `fab read-repair`." if is_manual else f"{text}."
     links = [reached for row in status["reachability"].values() for reached in row.values()]
     if links and all(links):
         text = f"The network is connected, but {text}"
+    if status["solution"]:
+        return f"{text}. Run `fab read-repair` to call your repair."
     if is_manual:
         return f"{text}. Automatic repair is off, so run `fab read-repair` to copy them."
     if not status["repair"]:  # background repair is disabled, or has not started yet
@@ -74,11 +103,11 @@ def _cause(status: Status, job: JobStatus, name: str) -> tuple[str, ...]:
     return tuple(f"{it} cannot reach {hosts}" for it in ("it", "they"))
 
 
-def _missing(rows: Totals) -> str:
+def _missing(rows: Totals, unit: str) -> str:
     """Return a phrase like `h3 is missing 8 splits, and h1 and h2 are each missing 4 splits`."""
     names = defaultdict(list)
     for name, row in rows.items():
-        numbers = {"split": row["missing"], "retraction": row["missing_retraction"]}
+        numbers = {unit: row["missing"], "retraction": row["missing_retraction"]}
         names[format_list(plural(n, noun) for noun, n in numbers.items() if n)].append(name)
     parts = [
         f"{format_list(who)} {'are each' if len(who) > 1 else 'is'} missing {what}"
@@ -89,7 +118,7 @@ def _missing(rows: Totals) -> str:
 
 def _nothing_missing(status: Status, job: JobStatus, rows: Totals) -> str:
     union = totals_of(job["rows"]["union"])
-    splits = plural(union["held"], "split")
+    splits = plural(union["held"], status["unit"])
     if union["retracted"]:
         splits += f" (not counting {union['retracted']:,} retracted)"
     if len(status["replicas"]) == 1:  # it may be served by any of several hosts
@@ -99,5 +128,8 @@ def _nothing_missing(status: Status, job: JobStatus, rows: Totals) -> str:
     if job["disputed"]:
         return "The replicas hold the same splits, but disagree about their counts"
     if any(row["arriving"] or row["retracted"] != union["retracted"] for row in rows.values()):
-        return "No replica is missing a split, but new ones were still arriving when they were read"
+        unit = status["unit"]
+        return (
+            f"No replica is missing a {unit}, but new ones were still arriving when they were read"
+        )
     return f"{format_list(rows)} hold the same {splits}"

@@ -59,7 +59,10 @@ def _problems(status: Status) -> list[str]:
         ]
     replicas = status["replicas"].items()
     found += [f"{name}: {one['error']}" for name, one in replicas if not one["reachable"]]
-    return list(dict.fromkeys(found))
+    found += [
+        f"{name}: {one['error']}" for name, one in replicas if one["error"] and status["solution"]
+    ]
+    return list(dict.fromkeys([*found, *status["problems"]]))
 
 
 def _text(current: Status, everything: bool, is_terminal: bool) -> Iterator[RenderableType]:

@@ -81,8 +81,9 @@ def _line(text: str, style: str = "") -> Text:
 def _sections(status: Status, *, is_short: bool) -> dict[str, list[Text]]:
     sections = {
         "job": _job(status, is_short),
+        "solution": [_line(part, "red") for text in status["problems"] for part in _wrapped(text)],
         "faults": _faults(status),
-        "replicas": _replicas(status),
+        "replicas": replica_table(status),
         "explanation": _explanation(status),
         "workers": _workers(status, is_short),
         "processes": _problems(status) + _processes(status),
@@ -124,19 +125,24 @@ def _headline(status: Status) -> Text:
     silent = [name for name, replica in status["replicas"].items() if not replica["reachable"]]
     if job is None and len(silent) == len(status["replicas"]):
         return _line("No replica is reachable, so the job status is unknown.", style="red")
-    if job is None and silent:
-        return _line(f"No jobs on the reachable hosts. {format_list(silent)} did not respond.")
     if job is None:
-        return _line("No jobs yet. Start one with `fab start-job`.")
-    splits = plural(job["applied"], "split")
+        unsure = f"No jobs on the reachable hosts. {format_list(silent)} did not respond."
+        return _line(unsure if silent else "No jobs yet. Start one with `fab start-job`.")
+    splits = plural(job["applied"], status["unit"])
     if job["total"] is not None:
-        splits = f"{job['applied']:,} of {plural(job['total'], 'split')}"
+        splits = f"{job['applied']:,} of {plural(job['total'], status['unit'])}"
     text = _line(f"{job['name']}: {job['headline']}, {splits} applied, ")
+    if any(replica["twice"] for replica in status["replicas"].values()):
+        return text.append("some counted twice", style="red")
     if status["converged"] or status["in_step"]:
         running = "in sync" if status["converged"] else "keeping up"
         word = running if status["in_step"] else "converged"
         return text.append(f"replicas {word}", style="green")
     differ = f"{format_list(silent)} unreachable" if silent else "replicas differ"
+    if not silent and (
+        unread := [name for name, one in status["replicas"].items() if one["error"]]
+    ):
+        differ = f"{format_list(unread)} unreadable"
     return text.append(differ, style="yellow")
 
 
@@ -151,23 +157,29 @@ def _readiness(hosts: dict[str, HostStatus]) -> Text:
     return _line("all programs are ready", style="green")
 
 
-def _replicas(status: Status) -> list[Text]:
+def replica_table(status: Status) -> list[Text]:
     """Format a table with each replica's figures and its row of splits."""
     if not status["replicas"]:
         return []
     rows = status["job"]["rows"] if status["job"] else None
     drawn = rows["replicas"] if rows else {}
-    table = [["replica", "splits", "missing", "digest", split_rows.heading(rows) if rows else ""]]
+    twice = ["twice"] if status["solution"] else []
+    figures = [f"{status['unit']}s", "missing", *twice, "digest"]
+    table = [["replica", *figures, split_rows.heading(rows) if rows else ""]]
     styles = ["bold"]
     for name, replica in status["replicas"].items():
         row, problem = drawn.get(name), replica["refuses"] or replica["error"]
         texts = [] if row is None else [split_rows.text(row)]
         if problem:
             texts.append(f"{'error' if replica['reachable'] else 'unreachable'}: {problem}")
-        table.append([name, *_figures(replica, row), "  ".join(texts)])
-        styles.append("red" if problem else "yellow" if replica["missing"] else "")
-    lines = list(map(_line, columns(table, "<>><<"), styles))
-    if rows and (key := split_rows.key(drawn.values(), rows["per_box"])):
+        *counts, digest = _figures(replica, row)
+        counts += ["-" if replica["twice"] is None else f"{replica['twice']:,}"] if twice else []
+        table.append([name, *counts, digest, "  ".join(texts)])
+        styles.append(
+            "red" if problem or replica["twice"] else "yellow" if replica["missing"] else ""
+        )
+    lines = list(map(_line, columns(table, f"<{'>' * (len(figures) - 1)}<<"), styles))
+    if rows and (key := split_rows.key(drawn.values(), rows["per_box"], status["unit"])):
         lines.append(_line(key, "dim"))
     if servers := [f"{server['host']} {_role_label(server)}" for server in status["servers"]]:
         lines.append(_line(f"servers: {', '.join(servers)}"))
@@ -184,9 +196,7 @@ def _figures(replica: ReplicaStatus, row: split_rows.Row | None) -> list[str]:
     """Format a replica's splits, missing splits and digest."""
     digest = replica["short_digest"]
     if row is not None:
-        totals = split_rows.totals_of(row)
-        counted = totals["held"] + totals["missing_retraction"]
-        return [f"{counted:,}", f"{replica['missing']:,}", digest]
+        return [f"{split_rows.present(row):,}", f"{replica['missing']:,}", digest]
     if not replica["reachable"] or (replica["error"] and not replica["digest"]):
         return ["?"] * 3
     return [f"{replica['applied']:,}", "-", digest]
@@ -204,8 +214,11 @@ def _raft_line(raft: dict[str, Any]) -> Text:
 def _explanation(status: Status) -> list[Text]:
     if not (job := status["job"]):
         return []
-    text = with_program_name(f"{explain(status)} {latest_repair_text(job['copies'])}")
-    return [_line(part) for part in folded(text, shutil.get_terminal_size().columns).splitlines()]
+    return [*map(_line, _wrapped(f"{explain(status)} {latest_repair_text(job['copies'])}"))]
+
+
+def _wrapped(text: str) -> list[str]:
+    return folded(with_program_name(text), shutil.get_terminal_size().columns).splitlines()
 
 
 def _workers(status: Status, is_short: bool) -> list[Text]:
@@ -304,7 +317,7 @@ def _origins(status: Status) -> list[Text]:
         ]
         for name, o in job["origins"].items()
     ]
-    table = _table(["queued by", "splits", "applied", "failed"], rows, "<>>>")
+    table = _table(["queued by", f"{status['unit']}s", "applied", "failed"], rows, "<>>>")
     return table + [_line(text) for text in repair_texts(job["repairs"])]
 
 

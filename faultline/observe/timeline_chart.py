@@ -77,7 +77,7 @@ def read_timeline(run: Run) -> Timeline:
                 f"backpressure for {format_duration(event['until'] - event['at'])}{share}"
             )
     unit = {"stream": "file", "history": "operation"}.get(facts["kind"], "split")
-    inputs = plural(int(facts["inputs"]), unit)
+    inputs = plural(int(facts["inputs"]), facts.get("unit", unit))
     verdict = "".join(f", {text}" for text in (run.verdict, *run.unseen) if text)
     title = f"{facts['kind']} {facts['name']}: {inputs} in {format_duration(length)}{verdict}"
     if missing := facts.get("missing"):

@@ -77,7 +77,8 @@ class Run:
         if not self.facts.get("ended", True):
             texts.append("recorded while still running")
         elif not self.facts.get("figures", {}).get("complete", True):
-            texts.append("not all splits were counted")
+            is_solution = "unit" in self.facts
+            texts.append("counts not exact" if is_solution else "not all splits were counted")
         verdict = self.saved_verdict
         if caveat := verdict.get("caveat"):
             texts.append(caveat)

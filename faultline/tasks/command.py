@@ -14,8 +14,9 @@ Annotations are read at runtime, so command modules must not postpone their eval
 import inspect
 import json
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property, wraps
+from functools import cached_property, partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args, get_type_hints
 
 from faultline.tasks.option_types import plain
@@ -65,6 +66,11 @@ class Commands:
         require_counting(inventory := self._open())
         return inventory
 
+    def _runs_solution(self) -> bool:
+        with suppress(CommandError):  # the command reports this, if it needs the inventory
+            return bool(self._open(reaches_hosts=False).solution.lab)
+        return False
+
     def _warn_ignored(self, reason: str, **options: object) -> None:
         """Warn about each of these options that was given. ``reason`` completes the sentence."""
         for name, value in options.items():
@@ -94,8 +100,8 @@ class Reply:
 class Command:
     """A command's name, help text and implementation.
 
-    The `own_process` and `no_cluster` fields are set by the decorators of the same name. If the
-    command is an alias, `preset` holds the fixed options to pass to the original command, and
+    `own_process`, `no_cluster` and `for_solutions` are set by the decorators of the same name. If
+    the command is an alias, `preset` holds the fixed options to pass to the original command, and
     `hidden` names the options that never apply to the alias.
     """
 
@@ -105,6 +111,7 @@ class Command:
     preset: Options = field(default_factory=dict)
     own_process: bool = False
     no_cluster: bool = False
+    for_solutions: bool = False
     hidden: tuple[str, ...] = ()
 
     @cached_property
@@ -133,7 +140,13 @@ class Command:
 
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
         """Run the command in this process. Validate the options with `checked()` first."""
-        return self.body(Commands(inventory, listener), **options, **self.preset)
+        call = Commands(inventory, listener)
+        usual = partial(self.body, call, **options, **self.preset)
+        if self.for_solutions and call._runs_solution():
+            from faultline.solution.word_count import perform
+
+            return perform(self.name, call._open(), options, listener, usual)
+        return usual()
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
         """Run the command in this process and return its result or error as a `Reply`.
@@ -207,6 +220,15 @@ def own_process(method: F) -> F:
     `pkill -f pytest` cannot kill their timers.
     """
     method.command.own_process = True  # type: ignore[attr-defined]
+    return method
+
+
+def for_solutions(method: F) -> F:
+    """Declare that a student's solution can stand in for faultline's word count in a command.
+
+    If the inventory has one, the operation comes from faultline/solution/word_count.py.
+    """
+    method.command.for_solutions = True  # type: ignore[attr-defined]
     return method
 
 

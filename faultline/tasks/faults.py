@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
 from faultline.faults.fault_call import FaultCall
-from faultline.tasks.command import Commands, alias, command, own_process
+from faultline.tasks.command import Commands, alias, command, for_solutions, own_process
 from faultline.tasks.lasting import lasting_command
 from faultline.tasks.option_types import (
     DryRun,
@@ -296,7 +296,7 @@ class FaultCommands(Commands):
 
         if off:
             self._warn_ignored("with --off", for_=options.get("for_"))
-        request = FaultCall(self._open(), self._listener, **options)
+        request = FaultCall(self._open_counting(), self._listener, **options)
         return crash_worker(request, at=at, once=once, probability=probability, off=off)
 
     @own_process
@@ -317,7 +317,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.wipe import wipe_redis
 
-        request = FaultCall(self._open(), self._listener, **options)
+        request = FaultCall(self._open_counting(), self._listener, **options)
         return wipe_redis(request, yes=yes, force=force)
 
     @lasting_command
@@ -413,6 +413,7 @@ class FaultCommands(Commands):
             self._open(), units.duration(0).optional("--last", last, 3600.0), self._listener
         )
 
+    @for_solutions
     @own_process
     @command
     def heal(

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
-from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.command import Commands, command, for_solutions, own_process
 from faultline.tasks.option_types import Duration, Hosts, Job, Limit, Names, Number, Text
 from provision.inventory import units
 from provision.named_inventory import named_host, named_hosts
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 class HostCommands(Commands):
     """Hosts"""
 
+    @for_solutions
     @own_process
     @command
     def provision(
@@ -216,6 +217,7 @@ class HostCommands(Commands):
         show = logs.follow if follow else logs.of_program
         return show(inventory, hosts, process, count, self._listener)
 
+    @for_solutions
     @command
     def connect(
         self, *, host: Annotated[Text, "Host name (default: the first host)."] = None

@@ -5,7 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Annotated, Unpack
 
 from faultline.jobs import option_values as allowed
-from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.command import Commands, command, for_solutions, own_process
 from faultline.tasks.option_types import (
     DryRun,
     Duration,
@@ -91,6 +91,7 @@ def _warn_of_unused(
 class JobCommands(Commands):
     """Jobs"""
 
+    @for_solutions
     @command
     def start_job(
         self,
@@ -197,6 +198,7 @@ class JobCommands(Commands):
             inventory, request, listener, top=words, wait=wait, from_scratch=replace
         )
 
+    @for_solutions
     @command
     def stream(
         self,
@@ -232,6 +234,7 @@ class JobCommands(Commands):
             return run_stream.highest_rate(inventory, request, self._listener)
         return run_stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
 
+    @for_solutions
     @command
     def end_stream(self, *, job: Job = None) -> "Result[EndedStream]":
         """Stop a stream and finish counting the files already sent.
@@ -312,7 +315,7 @@ class JobCommands(Commands):
         from faultline.jobs import input_patterns, revise_job
         from faultline.jobs.start_job import revise
 
-        inventory = self._open()
+        inventory = self._open_counting()
         if not (inputs := listed(input, None)):
             raise UsageError(
                 "--input is missing. Specify the files to retract, as in --input '/path/*.txt'."

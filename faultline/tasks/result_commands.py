@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
-from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.command import Commands, command, for_solutions, own_process
 from faultline.tasks.option_types import File, Hosts, Job, Number, Several, Text, Value, path_of
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import listed
@@ -53,6 +53,7 @@ def _in_utf8(word: str) -> str:
 class ResultCommands(Commands):
     """Results"""
 
+    @for_solutions
     @command
     def top(
         self,
@@ -89,6 +90,7 @@ class ResultCommands(Commands):
             )
         return export(inventory, job or "", rows, hosts, self._listener, output=path, repair=repair)
 
+    @for_solutions
     @command
     def count(
         self,
@@ -145,6 +147,7 @@ class ResultCommands(Commands):
             self._warn_ignored(f"beyond the {WINDOW_WORDS} words that a window keeps", limit=limit)
         return windows(self._open(), job or "", words)
 
+    @for_solutions
     @command
     def verify(
         self,
@@ -181,6 +184,7 @@ class ResultCommands(Commands):
             raise UsageError("--without must leave at least one replica to compare.")
         return verify(inventory, job or "", shown, lost, self._listener)
 
+    @for_solutions
     @command
     def read_repair(
         self,
@@ -296,6 +300,7 @@ class ResultCommands(Commands):
             return runs.remove(find_run(str(delete), open_inventory), self._listener, yes=yes)
         return runs.runs(open_inventory())
 
+    @for_solutions
     @own_process
     @command
     def timeline(

@@ -40,6 +40,7 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States
     - "retracted": the replica knows that the split has been retracted (it is in N).
     - "missing": only other replicas have the split.
     - "missing_retraction": the replica still includes a split that others have retracted.
+    - "twice": the replica has counted the split more than once. Only a solution can do that.
     - "arriving": only other replicas have the split, but it is so new that it may be on its way.
       Nothing is on its way to a replica that is cut off from the origin.
     """
@@ -54,8 +55,10 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States
         live = bitmap.difference(has, has_retracted)
         is_cut_off = origin in replicas[name].get("cut_off_from", ())
         expected = bitmap.union([due, known]) if is_cut_off else due
+        twice = _bits(replicas[name]["dots"].get(f"{origin}/twice"))
         states[name] = {
-            "held": bitmap.difference(live, due_retracted),
+            "held": bitmap.difference(live, bitmap.union([due_retracted, twice])),
+            "twice": twice,
             "retracted": has_retracted,
             "missing": bitmap.difference(expected, has),
             "missing_retraction": bitmap.intersection([live, due_retracted]),
@@ -79,6 +82,19 @@ def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
     return splits
 
 
+def lost(jobs: Mapping[str, JobFacts]) -> int:
+    """Return how many splits are missing from every one of the replicas."""
+    total = 0
+    for origin in {origin for job in jobs.values() for origin in job["origins"]}:
+        holes = [states["missing"] for states in compare(origin, jobs)[0].values()]
+        total += bitmap.count(bitmap.intersection(holes))
+    return total
+
+
+def counted_twice(job: JobFacts) -> int:
+    return sum(bitmap.count(_bits(v)) for k, v in job["dots"].items() if k.endswith("/twice"))
+
+
 def is_disputed(jobs: Mapping[str, JobFacts]) -> bool:
     """Return True if two replicas have the same splits from a host, but different digests."""
     digests = defaultdict(set)
@@ -93,10 +109,10 @@ def _bits(packed: str | None) -> bytes:
     return zlib.decompress(base64.b64decode(packed)).rstrip(b"\0") if packed else b""
 
 
-def missing_text(splits: Mapping[str, int]) -> str:
+def missing_text(splits: Mapping[str, int], unit: str = "split") -> str:
     """Return a summary like `h1 is missing 3 splits, h2 is missing 1`, or "" if all are in sync."""
     behind = [(host, number) for host, number in splits.items() if number]
-    first = [f"{host} is missing {plural(number, 'split')}" for host, number in behind[:1]]
+    first = [f"{host} is missing {plural(number, unit)}" for host, number in behind[:1]]
     return ", ".join(first + [f"{host} is missing {number:,}" for host, number in behind[1:]])
 
 

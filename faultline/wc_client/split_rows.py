@@ -27,6 +27,7 @@ LOOKS = {
     "held": ("▇", "#", "present"),
     "missing": ("▁", "_", "missing"),
     "partial": ("▄", "+", "partly missing"),
+    "twice": ("2", "2", "counted twice"),
     "retracted": ("░", "x", "retracted"),
     "missing_retraction": ("▚", "!", "retraction missing"),
     "empty": ("·", ".", "not counted"),
@@ -44,7 +45,8 @@ class Rows(TypedDict):
 
     A row has a list of boxes for each host that queues splits. A box says how many of its splits
     are in each state, leaving out zeros: `held`, `missing`, `arriving` (too new to count as
-    missing), `filled` (held now, but missing earlier), `retracted` or `missing_retraction`.
+    missing), `filled` (held now, but missing earlier), `retracted`, `missing_retraction` or
+    `twice` (counted more than once by a solution).
     """
 
     #: The number of consecutive splits that one box stands for.
@@ -115,6 +117,11 @@ def holes(row: Row) -> int:
     return totals["missing"] + totals["missing_retraction"]
 
 
+def present(row: Row) -> int:
+    """Return how many splits a row includes in its counts."""
+    return sum(totals_of(row)[state] for state in ("held", "filled", "missing_retraction", "twice"))
+
+
 def heading(rows: Rows) -> str:
     """Return the names of the origins, aligned with their groups of boxes."""
     names = []
@@ -141,16 +148,18 @@ def _widths(row: Row) -> dict[str, int]:
     return {origin: max(len(row[origin]), 2) for origin in padded}
 
 
-def key(rows: Iterable[Row], per_box: int) -> str:
+def key(rows: Iterable[Row], per_box: int, unit: str = "split") -> str:
     """Explain the characters that appear in ``rows``. Returns "" if the rows are empty."""
     used = {_look(box) for row in rows for boxes in row.values() for box in boxes}
     looks = [f"{_character(look)} {name}" for look, (*_, name) in LOOKS.items() if look in used]
-    return f"{'  '.join(looks)}  ({plural(per_box, 'split')} per column)" if used else ""
+    return f"{'  '.join(looks)}  ({plural(per_box, unit)} per column)" if used else ""
 
 
 def _look(box: Box) -> str:
     """Return the entry in LOOKS for a box. Even one missing split takes priority."""
     present = box.keys() & {"held", "filled"}
+    if "twice" in box:
+        return "twice"
     if "missing" in box:
         return "partial" if present else "missing"
     notable = (state for state in ("missing_retraction", "retracted") if state in box)

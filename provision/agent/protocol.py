@@ -30,6 +30,7 @@ MESSAGES = {
     "logout": ("CheckLogout",),
     "probe": ("Probe", "MeasureRoundTrips"),
     "snapshot": ("TakeSnapshots",),
+    "solution": ("AskDriver",),
     "legacy": ("ShellFault", "SharedChainPartition"),
 }
 

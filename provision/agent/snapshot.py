@@ -29,6 +29,7 @@ from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
 
 if TYPE_CHECKING:
+    from provision.agent.solution import AskDriver
     from wc.core.replies import HostState, JobFacts, Snapshot
 
 #: The minimum time between two readings of a running job, and how far back to report faults.
@@ -49,6 +50,7 @@ class TakeSnapshots(Request[Any]):
     If `every` is 0, yield a single snapshot. `job` names the job to describe, and defaults to the
     latest job. `format` is the format version that the controller uses for word count commands (see
     wc/core/versions.py). If `word` is given, the snapshots include the replica's count of it.
+    `state` is the request that reads the replica of a solution, if the host has one.
     """
 
     counting: bool
@@ -58,6 +60,7 @@ class TakeSnapshots(Request[Any]):
     ready: AwaitReady
     every: float
     word: str | None = None
+    state: AskDriver | None = None
 
     def run(self, folder: str) -> Iterator[Snapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)
@@ -156,6 +159,9 @@ class Observer:
         return {"cpu": cpu, "cpu_seconds": round(seconds, 2), "memory": memory}
 
     def _state(self) -> HostState:
+        if ask := self._request.state:
+            ask.values = {"word": self._request.word}
+            return cast("HostState", {"reachable": False, "job": None} | ask.run(str(self._folder)))
         if not self._request.counting:
             return cast("HostState", {"reachable": False, "job": None})
         path = self._folder / "etc/wc.json"

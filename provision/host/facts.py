@@ -185,7 +185,7 @@ def needed_programs(inventory: Inventory) -> list[str]:
     names += system_programs.FIREWALL if capabilities(inventory).has_firewall else ()
     names += system_programs.USERS if inventory.redis_user != "root" else ()
     names += system_programs.DISKS if inventory.cluster.disk else ()
-    if not inventory.cluster.counting or server_commands.named_server(inventory):
+    if not inventory.has_word_count or server_commands.named_server(inventory):
         names.remove("redis-server")
     return names
 

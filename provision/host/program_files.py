@@ -18,7 +18,7 @@ from provision.agent.programs import prepare
 from provision.agent.programs.ready import NOT_FOUND
 from provision.build.wheels import Bundle
 from provision.connect.contract import run_as
-from provision.host import isolation_prefix, operations
+from provision.host import isolation_prefix, operations, solution_files
 from provision.host.facts import Facts
 from provision.host.layout import ProgramPaths
 from provision.host.operations import Action, Command, PreconditionError
@@ -53,9 +53,10 @@ def install(
             yield from operations.directory(facts, path, inventory.worker_user, group, 0o700)
         words = [word for line in scripts.words.values() for word in line]
         words += scripts.environment.values()
+        extra = solution_files.of_program(inventory, host, name, facts.server)
         contents = {
             paths.archive: pack_files(
-                name, words, scripts.files, inventory.path.parent, paths.work
+                name, words, scripts.files, inventory.path.parent, paths.work, extra
             ),
             paths.start: scripts.start(),
         }
@@ -126,12 +127,17 @@ class _Scripts:
 
 
 def pack_files(
-    program: str, words: Iterable[str], files: Iterable[str], folder: Path, data: str
+    program: str,
+    words: Iterable[str],
+    files: Iterable[str],
+    folder: Path,
+    data: str,
+    extra: Mapping[str, bytes] | None = None,
 ) -> bytes:
     """Build a reproducible tar archive of a program's files.
 
-    The archive contains `files`, plus any files that appear in the command-line arguments `words`.
-    Paths are relative to `folder`. `data` is the program's working directory on the host.
+    The archive contains `files`, `extra`, and any files named in the command-line arguments
+    `words`. Paths are relative to `folder`. `data` is the program's working directory on the host.
 
     Raises PreconditionError if a file is missing or outside `folder`, if a symlink forms a loop, or
     if the files exceed the size limit.
@@ -139,7 +145,7 @@ def pack_files(
     parts = (part.removeprefix(f"{data}/") for word in words for part in _parts(word))
     named = [part for part in parts if not os.path.isabs(part) and os.path.isfile(folder / part)]
     try:
-        return pack([*named, *files], folder, "inventory")
+        return pack([*named, *files], folder, "inventory", extra)
     except ArchiveError as error:
         raise PreconditionError(f"[[programs]] {program}: {error}") from None
 

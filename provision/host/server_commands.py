@@ -32,7 +32,7 @@ def server(inventory: Inventory) -> str:
 
     It expands to an empty string if the cluster does not use Redis.
     """
-    if not inventory.cluster.counting:
+    if not inventory.has_word_count:
         return "''"
     is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
     more = system_programs.own_servers(one_user) if is_local else ()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,8 @@ DEFAULT_HOSTS = 3
 #: The fewest hosts that can lose one and still have a majority.
 WAIT_HOSTS = 3
 
+#: The tables that configure faultline's own word count.
+WORD_COUNT_TABLES = ("redis", "repair", "workers", "job")
 #: A table's valid values by key.
 Values = dict[str, Any]
 
@@ -64,7 +67,10 @@ def load(path: str | Path) -> Inventory:
     hosts = _read_hosts(document, tables["cluster"], problems)
     counting = tables["cluster"].get("counting", True)
     programs = read_programs(document.get("programs", []), hosts, problems, counting=counting)
-    if not (counting or document.get("programs")):
+    if "solution" in document:
+        problems += _solution_errors(document)
+        tables["cluster"]["counting"] = False
+    elif not (counting or document.get("programs")):
         problems.append(
             "[cluster] counting = false leaves nothing to run. Add a [[programs]] table."
         )
@@ -74,6 +80,20 @@ def load(path: str | Path) -> Inventory:
     _apply_computed_defaults(tables, hosts, path.parent)
     members = tuple(Host(**host) for host in hosts)
     return Inventory(path=path, hosts=members, programs=programs, **_settings(tables))
+
+
+def _solution_errors(document: Values) -> Iterator[str]:
+    """Yield an error for each setting that a solution cannot honor."""
+    tables = {name: table for name, table in document.items() if isinstance(table, dict)}
+    if "lab" not in tables.get("solution", ()):
+        yield "[solution] lab is missing. It must be an integer between 1 and 5."
+    if tables.get("cluster", {}).get("connection") == "ssh":
+        yield '[solution] only runs on this machine. Set connection = "auto" under [cluster].'
+    keys = [f"[{name}] {key}" for name in WORD_COUNT_TABLES for key in tables.get(name, ())]
+    keys += ["[cluster] counting"] if "counting" in tables.get("cluster", ()) else []
+    for key in keys:
+        if key not in ("[redis] server", "[workers] per_host", "[workers] user"):
+            yield f"{key} does not apply to a solution. Remove it, or remove [solution]."
 
 
 def _read_tables(document: Values, problems: list[str]) -> dict[str, Values]:

@@ -24,7 +24,7 @@ _READY = fields.text(
     '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
 )
 _FILES = fields.texts("a list of paths relative to the inventory file")
-_PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
+PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
 
 
 class ProgramKeys:
@@ -51,7 +51,7 @@ class ProgramKeys:
     environment: Annotated[tuple[tuple[str, str], ...], fields.variables()] = ()
     #: Python packages to install in a virtual environment for the program. By default, it uses the
     #: system's `python3`.
-    pip: Annotated[tuple[str, ...], _PIP] = ()
+    pip: Annotated[tuple[str, ...], PIP] = ()
 
 
 TABLE = fields.of_table(ProgramKeys)

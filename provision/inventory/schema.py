@@ -16,7 +16,7 @@ from typing import Annotated
 
 from provision.inventory import fields
 from provision.inventory.fields import absolute_path, boolean, choice, nearest, number, size, text
-from provision.inventory.programs import UserProgram
+from provision.inventory.programs import PIP, UserProgram
 from provision.own_namespaces import is_only_user
 from provision.text_files import read_credentials
 from wc.core.host_settings import HostSettings
@@ -171,6 +171,17 @@ class RunSettings:
     keep: Annotated[int, number(0, 1_000_000)] = 50
 
 
+@dataclass(frozen=True, kw_only=True)
+class SolutionSettings:
+    """The [solution] table."""
+
+    #: Run the solution in the inventory's directory instead of faultline's word count. Lab 5 has a
+    #: Redis server on every host. Labs 1 to 4 all run in the same way, with one server.
+    lab: Annotated[int | None, number(1, 5)] = None
+    #: The Python packages that the solution needs, including `redis`.
+    pip: Annotated[tuple[str, ...], PIP] = ("redis==4.6.0", "pandas>=2,<3")
+
+
 @dataclass(frozen=True)
 class Host:
     """A [[hosts]] table. Empty SSH settings are left to ssh_config."""
@@ -205,6 +216,7 @@ TABLES: dict[str, type] = {
     "workers": WorkerSettings,
     "job": JobSettings,
     "runs": RunSettings,
+    "solution": SolutionSettings,
 }
 #: The keys of a [[hosts]] table, for SSH hosts and for local hosts.
 SSH_HOST = fields.of_table(Host)
@@ -234,6 +246,19 @@ class Inventory:
     host_settings: HostSettings
     hosts: tuple[Host, ...]
     programs: tuple[UserProgram, ...] = ()
+    solution: SolutionSettings = SolutionSettings()
+
+    @property
+    def has_word_count(self) -> bool:
+        """True if the hosts run Redis and workers, for faultline's word count or for a solution."""
+        return self.cluster.counting or bool(self.solution.lab)
+
+    @property
+    def solution_replicas(self) -> tuple[Host, ...]:
+        """The hosts that run a solution's Redis server and driver."""
+        if not self.solution.lab:
+            return ()
+        return self.hosts if self.solution.lab == 5 else self.hosts[:1]
 
     def programs_of(self, host: Host) -> list[UserProgram]:
         """Return the user programs that run on a host."""

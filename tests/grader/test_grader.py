@@ -25,8 +25,9 @@ from faultline.grader import grade_command
 from faultline.grader.course_environment import prepare
 from faultline.grader.grades.grade_store import Settings, Store
 from faultline.grader.grading import grade, grade_all
-from faultline.grader.input_data import Data, make_data
+from faultline.grader.input_data import Data
 from faultline.grader.submissions import Submission
+from faultline.solution.tweets import make_data
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
 from tests import forked

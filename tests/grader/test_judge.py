@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from faultline.grader.judge import BaselineChecker, RunVerdict, judge
-from faultline.grader.miscounts import describe_tokenizer
 from faultline.grader.sandbox.sandbox_messages import MISSED, MISSED_COMMIT, NO_CHECKPOINT, Outcome
+from faultline.solution.miscounts import describe_tokenizer
 
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
 RIGHT = {"x": 5, "y": 6, "z": 2}

@@ -79,6 +79,25 @@ class StreamFacts(TypedDict):
     stopped: bool
 
 
+class SolutionFacts(TypedDict):
+    """The progress of a solution on one host (see faultline/solution/host/requests.py).
+
+    - ``added``, ``acknowledged``: how many of the host's files have been added and acknowledged.
+    - ``has_work``: whether the queue has any unread or pending entries.
+    - ``stalled``: for how many seconds it has made no progress.
+    - ``is_exact``: whether the replica's checksum matches a serial count of all added files.
+    """
+
+    added: int
+    acknowledged: int
+    has_work: bool
+    stalled: float
+    began: bool
+    finished: bool
+    is_exact: bool
+    top: list[tuple[str, int]]
+
+
 class JobFacts(TypedDict):
     """The state of a job, according to one host's replica and driver.
 
@@ -94,6 +113,8 @@ class JobFacts(TypedDict):
     - ``earlier_dots``: the same bitmaps, read slightly earlier.
     - ``counts``: the count of the dashboard's word in the splits in ``dots``, or None if that count
       is not known yet.
+    - ``solution``: only present if the job runs on a student's solution, in which each file is a
+      split. ``dots`` then has the files that were counted more than once under "HOST/twice".
     """
 
     name: str
@@ -117,6 +138,7 @@ class JobFacts(TypedDict):
     dots: NotRequired[dict[str, str]]
     earlier_dots: NotRequired[dict[str, str]]
     counts: NotRequired[dict[str, int | None]]
+    solution: NotRequired[SolutionFacts]
 
 
 class ListedJob(JobFacts):
@@ -144,6 +166,7 @@ class HostState(TypedDict):
     - ``checkpoints``: recent checkpoints, oldest first.
     - ``errors``: errors seen by this host, by replica and kind (wc/backends/error_counts.py).
     - ``planning``: the number of files scanned so far, if a job is being planned.
+    - ``problems``: the latest exception or hang in each of a solution's processes.
     """
 
     reachable: bool
@@ -160,6 +183,7 @@ class HostState(TypedDict):
     checkpoints: list[dict[str, Any]]
     errors: dict[str, Any]
     planning: int | None
+    problems: NotRequired[dict[str, str]]
 
 
 def blank_state() -> HostState:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Any, TypedDict
 
 from cgroups.common.wording import plural
@@ -36,7 +37,7 @@ class StateFigures(TypedDict):
     """The fields of JobState that appear in JSON output."""
 
     #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
-    #: `complete`, or `incomplete` if splits failed or files were dropped.
+    #: `complete`, or `incomplete` if splits failed, files were dropped or a solution miscounted.
     state: str
     #: True if the job has finished and every split was counted.
     complete: bool
@@ -188,6 +189,8 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
         for host, answer in answers.items()
         if not answer["reachable"]
     }
+    if "solution" in next(iter(jobs.values())):
+        return _of_solution(name, jobs, silent, len(answers))
     best = {o: max((job["origins"][o] for job in jobs.values()), key=_progress) for o in origins}
     unaware = [host for host in origins if host in answers and host not in jobs.keys() | silent]
     dead = {dot: error for job in jobs.values() for dot, error in job["dead"].items()}
@@ -227,6 +230,39 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
         stream,
         max((job["saved"] for job in jobs.values() if job["saved"] is not None), default=None),
     )
+
+
+def _of_solution(
+    name: str, jobs: dict[str, JobFacts], silent: dict[str, str], replicas: int
+) -> JobState:
+    """Compute the state of a solution's job. It is complete only if every replica is exact."""
+    read = {host: job for host, job in jobs.items() if "dots" in job}
+    facts, missing = [job["solution"] for job in jobs.values()], drift.missing(jobs)
+    streams = [job["stream"] for job in jobs.values() if job["stream"]]
+    stream = min(streams, key=lambda one: one["stopped"], default=None)
+    is_beyond_repair = any(map(drift.counted_twice, read.values())) or drift.lost(read)
+    holes = "" if is_beyond_repair else drift.missing_text(missing, "file")
+    steps = [f"`fab read-repair`: {holes}"] if holes else []
+    if not all(one["finished"] for one in facts):
+        left = sum(one["added"] - one["acknowledged"] for one in facts)
+        counting = f"{plural(left, 'file')} to be counted" if left else "the solution to finish"
+        state, steps = (
+            "counting",
+            [*steps, STREAM_END if stream and not stream["stopped"] else counting],
+        )
+    elif len(read) == replicas and all(one["is_exact"] for one in facts):
+        state = "complete"
+    else:
+        state = "converging" if holes or len(read) < replicas else "incomplete"
+    origins = {
+        origin: max(
+            (_live(job["origins"][origin]) for job in jobs.values()), key=itemgetter("applied")
+        )
+        for origin in next(iter(jobs.values()))["origins"]
+    }
+    steps += [f"the counts on {host} to be readable" for host in jobs if host not in read][:1]
+    waits = (*steps, *silent_steps(silent))
+    return JobState(name, state, waits, origins, {}, silent, missing, True, bool(holes), stream)
 
 
 def silent_steps(silent: Mapping[str, str]) -> list[str]:

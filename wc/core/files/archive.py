@@ -6,7 +6,7 @@ import io
 import os
 import sys
 import tarfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from zlib import crc32
 
@@ -18,12 +18,19 @@ class ArchiveError(ValueError):
     """A file cannot be packed or unpacked."""
 
 
-def pack(names: Iterable[str], folder: Path, owner: str) -> bytes:
-    """Return an archive of files and directories. See `members` for the arguments and errors."""
+def pack(
+    names: Iterable[str], folder: Path, owner: str, extra: Mapping[str, bytes] | None = None
+) -> bytes:
+    """Return an archive of files and directories, and of any `extra` files, given by content.
+
+    See `members` for the other arguments and the errors.
+    """
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as tar:
         for path in members(names, folder, owner):
             _add(tar, path, folder, owner)
+        for name, data in (extra or {}).items():
+            _add_content(tar, tarfile.TarInfo(name), data)
     return content.getvalue()
 
 
@@ -93,11 +100,15 @@ def _add(tar: tarfile.TarFile, path: Path, folder: Path, owner: str) -> None:
     if entry.name == ".":  # leave the top directory's mode alone
         return
     data = b"" if path.is_dir() else _content(path, folder, owner)
-    entry.type, entry.size = tarfile.DIRTYPE if path.is_dir() else tarfile.REGTYPE, len(data)
+    entry.type = tarfile.DIRTYPE if path.is_dir() else tarfile.REGTYPE
     entry.mode = path.stat().st_mode & 0o755 | (0o700 if path.is_dir() else 0o600)
+    _add_content(tar, entry, data)
+
+
+def _add_content(tar: tarfile.TarFile, entry: tarfile.TarInfo, data: bytes) -> None:
     # Derive the mtime from the content, so that hosts notice changes and Python does not use stale
     # bytecode.
-    entry.mtime = crc32(data) >> 2
+    entry.mtime, entry.size = crc32(data) >> 2, len(data)
     tar.addfile(entry, io.BytesIO(data))
 
 

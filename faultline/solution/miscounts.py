@@ -16,10 +16,14 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from heapq import nsmallest
 from itertools import islice, product
+from runpy import run_path
 
 from cgroups.common.wording import plural
+from provision.build.cache import DATA
 from provision.reporting.formats import format_list
 
+#: The serial word count that produces the expected results.
+SERIAL = run_path(str(DATA / "labs/serial.py"))
 #: The serial word counts of each input file.
 Expected = Mapping[str, Counter[str]]
 #: Words with a wrong count: {word: (expected, found)}.

@@ -1,0 +1,103 @@
+"""Compare every word on each of a solution's replicas with a serial count of the added files."""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any
+
+from cgroups.common.wording import plural
+from faultline.counts.verify import Verdict, mismatch_lines
+from faultline.solution import jobs, miscounts
+from faultline.solution.drivers import Drivers, SolutionError
+from faultline.solution.host.records import File, Plan, checksum
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list, format_times
+
+
+def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
+    """Return the verdict. If it is invalid, its `reason` says which files explain that."""
+    answer = Verdict(
+        verdict="unknown", job=plan.name, reason="", differences=[], created=plan.created,
+        revision=0, words=0, tokens=0, replicas={}, without=[],
+    )  # fmt: skip
+    try:
+        files, replicas = _read(drivers, plan)
+        expected = jobs.serial_counts(file.path for file in files)
+        if changed := [f.path for f in files if checksum(expected[f.path]) != f.checksum]:
+            raise SolutionError(f"{miscounts.list_files(changed)} changed after the job started.")
+    except (SolutionError, UsageError) as error:
+        return answer | {"reason": str(error)}
+    total, wrong = miscounts.add_up(expected, expected), {}
+    for host, found in replicas.items():
+        pairs = {word: (total[word], found.get(word, 0)) for word in total.keys() | found.keys()}
+        wrong[host] = {word: pair for word, pair in pairs.items() if pair[0] != pair[1]}
+        answer["replicas"][host] = {
+            "merged": len(found), "published": 0, "different": len(wrong[host]),
+        }  # fmt: skip
+    rows: list[list[Any]] = [
+        [h, "counts", word, *pair] for h, of in wrong.items() for word, pair in of.items()
+    ]
+    rows.sort(key=lambda row: (-abs(row[3] - row[4]), row[2]))
+    answer |= {"words": len(total), "tokens": total.total(), "differences": rows[: limit or None]}
+    if not rows:
+        return answer | {"verdict": "valid"}
+    host = max(wrong, key=lambda host: len(wrong[host]))
+    if way := miscounts.describe_tokenizer(total, replicas[host]):
+        causes = [f"Unlike the serial count, the solution {way}.", miscounts.word_rule(expected)]
+    else:
+        causes = [*_miscounted_files(files, replicas)] or [
+            "Every file is on every replica, so parts of files were skipped or counted again, or"
+            " they were split into words differently.",
+            miscounts.word_rule(expected),
+        ]
+    return answer | {"verdict": "invalid", "reason": " ".join(causes)}
+
+
+def verdict_lines(answer: Verdict) -> list[str]:
+    if answer["verdict"] == "unknown":
+        return [f"unknown: {answer['job']} could not be verified. {answer['reason']}"]
+    if answer["verdict"] == "invalid":
+        return [*mismatch_lines(answer), answer["reason"]]
+    return [
+        f"valid: {answer['job']} matches a serial count on {format_list(answer['replicas'])}",
+        f"Compared {plural(answer['words'], 'distinct word')} ({answer['tokens']:,} total).",
+        "This covers only the faults of this run. Run `fab grade . --lab N` to try many more.",
+    ]
+
+
+def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str, int]]]:
+    """Return the files that were added, and each replica's counts."""
+    journals = drivers.require("journal")
+    if plan.kind == "stream" and not all("sent" in one["times"] for one in journals.values()):
+        raise SolutionError("Files are still arriving. Wait, or run `fab end-stream`.")
+    if plan.kind != "sample" and (stuck := jobs.wait(drivers, plan)):
+        raise SolutionError(stuck)
+    with jobs.held_back(drivers, plan) as stuck:
+        if stuck:
+            raise SolutionError(stuck)
+        jobs.settle(drivers)
+        journals, replies = drivers.require("journal"), drivers.require("counts")
+    files = [file for host, one in journals.items() for file in plan.files[host][: one["added"]]]
+    if not files:
+        raise SolutionError("No file has been added yet. Run `fab status` to see why.")
+    return files, {host: reply["counts"] for host, reply in replies.items()}
+
+
+def _miscounted_files(files: list[File], replicas: dict[str, dict[str, int]]) -> Iterator[str]:
+    names = defaultdict[tuple[int, tuple[str, ...]], list[str]](list)
+    for file in (file for file in files if file.times):
+        times = {host: found.get(file.word, 0) // file.times for host, found in replicas.items()}
+        for number in set(times.values()) - {1}:
+            hosts = tuple(host for host in times if times[host] == number)
+            names[number, hosts].append(os.path.basename(file.path))
+    for (number, hosts), those in sorted(names.items(), reverse=True):
+        who, what = format_list(hosts), miscounts.list_files(those)
+        yield (
+            f"{who} counted {what} {format_times(number)}."
+            if number
+            else f"{who} did not count {what}."
+        )
+    if any(not number and len(hosts) < len(replicas) for number, hosts in names):
+        yield "After a partition, run `fab heal` and `fab read-repair` before you verify."

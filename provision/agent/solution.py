@@ -1,0 +1,38 @@
+"""Pass a request to the driver of a solution (see faultline/solution/host/requests.py)."""
+
+import json
+import socket
+from contextlib import chdir
+from typing import Any
+
+from provision.agent import accounts
+from provision.agent.protocol import Request
+
+#: The extra time that a driver gets to start, and to report that the solution has hung.
+GRACE_SECONDS = 10
+
+
+class AskDriver(Request[dict[str, Any]]):
+    """Return the driver's reply to `call`, or {"error": message} if there is none.
+
+    The solution may take `seconds` to answer. `user` is the user that it runs as.
+    """
+
+    user: str
+    call: str
+    values: dict[str, Any]
+    seconds: float
+
+    def run(self, folder: str) -> dict[str, Any]:
+        try:
+            with accounts.acting_as(*accounts.ids(self.user)), socket.socket(socket.AF_UNIX) as ask:
+                ask.settimeout(self.seconds + GRACE_SECONDS)
+                with chdir(f"{folder}/programs/driver"):  # the whole path may be too long
+                    ask.connect("driver.sock")
+                ask.sendall(json.dumps([self.call, self.values, self.seconds]).encode() + b"\n")
+                reply: dict[str, Any] = json.loads(ask.makefile("rb").readline())
+        except (FileNotFoundError, ConnectionRefusedError):
+            return {"error": "The driver is not running. Run `fab provision`.", "is_down": True}
+        except (OSError, ValueError):
+            return {"error": "The driver did not answer. Run `fab logs --process driver`."}
+        return reply

@@ -1,0 +1,77 @@
+"""The files of the programs that run a solution (see faultline/solution/host/).
+
+Only the drivers get the solution's code, so only they restart after an edit.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from provision.build.cache import PACKAGES
+from provision.connect.factory import capabilities
+from provision.host.layout import ProgramPaths
+from provision.inventory.programs import WORD_COUNT
+from provision.inventory.schema import Host, Inventory
+from provision.reporting.exit_codes import UsageError
+from wc.core.files.archive import ArchiveError, pack
+
+#: The files that belong to a solution. The others in its directory may be data or results.
+SUFFIXES = (".py", ".lua", ".json", ".ini", ".cfg", ".yaml", ".yml")
+SOURCES = ("faultline/solution/host/*.py", "faultline/grader/sandbox/clients/[ds]*.py")
+
+
+def code(inventory: Inventory) -> bytes:
+    """Return an archive of the solution's files. Raises UsageError if there is no solution."""
+    folder = inventory.path.parent.absolute()
+    if not (folder / "worker.py").is_file():
+        raise UsageError(
+            f"There is no worker.py in {folder}. Keep {inventory.path.name} next to your solution."
+        )
+    try:
+        return pack((str(path.relative_to(folder)) for path in _files(folder)), folder, "solution")
+    except ArchiveError as error:
+        raise UsageError(str(error)) from None
+
+
+def _files(folder: Path) -> Iterator[Path]:
+    """Yield the code and settings in a directory, and in subdirectories that contain code."""
+    for path in sorted(folder.glob("[!.]*")):
+        if path.is_file() and path.suffix in SUFFIXES:
+            yield path
+        elif not path.is_symlink() and (any(path.glob("*.py")) or any(path.glob("*.lua"))):
+            yield from _files(path)
+
+
+def job_folder(inventory: Inventory) -> Path:
+    """Return the directory in which the controller describes the current job to all hosts."""
+    return Path(inventory.folder(inventory.hosts[0]), "solution")
+
+
+def of_program(inventory: Inventory, host: Host, name: str, server: str) -> dict[str, bytes]:
+    """Return the files of one of a solution's programs, or {} for any other program."""
+    if not (inventory.solution_replicas and WORD_COUNT.fullmatch(name)):
+        return {}
+    replicas, is_replicated = inventory.solution_replicas, inventory.solution.lab == 5
+    if name == "redis":
+        local = " 127.0.0.1" if capabilities(inventory).has_namespace else ""
+        # Checkpoints are the task of lab 4. In lab 5, no design could survive a lost queue.
+        saving = "--appendonly yes --save ''" if is_replicated else "--save 1000000 1"
+        options = f"--bind {host.address}{local} --protected-mode no {saving}"
+        return {".redis": f"LC_ALL=C exec {shlex.quote(server)} {options}\n".encode()}
+    settings = {
+        "host": host.name,
+        "name": name,
+        "origin": host.name if is_replicated else replicas[0].name,
+        "is_replicated": is_replicated,
+        "addresses": {one.name: one.address for one in replicas},
+        "drivers": {h.name: ProgramPaths(inventory.folder(h), "driver").work for h in replicas},
+        "jobs": str(job_folder(inventory)),
+        "server": server,
+    }
+    paths = sorted(path for pattern in SOURCES for path in PACKAGES.glob(pattern))
+    files = {str(path.relative_to(PACKAGES)): path.read_bytes() for path in paths}
+    files["settings.json"] = json.dumps(settings).encode()
+    return files | ({"solution.tar": code(inventory)} if name == "driver" else {})
