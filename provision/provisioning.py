@@ -350,7 +350,8 @@ class _Provisioning:
         starting = {host: [one.name for one in inventory.programs_of(host)] for host in hosts}
         errors = start_order.release(self.cluster, starting, reporter.note)
         reached = (host for host in hosts if host.name not in errors)
-        reasons, silent, advice = readiness.wait(self.cluster, reached, steady=True)
+        may_daemonize = not all(program.of_solution for program in inventory.programs)
+        reasons, silent, advice = readiness.wait(self.cluster, reached, steady=may_daemonize)
         errors |= silent
         for host, text in texts.items():
             several = len(inventory.programs_of(host)) > 1

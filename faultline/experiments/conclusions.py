@@ -123,6 +123,8 @@ def conclusion(result: Result) -> str:
             return "No answer: the experiment did not verify any counts."
         word = {"yes": "Yes", "no": "No", "not clear": "No answer"}[verdict_of_counts(result)]
         return f"{word}: {_correctness(result)}"
+    if result.code and verdict_of_counts(result) == "no":
+        return "The solution miscounts, so its speed does not answer the question."
     if result.is_withheld:
         return (
             f"No answer: {_busy(result)}. Once the machine is idle, run the command again to repeat"
@@ -216,7 +218,8 @@ def _ratio_text(result: Result, item: Comparison, *, with_base: bool) -> str:
 
 
 def _certainty(result: Result) -> str:
-    if result.yes == "right" or not (comparisons := compare(result)):
+    is_wrong = result.code and verdict_of_counts(result) == "no"
+    if result.yes == "right" or is_wrong or not (comparisons := compare(result)):
         return ""
     number = min(map(len, filter(None, result.figures.values())))
     if number == 1:

@@ -7,6 +7,7 @@ import secrets
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -20,8 +21,9 @@ from faultline.experiments.conclusions import answer
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.experiment_runner import Plan, answers, as_dict, run, stored
 from faultline.experiments.lab import LabCluster
-from faultline.experiments.model import Experiment, all_experiments, errors_of, load_custom
+from faultline.experiments.model import Experiment, errors_of, load_custom
 from faultline.experiments.old_results import RENAMED
+from faultline.experiments.subject import Subject, subject
 from faultline.experiments.theory import explanation
 from provision.reporting.exit_codes import CommandError, UsageError, handle_hangup
 from provision.reporting.result import Listener, reasons
@@ -68,11 +70,15 @@ class Report(TypedDict):
     #: - `runs`, `seed`, `quick`, `scale`, `machine`, `conditions`: the number of runs for each arm,
     #:   and how and where they ran.
     #: - `yes`, `speed_up`, `file`: how the experiment was declared, and the file of a custom one.
+    #: - `code`: the solution that was measured, or an empty string for faultline's own word count.
     results: list[dict[str, Any]]
+    #: The reason for each experiment that cannot measure a solution.
+    skipped: dict[str, str]
 
 
 def experiments() -> Outcome[Questions]:
-    declared, lines = all_experiments().values(), []
+    measured = subject()
+    declared, lines = measured.experiments.values(), [report_pages.whose_code(measured.code)]
     for lab, of_lab in groupby(declared, key=lambda item: item.lab):
         lines += [lab, *(f"  {item.name:17} {item.question}" for item in of_lab)]
     lines.append(
@@ -84,16 +90,16 @@ def experiments() -> Outcome[Questions]:
 
 
 def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, Any]]:
-    selected = _select(name)
-    results, failed = _run([selected], plan, listener, again=True)
+    selected = _select(name, measured := subject())
+    results, failed = _run([selected], measured, plan, listener, again=True)
     for error in failed.values():
         raise error
-    _write_page(plan.folder)
+    _write_page(plan.folder, measured)
     files = (
         f"Wrote {plan.folder}/report.html and report.md, along with {selected.name}.png, .svg and "
         ".json."
     )
-    lines = [*_summary(results[0]), files]
+    lines = [report_pages.whose_code(measured.code), *_summary(results[0]), files]
     return Outcome(as_dict(results[0]), lines, " ".join(map(sentence, results[0].wrong)))
 
 
@@ -101,13 +107,13 @@ def _summary(result: Result) -> list[str]:
     return [*filter(None, (result.question, answer(result), explanation(result)))]
 
 
-def _select(name: str) -> Experiment:
+def _select(name: str, measured: Subject) -> Experiment:
     """Look up a built-in experiment, or load one from a .py file.
 
     Raises CommandError if the name is unknown, the file cannot be loaded, or the loaded experiment
     has the same name as a built-in one.
     """
-    declared = all_experiments()
+    declared = measured.experiments
     if name.endswith(".py"):
         experiment = load_custom(name)
         if experiment.name in declared:
@@ -115,8 +121,11 @@ def _select(name: str) -> Experiment:
                 f"{name}: A built-in experiment is already named {experiment.name}. Rename your "
                 "function."
             )
-        return experiment
+        return replace(experiment, code=measured.code)
     name = RENAMED.get(name, name)
+    for skipped, reason in measured.skipped.items():
+        if skipped.name == name:
+            raise UsageError(f"The {name} experiment cannot measure your solution. {reason}")
     if name not in declared:
         similar = difflib.get_close_matches(name, declared, 2)
         hint = "Run `fab experiments` to see the full list."
@@ -128,23 +137,47 @@ def _select(name: str) -> Experiment:
 
 def report(plan: Plan, listener: Listener, lab: int | None = None) -> Outcome[Report]:
     """Run and report the experiments of one lab, or all of them if ``lab`` is None."""
-    selected = [one for one in all_experiments().values() if lab is None or one.lab == f"Lab {lab}"]
-    results, failed = _run(selected, plan, listener, again=False)
-    _write_page(plan.folder, [] if lab is None else [item.name for item in selected])
+    measured = subject()
+
+    def is_wanted(item: Experiment) -> bool:
+        return lab is None or item.lab == f"Lab {lab}"
+
+    skipped = {item: reason for item, reason in measured.skipped.items() if is_wanted(item)}
+    if not (selected := [*filter(is_wanted, measured.experiments.values())]):
+        reason = min(skipped.values())
+        raise UsageError(f"No experiment of lab {lab} can measure your solution. {reason}")
+    results, failed = _run(selected, measured, plan, listener, again=False)
+    unanswered = [f"{item.lab}: {item.question} {reason}" for item, reason in skipped.items()]
+    unanswered += [
+        f"{i.lab}: {i.question} It failed: {failed[i.name]}" for i in selected if i.name in failed
+    ]
+    only = [] if lab is None else [item.name for item in selected]
+    _write_page(plan.folder, measured, only, unanswered)
     for name, error in failed.items():
         listener.warn(f"The {name} experiment failed: {error}")
     if failed:
         listener.warn("Run the same command again to retry the failed experiments.")
     page = f"{plan.folder}/report.html"
-    lines = ["\n  ".join(_summary(result)) for result in results]
+    lines = [report_pages.whose_code(measured.code)]
+    lines += ["\n  ".join(_summary(result)) for result in results]
+    lines += [f"Skipped: {item.question} {reason}" for item, reason in skipped.items()]
     lines.append(f"Wrote the report to {page} and {plan.folder}/report.md.")
-    facts = Report(page=page, results=[as_dict(result) for result in results])
+    facts = Report(
+        page=page,
+        results=[as_dict(result) for result in results],
+        skipped={item.name: reason for item, reason in skipped.items()},
+    )
     wrong = " ".join(sentence(reason) for result in results for reason in result.wrong)
     return Outcome(facts, lines, wrong, reasons(failed))
 
 
 def _run(
-    selected: Sequence[Experiment], plan: Plan, listener: Listener, *, again: bool
+    selected: Sequence[Experiment],
+    measured: Subject,
+    plan: Plan,
+    listener: Listener,
+    *,
+    again: bool,
 ) -> tuple[list[Result], dict[str, CommandError]]:
     """Run the selected experiments and return (results, errors).
 
@@ -157,7 +190,7 @@ def _run(
     handle_hangup()  # the hosts would survive a logout
     plan.folder.mkdir(parents=True, exist_ok=True)
     results, failed = [], {}
-    with _lab(quick=plan.quick) as lab, listener.activity() as show:
+    with _lab(measured, quick=plan.quick) as lab, listener.activity() as show:
         for position, item in enumerate(selected, 1):
             result = stored(plan.folder, item.name)
             if again or not result or not _is_reusable(result, item, plan):
@@ -181,15 +214,18 @@ def _is_reusable(result: Result, item: Experiment, plan: Plan) -> bool:
     return is_final and answers(result, item) and plan.accepts(result)
 
 
-def _write_page(folder: Path, only: Sequence[str] = ()) -> None:
+def _write_page(
+    folder: Path, measured: Subject, only: Sequence[str] = (), skipped: Sequence[str] = ()
+) -> None:
     """Write a report of the completed experiments, or only of the named ones.
 
-    The built-in experiments come first.
+    The built-in experiments come first. Results for any other code are left out.
     """
-    names = all_experiments()
+    names = measured.experiments
     others = sorted(path.stem for path in folder.glob("*.json") if path.stem not in names)
     results = [stored(folder, name) for name in only or (*names, *others)]
-    report_pages.write(folder, [result for result in results if result and result.complete])
+    shown = [one for one in results if one and one.complete and one.code == measured.code]
+    report_pages.write(folder, shown, skipped)
 
 
 def _show(show: Callable[[str], None], place: str, text: str) -> None:
@@ -197,8 +233,8 @@ def _show(show: Callable[[str], None], place: str, text: str) -> None:
 
 
 @contextmanager
-def _lab(*, quick: bool) -> Iterator[LabCluster]:
+def _lab(measured: Subject, *, quick: bool) -> Iterator[LabCluster]:
     with tempfile.TemporaryDirectory(prefix="faultline-lab-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)
-        with LabCluster(Path(folder), f"lab-{secrets.token_hex(3)}", quick=quick) as lab:
+        with measured.lab(Path(folder), f"lab-{secrets.token_hex(3)}", quick=quick) as lab:
             yield lab

@@ -170,6 +170,7 @@ class Result:
     - ``repeated``: how many runs were repeated because of background load.
     - ``why``, ``expected``: the theory, and its prediction for each arm.
     - ``divergence``: how the replicas drifted apart in the last run that recorded it, for each arm.
+    - ``code``: the solution that was measured, or "" for faultline's own word count.
     """
 
     name: str
@@ -197,6 +198,7 @@ class Result:
     expected: dict[str, Expected] = field(default_factory=dict)
     estimated: bool = False
     divergence: dict[str, Divergence] = field(default_factory=dict)
+    code: str = ""
 
     @property
     def complete(self) -> bool:

@@ -77,8 +77,8 @@ def stored(folder: Path, name: str) -> Result | None:
 
 
 def answers(result: Result, experiment: Experiment) -> bool:
-    """Return whether a stored result answers the experiment's current question."""
-    return result.yes == experiment.yes and (
+    """Return whether a stored result answers the experiment's question about the same code."""
+    return (result.yes, result.code) == (experiment.yes, experiment.code) and (
         result.question == experiment.question or is_older_wording(result.name, result.question)
     )
 
@@ -129,7 +129,7 @@ def _new(experiment: Experiment, plan: Plan, scale: int = 1) -> Result:
     return Result(
         experiment.name, experiment.lab, experiment.question, experiment.unit, plan.quick,
         plan.seed, plan.runs, machine(), yes=experiment.yes, speed_up=experiment.speed_up,
-        file=experiment.file, scale=scale, compared=False,
+        file=experiment.file, scale=scale, compared=False, code=experiment.code,
     )  # fmt: skip
 
 

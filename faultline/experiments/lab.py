@@ -85,6 +85,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     ``why`` and ``expected`` are set by `explain`.
     """
 
+    slow_percent = SLOW
+
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
         self.folder = folder
         self.name = name
@@ -172,7 +174,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         """Provision a cluster with the given inventory settings.
 
         The current cluster is reused if its settings are the same. If ``slow`` is true, each worker
-        is limited to SLOW percent of a core.
+        is limited to `slow_percent` of a core.
         """
         settings = {"slow": slow, "hosts": hosts, **tables}
         workers = {
@@ -191,7 +193,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
             if named:
                 self.tell(f"[{table}] {', '.join(named)}")
         if slow:
-            self.tell(f"each worker limited to {SLOW}% of a core")
+            self.tell(f"each worker limited to {self.slow_percent}% of a core")
         if settings != self._provisioned:
             tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
             with self.meter.paused():
@@ -213,8 +215,11 @@ class LabCluster(AbstractContextManager["LabCluster"]):
             raise
         self._await_workers()
         if slow:
-            limit = ("--cpu", str(SLOW), "--for", "24h", "--unmeasured")
-            self.fab("slow-worker", "--all", *limit)
+            self.limit_workers()
+
+    def limit_workers(self) -> None:
+        limit = ("--cpu", str(self.slow_percent), "--for", "24h", "--unmeasured")
+        self.fab("slow-worker", "--all", *limit)
 
     def _await_workers(self) -> None:
         """Wait up to STARTUP_SECONDS for all workers to start.
@@ -289,7 +294,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         if percent == 100:
             return nullcontext()
         limit = "slow-worker --host h1 --worker 0 --for 24h --unmeasured --cpu"
-        return self.broken(f"{limit} {SLOW * percent / 100:g}", f"{limit} {SLOW}")
+        usual = self.slow_percent
+        return self.broken(f"{limit} {usual * percent / 100:g}", f"{limit} {usual}")
 
     def check_faults(self, job: str) -> None:
         """Record how the newly injected faults affected a job.
@@ -381,15 +387,16 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         words += ["--duration", str(length), "--top", "0", *options]
         codes = (0, 1) if "shed" in options else (0,)  # 1 means that some files were dropped
         answer = self.fab_with_faults(words, name, faults, codes)
+        self.plot_timeline(answer["run"])
+        self.end(name)
+        return answer
+
+    def plot_timeline(self, run: str) -> None:
         with self.meter.paused():
             from faultline.observe import timeline_png  # noqa: PLC0415 - slow to import
 
-            runs = RunFolders(Path(answer["run"]).parent)
-            self.timeline = timeline_png.draw(
-                timeline_chart.read_timeline(runs.find(answer["run"])), everything=True
-            )
-        self.end(name)
-        return answer
+            timeline = timeline_chart.read_timeline(RunFolders(Path(run).parent).find(run))
+            self.timeline = timeline_png.draw(timeline, everything=True)
 
     def plot_divergence(self, name: str, isolated: Sequence[str]) -> None:
         """Add a chart of the splits that each replica was missing during a finished job.
@@ -472,7 +479,7 @@ def _effect(fault: str, targets: list[Answer], run: Run, workers: int) -> str:
         text = f"{died} of {plural(len(targets), 'worker')} crashed"
         return f"{name}: {text}" if died else ""
     left = min(_left(kind, target, events) for target in targets)
-    inputs = plural(run.facts["inputs"], UNITS[run.facts["kind"]])
+    inputs = plural(run.facts["inputs"], run.facts.get("unit") or UNITS[run.facts["kind"]])
     idle = workers if kind.program == "worker" else 0
     return f"{name}: {left:,} of {inputs} remaining" if left > idle else ""
 

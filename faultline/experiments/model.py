@@ -39,6 +39,7 @@ class Experiment:
     - ``speed_up``: whether the experiment measures parallel efficiency. If so, each arm's label
       must start with the number of workers.
     - ``file``: the file that defines the experiment, or "" if it is built in.
+    - ``code``: the solution that it measures, or "" for faultline's own word count.
     """
 
     name: str
@@ -49,6 +50,7 @@ class Experiment:
     speed_up: bool
     arms: Callable[[LabCluster], Arms]
     file: str = ""
+    code: str = ""
 
 
 def experiment(
@@ -83,9 +85,9 @@ def groups(arms: Arms) -> list[Mapping[str, Measure]]:
     return [arms] if isinstance(arms, Mapping) else list(arms)
 
 
-def all_experiments() -> dict[str, Experiment]:
+def all_experiments(labs: Sequence[str] = LABS) -> dict[str, Experiment]:
     """Return the built-in experiments in course order, keyed by name."""
-    modules = [import_module(f"faultline.experiments.questions.{lab}") for lab in LABS]
+    modules = [import_module(f"faultline.experiments.questions.{lab}") for lab in labs]
     return {item.name: item for module in modules for item in _declared(vars(module))}
 
 

@@ -30,24 +30,29 @@ th {{ text-align: left }}
 </style></head>
 <body>{body}</body></html>
 """
-TITLE = "Experiment results"
+TITLE, SKIPPED, OURS = "Experiment results", "Skipped questions", "faultline's own word count"
 #: The column at which Markdown paragraphs are wrapped.
 WIDTH = 115
 
 
-def write(folder: Path, results: Sequence[Result]) -> None:
-    """Write report.html, report.md and each experiment's charts."""
+def write(folder: Path, results: Sequence[Result], skipped: Sequence[str] = ()) -> None:
+    """Write report.html, report.md and the charts. ``skipped`` lists unanswered questions."""
     from faultline.experiments import plots  # noqa: PLC0415 - matplotlib is slow to import
 
     for result in results:
         plots.draw(result, folder)
-    (folder / "report.md").write_text("\n".join(markdown(results)), "utf-8")
-    body = "\n".join(_html(folder, results))
+    (folder / "report.md").write_text("\n".join(markdown(results, skipped)), "utf-8")
+    body = "\n".join(_html(folder, results, skipped))
     (folder / "report.html").write_text(PAGE.format(title=TITLE, body=body), "utf-8")
 
 
-def markdown(results: Sequence[Result]) -> Iterator[str]:
+def whose_code(code: str) -> str:
+    return f"These experiments measure {code or OURS}."
+
+
+def markdown(results: Sequence[Result], skipped: Sequence[str] = ()) -> Iterator[str]:
     yield f"# {TITLE}\n"
+    yield from (f"{whose_code(result.code)}\n" for result in results[:1])
     for lab, of_lab in groupby(results, key=lambda result: result.lab):
         yield f"## {lab}\n"
         for result in of_lab:
@@ -62,10 +67,14 @@ def markdown(results: Sequence[Result]) -> Iterator[str]:
             for label, picture in _timelines(result):
                 yield f'Timeline for "{label}":\n\n![{label}]({picture})\n'
             yield f"To reproduce this experiment, run `{_command(result)}`.\n"
+    if skipped:
+        yield f"## {SKIPPED}\n"
+        yield from (f"- {text}" for text in skipped)
 
 
-def _html(folder: Path, results: Sequence[Result]) -> Iterator[str]:
+def _html(folder: Path, results: Sequence[Result], skipped: Sequence[str]) -> Iterator[str]:
     yield f"<h1>{TITLE}</h1>"
+    yield from (f"<p>{escape(whose_code(result.code))}</p>" for result in results[:1])
     for lab, of_lab in groupby(results, key=lambda result: result.lab):
         yield f"<h2>{escape(lab)}</h2>"
         for result in of_lab:
@@ -83,6 +92,8 @@ def _html(folder: Path, results: Sequence[Result]) -> Iterator[str]:
                 yield _image(folder / picture, label)
             command = escape(_command(result))
             yield f"<p>To reproduce this experiment, run <code>{command}</code>.</p>"
+    if skipped:
+        yield f"<h2>{SKIPPED}</h2><ul>{''.join(f'<li>{escape(text)}' for text in skipped)}</ul>"
 
 
 def _image(path: Path, text: str) -> str:

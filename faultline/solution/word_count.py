@@ -159,6 +159,7 @@ class Solution:
         stuck = jobs.wait(self._drivers, plan)
         is_exact = not stuck and jobs.settle(self._drivers)
         answer = record(self._drivers, plan, is_complete=is_exact)
+        answer["stuck"] = stuck
         files, took = plural(answer["files"], "file"), format_duration(answer["seconds"])
         lines = [f"{plan.name}: {'complete' if is_exact else 'incomplete'}, {files} in {took}"]
         if plan.kind != "job":

@@ -53,7 +53,7 @@ def install(
             yield from operations.directory(facts, path, inventory.worker_user, group, 0o700)
         words = [word for line in scripts.words.values() for word in line]
         words += scripts.environment.values()
-        extra = solution_files.of_program(inventory, host, name, facts.server)
+        extra = solution_files.of_program(inventory, host, program, facts.server)
         contents = {
             paths.archive: pack_files(
                 name, words, scripts.files, inventory.path.parent, paths.work, extra

@@ -13,7 +13,7 @@ from pathlib import Path
 from provision.build.cache import PACKAGES
 from provision.connect.factory import capabilities
 from provision.host.layout import ProgramPaths
-from provision.inventory.programs import WORD_COUNT
+from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from wc.core.files.archive import ArchiveError, pack
@@ -50,10 +50,13 @@ def job_folder(inventory: Inventory) -> Path:
     return Path(inventory.folder(inventory.hosts[0]), "solution")
 
 
-def of_program(inventory: Inventory, host: Host, name: str, server: str) -> dict[str, bytes]:
+def of_program(
+    inventory: Inventory, host: Host, program: UserProgram, server: str
+) -> dict[str, bytes]:
     """Return the files of one of a solution's programs, or {} for any other program."""
-    if not (inventory.solution_replicas and WORD_COUNT.fullmatch(name)):
+    if not program.of_solution:
         return {}
+    name = program.name
     replicas, is_replicated = inventory.solution_replicas, inventory.solution.lab == 5
     if name == "redis":
         local = " 127.0.0.1" if capabilities(inventory).has_namespace else ""

@@ -35,7 +35,7 @@ def deferrals(inventory: Inventory, names: Collection[str]) -> dict[str, float]:
     return {
         program.name: position * inventory.cluster.ready_seconds
         for position, program in enumerate(inventory.programs)
-        if position and program.name in names
+        if position and program.name in names and not program.of_solution
     }
 
 
@@ -77,7 +77,10 @@ def release(
     def hosts_of(name: str) -> list[Host]:
         return [host for host in starting if name in starting[host] and host.name not in errors]
 
-    for name, earlier in list(prerequisites(cluster.inventory).items())[1:]:
+    deferred = deferrals(cluster.inventory, pending)
+    for name, earlier in prerequisites(cluster.inventory).items():
+        if name not in deferred:
+            continue
         for other in earlier if hosts_of(name) else ():
             if other in pending and not _await_program(cluster, other, hosts_of(other), errors):
                 warn(f"{other} is not ready. Starting the later programs, in case it needs them.")

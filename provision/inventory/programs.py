@@ -99,6 +99,8 @@ class UserProgram:
     files: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
     pip: tuple[str, ...] = ()
+    #: True for the programs that run a solution. They can start in any order, and never daemonize.
+    of_solution: bool = False
 
     @property
     def hosts(self) -> tuple[str, ...]:

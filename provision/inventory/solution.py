@@ -21,7 +21,8 @@ def with_solution(inventory: Inventory) -> Inventory:
 
     def program(name: str, hosts: Iterable[Host], command: str, ready: str = "") -> UserProgram:
         roles = tuple(Role(host.name, command, "", ready) for host in hosts)
-        return UserProgram(name, roles, (), (), inventory.solution.pip if command == RUN else ())
+        pip = inventory.solution.pip if command == RUN else ()
+        return UserProgram(name, roles, (), (), pip, of_solution=True)
 
     workers = {host: inventory.workers_of(host).per_host for host in inventory.hosts}
     programs = (
