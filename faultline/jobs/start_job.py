@@ -45,6 +45,9 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     - With `engine`, it has `complete`, `words`, `bytes`, `seconds` and the notes. Only then does it
       have `engine`, `output`, `distinct`, `tokens`, `maps`, `reduces`, `shuffled` and `warnings`.
 
+    A solution's finished job or stream has `job`, `complete`, `stuck`, `words`, `run`, and the
+    `files`, `seconds`, `rate`, `latency` and `recoveries` of a stream.
+
     The notes about the input are `skipped_rows`, `unchecked_ends`, `unclear_headers` and `hint`,
     and once the job has finished, `records`, `missing_values` and `odd_quotes`. Each is only
     present if there is something to report.
@@ -52,6 +55,8 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
 
     #: The name of the job.
     job: str
+    #: For a solution, why its job stopped making progress, or an empty string.
+    stuck: str
     #: True if the job already existed.
     attached: bool
     #: True if this call started the sample job, and otherwise absent.

@@ -129,6 +129,8 @@ class JobStatus(StateFigures):
     missing: dict[str, int]
     #: How many files a solution has acknowledged although no replica has their counts.
     lost: int
+    #: The replicas of a solution whose counts are not the sum of the files that they have.
+    miscounted: list[str]
     #: How the job's replicas are repaired: `auto` or `manual`.
     repair: str
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
@@ -448,6 +450,9 @@ def _job(
         "stream": job_status.stream,
         "missing": {host: holes(row) for host, row in rows["replicas"].items()},
         "lost": drift.lost(by_host) if len(reported) == len(states) == len(by_host) else 0,
+        "miscounted": [
+            h for h, j in by_host.items() if "solution" in j and j["solution"]["is_wrong"]
+        ],
         "repair": "manual" if job_status.manual_repair else "auto",
         "repairs": drift.repairs(by_host),
         "rows": rows,

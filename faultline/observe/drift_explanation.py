@@ -52,8 +52,9 @@ def _miscounts(status: Status, job: JobStatus) -> str:
     ]
     if lost := job["lost"]:
         sentences.append(f"No replica has the counts of {plural(lost, 'acknowledged file')}.")
-    if not sentences and job["state"] == "incomplete":
-        sentences.append("The counts differ from a serial count.")
+    if not sentences and (job["miscounted"] or job["state"] == "incomplete"):
+        wrong = format_list(job["miscounted"] or status["replicas"])
+        sentences.append(f"The counts on {wrong} differ from a serial count of the same files.")
     return (
         " ".join([*sentences, "Run `fab verify` for details."])
         if sentences and status["solution"]

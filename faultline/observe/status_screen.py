@@ -132,8 +132,9 @@ def _headline(status: Status) -> Text:
     if job["total"] is not None:
         splits = f"{job['applied']:,} of {plural(job['total'], status['unit'])}"
     text = _line(f"{job['name']}: {job['headline']}, {splits} applied, ")
-    if any(replica["twice"] for replica in status["replicas"].values()):
-        return text.append("some counted twice", style="red")
+    has_twice = any(replica["twice"] for replica in status["replicas"].values())
+    if has_twice or (status["solution"] and (job["lost"] or job["miscounted"])):
+        return text.append("some counted twice" if has_twice else "wrong counts", style="red")
     if status["converged"] or status["in_step"]:
         running = "in sync" if status["converged"] else "keeping up"
         word = running if status["in_step"] else "converged"

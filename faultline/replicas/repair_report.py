@@ -27,6 +27,9 @@ class Repair(RepairResult):
     During a partition, several hosts each repair the replicas that they can reach. The totals are
     then summed over those hosts, and the other keys come from the host that reached the most
     replicas.
+
+    For a solution, the result only has `jobs`, `seconds`, `missing`, `left` and `converged`, which
+    is also False if any file was counted twice.
     """
 
     #: The groups of replicas that could be compared with each other. A partition gives several.

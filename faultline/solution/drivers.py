@@ -80,9 +80,12 @@ class Drivers(JobHosts):
         replies = self.ask(call, **values).items()
         return {host: old_hosts.upgrade("state", blank | reply) for host, reply in replies}
 
+    def current_plan(self) -> Plan | None:
+        return read_plan(self.folder, (host.name for host in self.inventory.solution_replicas))
+
     def plan(self, name: str | None = None) -> Plan:
         """Return the current job. Raises SolutionError if there is none, or ``name`` differs."""
-        if not (plan := read_plan(self.folder)):
+        if not (plan := self.current_plan()):
             raise SolutionError("There is no job yet. Start one with `fab start-job`.")
         if name and name != plan.name:
             raise SolutionError(f"A solution keeps only its latest job, which is {plan.name}.")

@@ -10,7 +10,7 @@ import shutil
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from glob import escape
 from pathlib import Path
 
@@ -92,36 +92,51 @@ def start(
         raise UsageError(f"--name must be up to 64 letters, digits and hyphens, got {name!r}.")
     due = max(1, round(rate * seconds)) if seconds else MAX_FILES
     drivers.require("check")
-    folder = drivers.folder
-    (generated := folder / f"input-{secrets.token_hex(2)}").parent.mkdir(exist_ok=True)
-    if inputs:
-        pattern, paths = _input_files(drivers, inputs)
-    else:
-        _require_few(due)
-        make_data(generated, [TWEETS] * due)
-        paths = SERIAL["files"]([pattern := f"{escape(str(generated))}/*.csv"])
-    files = _describe(drivers, paths[:due], rate)
-    hosts = gather(drivers)["hosts"]
+    drivers.folder.mkdir(exist_ok=True)
+    drivers.folder.chmod(0o755)
+    with file_locks.locked(drivers.folder / "start.lock"):
+        generated = drivers.folder / f"input-{secrets.token_hex(2)}"
+        if inputs:
+            pattern, paths = _input_files(drivers, inputs)
+        else:
+            _require_few(due)
+            make_data(generated, [TWEETS] * due)
+            paths = SERIAL["files"]([pattern := f"{escape(str(generated))}/*.csv"])
+        files, workers = _describe(drivers, paths[:due], rate), _running_workers(drivers)
+        shares = {origin: files[n :: len(workers)] for n, origin in enumerate(workers)}
+        length = len(files) / rate if rate else 0.0
+        _publish(drivers, plan := Plan(name, kind, time.time(), pattern, length, workers, shares))
+        for old in set(drivers.folder.glob("input-*")) - {generated}:
+            shutil.rmtree(old)
+    return plan
+
+
+def _running_workers(drivers: Drivers) -> dict[str, list[str]]:
+    """Return the workers that each driver should wait for."""
     origins = [host.name for host in drivers.inventory.solution_replicas]
     workers: dict[str, list[str]] = {origin: [] for origin in origins}
-    for host, status in hosts.items():
+    for host, status in gather(drivers)["hosts"].items():
         running = (one["name"] for one in status["processes"] if one["state"] == "RUNNING")
         own = [f"{host} {one}" for one in running if one.startswith("worker-")]
         workers[host if host in origins else origins[0]] += own
-    shares = {origin: files[n :: len(origins)] for n, origin in enumerate(origins)}
-    folder.chmod(0o755)
-    (folder / PLAN).unlink(missing_ok=True)
-    with _locked(folder / RUNNING), _locked(folder / HOLD):
-        drivers.require("erase")
-        (folder / END).unlink(missing_ok=True)
-        for old in set(folder.glob("input-*")) - {generated}:
-            shutil.rmtree(old)
-        length = len(files) / rate if rate else 0.0
-        plan = Plan(name, kind, time.time(), pattern, length, workers, shares)
-        (folder / "next").write_text(json.dumps(plan))
-        (folder / "next").chmod(0o644)
-        (folder / "next").replace(folder / PLAN)
-    return plan
+    return workers
+
+
+def _publish(drivers: Drivers, plan: Plan) -> None:
+    """End the current job and erase it, and then let the hosts see the new plan."""
+    current, aside = drivers.folder / PLAN, drivers.folder / "aside"
+    with suppress(FileNotFoundError):
+        current.replace(aside)  # the hosts now kill the job's processes
+    try:
+        with _locked(drivers.folder / RUNNING), _locked(drivers.folder / HOLD):
+            aside.unlink(missing_ok=True)
+            drivers.require("erase")
+            (drivers.folder / END).unlink(missing_ok=True)
+            aside.write_text(json.dumps(plan))
+            aside.chmod(0o644)
+    finally:
+        with suppress(FileNotFoundError):
+            aside.replace(current)  # this is still the old plan if its processes would not die
 
 
 def _describe(drivers: Drivers, paths: list[str], rate: float) -> list[File]:

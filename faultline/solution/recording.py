@@ -11,7 +11,7 @@ from typing import Any
 
 from faultline.faults.past_faults import history
 from faultline.runs import events, recovery
-from faultline.runs.run_folders import RunFolders
+from faultline.runs.run_folders import VERDICT, RunFolders
 from faultline.runs.seconds import Row, csv_text, latency_columns, merged, seconds
 from faultline.solution.drivers import Drivers
 from faultline.solution.host.records import Plan
@@ -79,5 +79,9 @@ def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> dict[str, Any]
         "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in happened),
         "samples.csv": csv_text(table),
     }
-    run = RunFolders(inventory.runs.folder).add(facts, files, inventory.runs.keep)
+    runs = RunFolders(inventory.runs.folder)
+    earlier = runs.latest_of(inventory.cluster.name, plan.name.__eq__)
+    if earlier and earlier.verdict == "valid" and not is_complete:
+        files[VERDICT] = "{}"  # it does not cover what has happened since
+    run = runs.add(facts, files, inventory.runs.keep)
     return figures | {"job": plan.name, "run": str(run)}

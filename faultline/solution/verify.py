@@ -81,7 +81,7 @@ def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str,
         journals, replies = drivers.require("journal"), drivers.require("counts")
     files = [file for host, one in journals.items() for file in plan.files[host][: one["added"]]]
     if not files:
-        raise SolutionError("No file has been added yet. Run `fab status` to see why.")
+        raise SolutionError("No file has been added. Run `fab status` to see why.")
     return files, {host: reply["counts"] for host, reply in replies.items()}
 
 

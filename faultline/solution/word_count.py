@@ -30,7 +30,7 @@ from faultline.runs import recovery
 from faultline.runs.seconds import PERCENTILES
 from faultline.solution import jobs
 from faultline.solution.drivers import Drivers
-from faultline.solution.host.records import END, Plan, read_plan
+from faultline.solution.host.records import END, Plan
 from faultline.solution.recording import record
 from faultline.solution.verify import verdict_lines, verify
 from provision.host import solution_files
@@ -143,7 +143,7 @@ class Solution:
         return Result({"job": name}, [f"No more files will be added to {name}."])
 
     def _start(self, *arguments: Any) -> Plan:
-        earlier, plan = read_plan(self._drivers.folder), jobs.start(self._drivers, *arguments)
+        earlier, plan = self._drivers.current_plan(), jobs.start(self._drivers, *arguments)
         erased = f", in place of {earlier.name} and its counts" if earlier else ""
         self._say(f"Started {plan.name} on your solution{erased}.")
         return plan
@@ -249,10 +249,13 @@ class Solution:
         moments = {"now": after} if check else {"before": before, "after": after}
         verdict = [f"On {hosts[0].name}, the repair failed. {error}"] if error else []
         verdict += [explain(after), *after["problems"]]
-        miscounted = any(
-            one["twice"] != 0 or one["missing"] != 0 for one in after["replicas"].values()
+        job_after, replicas = after["job"], after["replicas"].values()
+        is_right = bool(
+            job_after
+            and (after["converged"] or after["in_step"])
+            and all(one["twice"] == one["missing"] == 0 for one in replicas)
+            and not (error or job_after["miscounted"] or job_after["state"] == "incomplete")
         )
-        is_right = (after["converged"] or after["in_step"]) and not (miscounted or error)
         answer = {"jobs": [plan.name], "seconds": seconds, "converged": is_right}
         answer |= {"missing": sum(one["missing"] or 0 for one in before["replicas"].values())}
         answer |= {"left": sum(one["missing"] or 0 for one in after["replicas"].values())}
@@ -276,7 +279,7 @@ class Solution:
     def timeline(
         self, job: str | None = None, run: object = None, open: bool = False, all: bool = False
     ) -> Outcome:
-        plan = read_plan(self._drivers.folder)
+        plan = self._drivers.current_plan()
         if run or not plan or job not in (None, plan.name):
             return self._usual()
         state = job_state(plan.name, self._drivers.states())

@@ -116,7 +116,8 @@ class HostCommands(Commands):
     ) -> "Result[Status]":
         """Show the latest job, faults, replicas, workers and processes.
 
-        Exits with code 1 if a host or replica is unreachable.
+        Exits with code 1 if a host or replica is unreachable, or if a solution has raised an
+        exception.
 
         Example: fab status --watch
         """

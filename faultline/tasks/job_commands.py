@@ -140,7 +140,8 @@ class JobCommands(Commands):
 
         Without --input or --name, the files come from the [job] input setting in the inventory. If
         that is not set either, the command starts a 150-second sample job, or attaches to the one
-        already running.
+        already running. On a student's solution, the sample is a stream of generated tweets, and
+        every new job erases the previous one.
 
         Press Ctrl-C to detach and leave the job running, or to stop it if you used --engine. Exits
         with code 1 if any splits failed, or if you attach to an existing job whose files have

@@ -178,7 +178,7 @@ class SolutionSettings:
     #: Run the solution in the inventory's directory instead of faultline's word count. Lab 5 has a
     #: Redis server on every host. Labs 1 to 4 all run in the same way, with one server.
     lab: Annotated[int | None, number(1, 5)] = None
-    #: The Python packages that the solution needs, including `redis`.
+    #: The Python packages that the solution needs. redis-py is always installed.
     pip: Annotated[tuple[str, ...], PIP] = ("redis==4.6.0", "pandas>=2,<3")
 
 

@@ -5,6 +5,7 @@ provision/host/solution_files.py supplies the programs' files.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 
@@ -19,10 +20,12 @@ def with_solution(inventory: Inventory) -> Inventory:
     if not (replicas := inventory.solution_replicas):
         return inventory
 
+    pip = inventory.solution.pip
+    pip += () if any(re.match(r"redis(?![\w-])", one) for one in pip) else ("redis",)
+
     def program(name: str, hosts: Iterable[Host], command: str, ready: str = "") -> UserProgram:
         roles = tuple(Role(host.name, command, "", ready) for host in hosts)
-        pip = inventory.solution.pip if command == RUN else ()
-        return UserProgram(name, roles, (), (), pip, of_solution=True)
+        return UserProgram(name, roles, (), (), pip if command == RUN else (), of_solution=True)
 
     workers = {host: inventory.workers_of(host).per_host for host in inventory.hosts}
     programs = (

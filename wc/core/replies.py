@@ -86,6 +86,7 @@ class SolutionFacts(TypedDict):
     - ``has_work``: whether the queue has any unread or pending entries.
     - ``stalled``: for how many seconds it has made no progress.
     - ``is_exact``: whether the replica's checksum matches a serial count of all added files.
+    - ``is_wrong``: whether its checksum is known to differ from that of the files that it has.
     """
 
     added: int
@@ -95,6 +96,7 @@ class SolutionFacts(TypedDict):
     began: bool
     finished: bool
     is_exact: bool
+    is_wrong: bool
     top: list[tuple[str, int]]
 
 

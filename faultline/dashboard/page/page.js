@@ -361,9 +361,11 @@ function showState(status) {
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
   const twice = Object.entries(status.replicas).filter(([, replica]) => replica.twice)
     .map(([name, replica]) => `${name} counted ${plural(replica.twice, unit)} twice`);
-  const good = hasReplicas(status) ? (status.converged || status.in_step) && !twice.length && !isUnread : runs;
+  const isWrong = status.job?.miscounted?.length || (status.solution && status.job?.lost);
+  const mistakes = twice.length || !isWrong ? twice : ["the counts are wrong"];
+  const good = hasReplicas(status) ? (status.converged || status.in_step) && !mistakes.length && !isUnread : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
-  element("state").textContent = hasReplicas(status) ? [...twice, same].join("; ") : own;
+  element("state").textContent = hasReplicas(status) ? [...mistakes, same].join("; ") : own;
   element("state").className = good ? "good" : "bad";
   showNextStep(nextStep(status, good && !status.problems?.length));
 }

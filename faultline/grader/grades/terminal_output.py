@@ -47,7 +47,8 @@ class Grades(TypedDict):
     #: - `seconds`, `memory`: the duration, and the peak memory of the submission and Redis in
     #:   bytes.
     #: - `broken`: the injected faults and their times, as text.
-    #: - `measurements`: the timings and traffic that were measured for lab 5, by name.
+    #: - `measurements`: the timings and traffic that were measured for lab 5, by name. The traffic
+    #:   leaves out copies between servers unless `traffic_between_hosts` is present.
     #: - `search`: null, except in tests that search. `covered` says what it tried. After a failure,
     #:   `schedule` is the value for `--replay`, and `steps` is the trace.
     runs: list[dict[str, Any]]

@@ -63,7 +63,7 @@ def _run_job() -> NoReturn:
     threading.excepthook = lambda raised: report(raised.exc_value)
     try:
         fcntl.flock(os.open(Path(SITE.jobs, RUNNING), os.O_RDONLY), fcntl.LOCK_SH)
-        if plan := read_plan(Path(SITE.jobs)):
+        if plan := read_plan(Path(SITE.jobs), SITE.drivers):
             calls = calls_for(SITE, plan)
             (jobs.run_driver if SITE.name == "driver" else jobs.run_worker)(SITE, plan, calls)
     except SystemExit as exit:  # workers that were started with os.fork() also end up here

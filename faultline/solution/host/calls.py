@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
-from runpy import run_path
 from typing import Any
 
 import redis
@@ -23,10 +22,11 @@ from faultline.solution.host.records import File, Plan
 from faultline.solution.host.site import STREAM, Site
 
 HOME = Path.cwd()
-GRADER = HOME / "faultline/grader/sandbox/clients"
-sys.modules["sitecustomize"] = type(sys)("sitecustomize")
-vars(sys.modules["sitecustomize"]).update(run_path(str(GRADER / "sitecustomize.py")))
-GraderCalls = run_path(str(GRADER / "driver.py"))["Calls"]
+# The grader's driver makes the calls, with the patches in its sitecustomize.py.
+sys.path.insert(0, str(HOME / "faultline/grader/sandbox/clients"))
+sys.modules.pop("sitecustomize", None)  # the system may have one too
+GraderCalls = import_module("driver").Calls
+del sys.path[0], sys.modules["driver"]
 
 
 class Replicated:

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
-from redis import ConnectionError, RedisError
+from redis import ConnectionError, RedisError, TimeoutError
 
 from faultline.solution.host import mistakes
 from faultline.solution.host.calls import Replicated
@@ -29,16 +29,21 @@ PATIENCE_SECONDS = 10.0
 T = TypeVar("T")
 
 
+def _call(site: Site, function: Callable[[], T]) -> T:
+    """Call the solution, retrying while Redis is down, as the grader's client does."""
+    with mistakes.deadline(PATIENCE_SECONDS, partial(site.note, "hang")):
+        while True:
+            with suppress(ConnectionError, TimeoutError):
+                result = function()
+                break
+            time.sleep(PENDING_SECONDS)
+    (site.notes / f"{site.label}.hang").unlink(missing_ok=True)
+    return result
+
+
 def run_driver(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
     files, journal = plan.files[site.origin], site.journal(plan.name)
-
-    def call(function: Callable[[], T]) -> T:
-        """Call the solution, retrying while Redis is down, as the grader's client does."""
-        with mistakes.deadline(PATIENCE_SECONDS, partial(site.note, "problem")):
-            while True:
-                with suppress(ConnectionError):
-                    return function()
-                time.sleep(PENDING_SECONDS)
+    call = partial(_call, site)
 
     def add(path: str) -> None:
         # An earlier attempt may have added the file, and failed before it could record that.
@@ -139,8 +144,10 @@ def run_worker(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
     wait_for(lambda: "began" in journal.times)
     number = sorted({*workers[site.origin], site.label}).index(site.label)
     while True:
-        threads = set(threading.enumerate())
+        threads, parent = set(threading.enumerate()), os.getpid()
         calls.start_worker(kind, number)
+        if os.getpid() != parent:  # a worker from os.fork() has returned instead of exiting
+            sys.exit()
         for thread in set(threading.enumerate()) - threads:
             thread.join()
         has_failed = False

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -49,10 +49,12 @@ class Plan(NamedTuple):
     files: dict[str, list[File]]
 
 
-def read_plan(folder: Path) -> Plan | None:
+def read_plan(folder: Path, drivers: Iterable[str]) -> Plan | None:
+    """Return the current job, unless it was planned for drivers on other hosts."""
     with suppress(FileNotFoundError):
         plan = Plan(*json.loads((folder / PLAN).read_bytes()))
-        return plan._replace(files={h: [File(*f) for f in of] for h, of in plan.files.items()})
+        if plan.files.keys() == set(drivers):
+            return plan._replace(files={h: [File(*f) for f in of] for h, of in plan.files.items()})
     return None
 
 

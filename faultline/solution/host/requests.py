@@ -33,7 +33,7 @@ class Requests:
     """Each public method adds its answer to ``reply``, which is sent even if the solution hangs."""
 
     def __init__(self, site: Site) -> None:
-        self._site, self._plan = site, read_plan(Path(site.jobs))
+        self._site, self._plan = site, read_plan(Path(site.jobs), site.drivers)
         self.calls = calls_for(site, self._plan)
         self.reply: dict[str, Any] = {"code": site.code.name.removeprefix(mistakes.CODE)}
 
@@ -80,7 +80,7 @@ class Requests:
     def state(self, word: str | None = None, *, has_counts: bool = True) -> None:
         """Describe the replica and the job, as `HostState` in wc/core/replies.py does."""
         site, plan = self._site, self._plan
-        self.reply["problems"] = self._notes("problem")
+        self.reply["problems"] = self._notes("problem") | self._notes("hang")
         try:
             info, has_work = site.redis.info(), site.queue()[2]
         except RedisError as error:
@@ -98,7 +98,9 @@ class Requests:
         added = {origin: plan.files[origin][: len(journals[origin].entries)] for origin in journals}
         shown = {origin: [file for file in files if file.times] for origin, files in added.items()}
         due = {origin: _pack(_due(added[origin], journals[origin])) for origin in journals}
-        job = self.reply["job"] = _job(plan, journals[site.origin], shown, has_work)
+        job = self.reply["job"] = _job(
+            plan, plan.files[site.origin], journals[site.origin], shown, has_work
+        )
         if job["solution"]["stalled"] > STUCK_SECONDS:
             stuck = "The job is making no progress, and this code is running:"
             places = {name: f"{stuck} {at}" for name, at in self._notes("place").items()}
@@ -107,16 +109,21 @@ class Requests:
             self.reply["problems"] = places | self.reply["problems"]
         if not has_counts:
             return
-        counts = Counter(self.calls.counts())
+        is_idle = all(len(one.done) == len(one.entries) for one in journals.values())
+        counts, expected = Counter(self.calls.counts()), 0
         job["dots"], job["earlier_dots"] = {}, due
         for origin, files in shown.items():
             times = [counts[file.word] // file.times for file in files]
             job["dots"][origin] = _pack(number > 0 for number in times)
             job["dots"][f"{origin}/twice"] = _pack(number > 1 for number in times)
+            expected += sum(n * file.checksum for n, file in zip(times, files, strict=True))
             job["origins"][origin]["applied"] = sum(number > 0 for number in times)
         found = checksum(counts)
         job["digest"] = f"{zlib.crc32(str(found).encode()):08x}" * 2
         job["counts"] = {word: counts[word]} if word is not None else {}
+        # The counts of a file that is being written, or that cannot be recognized, are unknown.
+        is_known = is_idle and all(len(journals[o].read().entries) == len(shown[o]) for o in shown)
+        job["solution"]["is_wrong"] = is_known and found != expected
         job["solution"]["top"] = counts.most_common(TOP_WORDS)
         job["solution"]["is_exact"] = found == sum(f.checksum for of in added.values() for f in of)
 
@@ -124,10 +131,14 @@ class Requests:
         return {path.stem: path.read_text() for path in sorted(self._site.notes.glob(f"*.{kind}"))}
 
 
-def _job(plan: Plan, own: Journal, shown: dict[str, list[File]], has_work: bool) -> dict[str, Any]:
+def _job(
+    plan: Plan, files: list[File], own: Journal, shown: dict[str, list[File]], has_work: bool
+) -> dict[str, Any]:
     """Return the `JobFacts` that do not depend on the replica's counts."""
     now, times = time.time(), own.times
-    is_waiting = has_work or "sent" in times or "began" not in times
+    due = sum(file.seconds < now - times.get("began", 0) for file in files)
+    is_late = len(own.entries) < due and (plan.kind != "sample" or "began" not in times)
+    is_waiting = has_work or is_late or "sent" in times
     moved = max(plan.created, times.get("began", 0), times.get("move", 0))
     stream = {"passed": now - times.get("began", now), "seconds": plan.seconds}
     nothing = dict.fromkeys(("applied", "dead", "revision", "retracted", "retracted_total"), 0)
@@ -138,7 +149,8 @@ def _job(plan: Plan, own: Journal, shown: dict[str, list[File]], has_work: bool)
         "stream": None if plan.kind == "job" else stream | {"stopped": "sent" in times},
         "solution": {
             "began": "began" in times, "finished": "finished" in times,
-            "has_work": has_work, "is_exact": False, "top": [],
+            "has_work": has_work, "is_exact": False, "is_wrong": False,
+            "top": [],
             "added": len(own.entries), "acknowledged": len(own.done),
             "stalled": now - moved if is_waiting and "finished" not in times else 0,
         },

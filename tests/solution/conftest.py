@@ -1,0 +1,46 @@
+import shutil
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from faultline.solution.tweets import make_data
+from tests.netns import CHECKOUT, netns_cluster
+
+
+@contextmanager
+def solution_cluster(folder, source, lab):
+    """Yield a provisioned cluster that runs a copy of one of the solutions in labs/."""
+    shutil.copytree(CHECKOUT / "labs" / source, folder, dirs_exist_ok=True)
+    with netns_cluster(folder, solution={"lab": lab}, workers={"per_host": 1}) as cluster:
+        cluster.fab("provision")
+        yield cluster
+
+
+@contextmanager
+def edited(cluster, name, old, new, code=0):
+    """Provision an edit of the solution, and yield the output. Then restore the original."""
+    path = cluster.path.with_name(name)
+    original = path.read_text()
+    assert original.count(old) == 1
+    path.write_text(original.replace(old, new))
+    try:
+        done = cluster.fab("provision", code=code)
+        yield done.stdout + done.stderr
+    finally:
+        path.write_text(original)
+
+
+@pytest.fixture(scope="session")
+def public():
+    """A directory that the workers can read, with nine files of tweets in tweets/."""
+    with TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as name:
+        Path(name).chmod(0o755)
+        make_data(Path(name, "tweets"), [5] * 9)
+        yield Path(name)
+
+
+@pytest.fixture
+def tweets(public):
+    return f"{public}/tweets/*.csv"

@@ -1,0 +1,94 @@
+"""The usual commands run a solution of labs 1 to 4, and the experiments measure it."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import faultline
+from tests.netns import CHECKOUT, FAB, poll
+from tests.solution.conftest import edited, solution_cluster
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory):
+    with solution_cluster(tmp_path_factory.mktemp("labs"), "reference", 1) as cluster:
+        yield cluster
+
+
+def test_restarting_a_worker_or_the_driver_does_not_erase_the_counts(hosts, tweets):
+    """`MyRedis()` calls FLUSHALL, and every restarted process needs one."""
+    assert hosts.call("start-job", "--input", tweets)["complete"]
+
+    def calls():
+        stats = hosts.fab("exec", "--host", "h1", "redis-cli info commandstats").stdout
+        return [line for line in stats.splitlines() if "flushall" in line]
+
+    before, notes = calls(), hosts.folder("h1") / "programs/driver/code/.notes"
+    for note in notes.glob("*.ready"):
+        note.unlink()
+    hosts.call("kill-worker", "--all")
+    hosts.call("kill", "--process", "driver")
+    poll(lambda: len(list(notes.glob("*.ready"))) == 3)
+    hosts.call("wait-ready")
+    assert hosts.call("verify")["replicas"].keys() == {"h1"}
+    assert calls() == before
+    assert "nothing to repair" in hosts.error("read-repair")
+
+
+def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_fault(hosts):
+    name = hosts.call("stream", "--rate", "10", "--duration", "60", "--no-wait")["job"]
+    assert "still arriving" in hosts.call("verify", code=2)["reason"]
+
+    def backlog():
+        job = hosts.call("status", code=(0, 1))["job"]
+        return job["total"] - job["applied"]
+
+    with faultline.Cluster(hosts.path).pause_worker(all=True):
+        poll(lambda: backlog() > 14)  # the oldest of these files has waited for over a second
+    hosts.call("end-stream")
+    result = hosts.call("start-job", "--name", name)
+    assert result["latency"]["max_ms"] > 1000
+    assert Path(hosts.call("timeline")["png"]).parent == Path(result["run"])
+    events = Path(result["run"], "events.jsonl").read_text().splitlines()
+    assert {json.loads(line)["kind"] for line in events} == {"pause-worker"}
+
+
+def test_an_error_in_the_lua_library_names_its_line(hosts):
+    first = hosts.path.with_name("mylib.lua").read_text().partition("\n")[0]
+    with edited(hosts, "mylib.lua", first, f"{first}\nlocal = 1", code=2) as printed:
+        assert "mylib.lua" in printed
+        assert "line 2" in printed
+
+
+def test_an_experiment_names_the_code_and_answers_that_it_miscounts(hosts):
+    worker = hosts.path.with_name("worker.py")
+    worker.write_text(worker.read_text().replace('split(" ")', "lower().split()"))
+    hosts.path.with_name("question.py").write_text(QUESTION)
+    command = [str(FAB), "experiment", "question.py", "--quick", "--json"]
+    environment = os.environ | {"FAULTLINE_INVENTORY": str(hosts.path)}
+    (hosts.path.parent / "fabfile.py").write_text((CHECKOUT / "fabfile.py").read_text())
+    done = subprocess.run(
+        command, cwd=hosts.path.parent, env=environment, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert json.loads(done.stdout)["answer"].startswith(
+        "The solution did not produce the right counts"
+    )
+    page = (hosts.path.parent / "report/report.md").read_text()
+    assert f"measure the solution in {hosts.path.parent} (checksum" in page
+
+
+QUESTION = """
+from faultline.experiments.model import experiment
+
+
+@experiment()
+def more_files(lab):
+    "Do more files take longer?"
+    return {str(n): lab.timed_job(lab.text(0.01, (1,) * n)) for n in (1, 2)}
+"""
