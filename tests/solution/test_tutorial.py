@@ -36,7 +36,7 @@ def install(user, package):
     subprocess.run([*pip, "--quiet", "--no-compile", "--no-deps", package], check=True)
     (site,) = environment.glob("lib/python*/site-packages")
     for path in Path(sysconfig.get_path("purelib")).iterdir():
-        if path.name in ("psutil", "redis"):  # the grader's sandbox cannot follow a link
+        if path.name in ("psutil", "redis", "async_timeout"):  # the sandbox cannot follow links
             shutil.copytree(path, site / path.name)
         elif "faultline" not in path.name and not (site / path.name).exists():
             (site / path.name).symlink_to(path)
