@@ -25,6 +25,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), pytest.mark.
 PAGE = "docs/tutorials/break-your-crdt.md"
 #: The commands that fail in the tutorial, because the solution is unfinished or wrong.
 FAILING = ("NotImplementedError", "more than once", "invalid:", "Replay this schedule")
+#: The packages that the grader's sandbox imports. It could not follow a link to them.
+SANDBOX_PACKAGES = ("async_timeout", "msgspec", "psutil", "redis")
 
 
 def install(user, package):
@@ -36,7 +38,7 @@ def install(user, package):
     subprocess.run([*pip, "--quiet", "--no-compile", "--no-deps", package], check=True)
     (site,) = environment.glob("lib/python*/site-packages")
     for path in Path(sysconfig.get_path("purelib")).iterdir():
-        if path.name in ("psutil", "redis", "async_timeout"):  # the sandbox cannot follow links
+        if path.name in SANDBOX_PACKAGES:
             shutil.copytree(path, site / path.name)
         elif "faultline" not in path.name and not (site / path.name).exists():
             (site / path.name).symlink_to(path)
