@@ -64,7 +64,7 @@ def top(
         answer = with_job_state(words, _state(cluster, name)[1] if repair else state)
         if each:
             answer["replicas"] = _top_of_each(cluster, name, limit, hosts)
-    return result_of(answer)
+    return _result(answer)
 
 
 def count(
@@ -77,7 +77,7 @@ def count(
         answer = with_job_state(found, state)
         if each:
             answer["replicas"] = _count_on_each(cluster, name, words, hosts)
-    return result_of(answer)
+    return _result(answer)
 
 
 def _top_of_each(
@@ -147,31 +147,31 @@ def with_job_state(words: Words, state: JobState | None) -> Counts:
     return cast(Counts, {**own, **unknown})
 
 
-def result_of(answer: Counts, unit: str = "split") -> Result[Counts]:
+def _result(answer: Counts) -> Result[Counts]:
     errors = {n: one["error"] for n, one in answer.get("replicas", {}).items() if "error" in one}
-    return Result(answer, _text(answer, unit), failed=reasons(errors))
+    return Result(answer, _text(answer), failed=reasons(errors))
 
 
-def heading(answer: Counts, unit: str = "split") -> Iterator[str]:
+def heading(answer: Counts) -> Iterator[str]:
     """Yield the outcome of any read repair, followed by the job's state."""
     if "repair" in answer:
         yield from repair_lines(cast(Repair, answer["repair"]), check=False)
-    yield from title(answer, unit)
+    yield from title(answer)
 
 
-def _text(answer: Counts, unit: str) -> Iterator[object]:
-    yield from heading(answer, unit)
+def _text(answer: Counts) -> Iterator[object]:
+    yield from heading(answer)
     if "replicas" in answer:
-        yield from replica_lines(answer["replicas"], unit)
+        yield from replica_lines(answer["replicas"])
         return
     yield from table(answer["words"])
     if 0 in counts_of(answer["words"]):
         yield from absence_lines(answer)
 
 
-def title(answer: Counts, unit: str = "split") -> Iterator[str]:
+def title(answer: Counts) -> Iterator[str]:
     """Yield header lines that show the job's state and what it is waiting for."""
-    total = f"? {unit}s" if answer["total"] is None else plural(answer["total"], unit)
+    total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
     state = answer.get("headline", answer["state"])
     if "replicas" in answer:
         yield f"{answer['job']}: {state}"
@@ -202,14 +202,14 @@ def absence_lines(answer: Words) -> list[str]:
     return lines
 
 
-def replica_lines(replicas: Mapping[str, Answer], unit: str = "split") -> Iterator[str]:
+def replica_lines(replicas: Mapping[str, Answer]) -> Iterator[str]:
     """Format a table with one column per reachable replica, followed by any errors."""
     if reachable := {name: one for name, one in replicas.items() if "words" in one}:
-        yield from _replica_table(reachable, unit)
+        yield from _replica_table(reachable)
     yield from (f"{n} is unreachable: {r['error']}" for n, r in replicas.items() if "error" in r)
 
 
-def _replica_table(replicas: Mapping[str, Answer], unit: str) -> Iterator[str]:
+def _replica_table(replicas: Mapping[str, Answer]) -> Iterator[str]:
     """Format the counts of replicas that list the same words in the same order."""
     widths = []
     for name, one in replicas.items():
@@ -217,7 +217,7 @@ def _replica_table(replicas: Mapping[str, Answer], unit: str) -> Iterator[str]:
         widths.append(max(len(name), len(f"{highest:,}")))
     cells = "".join(f"{{:>{width},}}  " for width in widths).format
     yield "  ".join(map(str.rjust, replicas, widths))
-    yield cells(*(one["applied"] for one in replicas.values())) + f"({unit}s)"
+    yield cells(*(one["applied"] for one in replicas.values())) + "(splits)"
     lists = [one["words"] for one in replicas.values()]
     counts = zip(*(map(itemgetter(1), words) for words in lists), strict=True)
     for _, words in groups_of(lists[0]):

@@ -183,7 +183,9 @@ class LabCluster(AbstractContextManager["LabCluster"]):
             **tables.get("workers", {}),
         }
         self.workers = hosts * workers["per_host"]
-        self.tell(f"{hosts} hosts with {plural(workers['per_host'], 'worker')} each")
+        self.tell(
+            f"{plural(hosts, 'host')} with {plural(workers['per_host'], 'worker')}{' each' * (hosts > 1)}"
+        )
         for table, values in tables.items():
             named = [
                 f"{key} = {value}"

@@ -10,6 +10,7 @@ from zlib import crc32
 
 from cgroups.common.wording import plural
 from faultline.experiments.lab import HOSTS, PER_HOST, LabCluster
+from faultline.experiments.theory import Expectations
 from faultline.solution.drivers import PATIENCE_SECONDS
 from faultline.solution.tweets import make_data
 from faultline.wc_client.job_hosts import Answer
@@ -33,6 +34,9 @@ class SolutionLab(LabCluster):
         super().__init__(folder, name, quick=quick)
         self._original = original
         unpack(solution_files.code(original), folder)
+
+    def explain(self, why: str, expected: Expectations | None = None) -> None:
+        """Leave out our theory, because explaining the results is the student's part."""
 
     def text(self, megabytes: float, sizes: Sequence[float] = (1,) * 16) -> str:
         megabytes *= self.scale
@@ -64,10 +68,10 @@ class SolutionLab(LabCluster):
 
     def recover(self) -> None:
         """End all faults, and let restarted workers start at full speed."""
-        if (settings := self._provisioned) and settings["slow"]:
-            with self.meter.paused():
-                self.fab("heal", "--all")
-                self.fab("wait-ready")
+        with self.meter.paused():
+            self.fab("heal", "--all")
+            self.fab("wait-ready")
+            if self._provisioned and self._provisioned["slow"]:
                 self.limit_workers()
 
     def start(self, pattern: str, *options: str) -> str:

@@ -180,14 +180,13 @@ def held_back(drivers: Drivers, plan: Plan) -> Iterator[str]:
         yield wait(drivers, plan, "drained")
 
 
-def first_problems(drivers: Drivers, plan: Plan, until_counted: bool) -> list[str]:
-    """Wait for a job to begin, or for its first file to be counted. Return any problems."""
+def first_problems(drivers: Drivers, plan: Plan) -> list[str]:
+    """Wait for a job to begin, and for the sample's first files. Return any problems."""
     for _ in attempts(PATIENCE_SECONDS, 0.1):
         states = drivers.states("progress", seconds=0.0)
         facts = [job["solution"] for job in facts_of(plan.name, states).values()]
-        if (found := _errors(states)) or all(
-            f["acknowledged" if until_counted else "began"] for f in facts
-        ):
+        has_begun = all(f["acknowledged"] if plan.kind == "sample" else f["began"] for f in facts)
+        if (found := _errors(states)) or has_begun:
             break
     return found
 

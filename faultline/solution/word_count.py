@@ -7,19 +7,15 @@ kind of result as faultline's own word count does.
 from __future__ import annotations
 
 import inspect
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from functools import reduce
-from operator import or_
-from typing import Any, cast
+from typing import Any
 
 from cgroups.common.wording import plural
-from faultline.counts import words as word_counts
 from faultline.history.verdict import Verdict
 from faultline.jobs import option_values as allowed
 from faultline.jobs.job_request import DURATION, RATE
-from faultline.jobs.progress.job_state import facts_of, job_state
+from faultline.jobs.progress.job_state import job_state
 from faultline.jobs.progress.run_recording import save_verdict
 from faultline.jobs.progress.stream_results import in_ms
 from faultline.jobs.progress.top_words import table
@@ -34,14 +30,13 @@ from faultline.solution.host.records import END, Plan
 from faultline.solution.recording import record
 from faultline.solution.verify import verdict_lines, verify
 from provision.host import solution_files
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, QuantityOption, listed
-from provision.named_inventory import named_host, named_hosts
+from provision.named_inventory import named_host
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_duration
 from provision.reporting.output import with_program_name
 from provision.reporting.result import Listener, Result, Verbatim
-from wc.core.replies import Words
 
 #: The files per second and the duration of the sample job, and the default duration of a stream.
 SAMPLE_RATE, SAMPLE_SECONDS, STREAM_SECONDS = 3, 300, 30.0
@@ -83,7 +78,7 @@ class Solution:
 
     def connect(self, host: str | None = None) -> Outcome:
         target = named_host(self._inventory, "--host", host, self._inventory.solution_replicas)
-        self._drivers.require("hello")
+        self._drivers.require("journal")  # fails if the hosts are not running
         enter = f"fab exec --host {target.name}"
         lines = [
             f"Your solution's Redis on {target.name} has no password. To look inside, run:",
@@ -112,9 +107,7 @@ class Solution:
                 f"{SAMPLE_RATE} files of generated tweets arrive every second, for"
                 f" {SAMPLE_SECONDS} s. Run `fab end-stream` to stop them sooner."
             )
-        if no_wait:
-            return self._leave_running(plan)
-        return self._follow(plan, words)
+        return self._leave_running(plan) if no_wait else self._follow(plan, words)
 
     def stream(
         self,
@@ -150,10 +143,9 @@ class Solution:
 
     def _leave_running(self, plan: Plan) -> Outcome:
         """Return once the job is under way, so that a broken solution is reported at once."""
-        problems = jobs.first_problems(self._drivers, plan, is_sample := plan.kind == "sample")
+        problems = jobs.first_problems(self._drivers, plan)
         lines = problems or ["Run `fab status --watch` or `fab dashboard` to follow it."]
-        answer = {"job": plan.name, "attached": False} | ({"sample": True} if is_sample else {})
-        return Result(answer, lines, " ".join(problems))
+        return Result({"job": plan.name, "attached": False}, lines, " ".join(problems))
 
     def _follow(self, plan: Plan, words: int) -> Outcome:
         stuck = jobs.wait(self._drivers, plan)
@@ -170,103 +162,45 @@ class Solution:
             status = gather(self._drivers)
             reasons = [stuck] if stuck else [explain(status), *status["problems"]]
             return Result(answer | {"words": []}, [*lines, *reasons], " ".join(reasons))
-        counts = self._counts(self._inventory.solution_replicas[:1]) if words else {}
-        answer["words"] = [pair for one in counts.values() for pair in _most_common(one, words)]
-        return Result(answer, [*lines, *(table(answer["words"]) if words else ())])
+        top = self.top(words) if words else Result({"words": []})
+        return Result(answer | top.answer, [*lines, *top.text])
 
-    def _counts(self, hosts: Sequence[Host]) -> dict[str, Counter[str]]:
-        replies = self._drivers.require("counts", hosts)
-        return {host: Counter(reply["counts"]) for host, reply in replies.items()}
-
-    def top(
-        self,
-        limit: QuantityOption = None,
-        job: str | None = None,
-        host: ListOption = None,
-        each: bool = False,
-    ) -> Outcome:
-        rows = allowed.ROWS.optional("--limit", limit, 10)
-        return self._words(
-            lambda counts: [word for word, _ in _most_common(counts, rows)], job, host, each
-        )
-
-    def count(
-        self,
-        words: ListOption = None,
-        word: ListOption = None,
-        job: str | None = None,
-        host: ListOption = None,
-        each: bool = False,
-    ) -> Outcome:
-        if not (wanted := [*" ".join(listed(words, None)).split(), *listed(word, None)]):
-            raise UsageError("--words is missing. List the words to count, as in --words 'the of'.")
-        return self._words(lambda _: wanted, job, host, each)
-
-    def _words(
-        self,
-        choose: Callable[[Counter[str]], list[str]],
-        job: str | None,
-        host: ListOption,
-        each: bool,
-    ) -> Outcome:
-        hosts = named_hosts(self._inventory, "--host", host, self._inventory.solution_replicas)
-        name, states = self._drivers.plan(job).name, self._drivers.states()
-        counts = self._counts(hosts if each or host else hosts[:1])
-        words, facts, rows = choose(reduce(or_, counts.values())), facts_of(name, states), {}
-        for one, found in counts.items():
-            applied = sum(origin["applied"] for origin in facts[one]["origins"].values())
-            rows[one] = {"applied": applied, "words": [(word, found[word]) for word in words]}
-        state, first = job_state(name, states), hosts[0].name
-        own = {"job": name, "host": first, "complete": True, "total": state and state.total}
-        answer = word_counts.with_job_state(cast(Words, own | rows[first]), state)
-        return word_counts.result_of(
-            answer | {"replicas": rows} if len(rows) > 1 else answer, "file"
-        )
+    def top(self, limit: QuantityOption = None, host: str | None = None) -> Outcome:
+        name, rows = self._drivers.plan().name, allowed.ROWS.optional("--limit", limit, 10)
+        target = named_host(self._inventory, "--host", host, self._inventory.solution_replicas)
+        counts = self._drivers.require("counts", [target])[target.name]["counts"]
+        words = sorted(counts.items(), key=lambda pair: (-pair[1], pair[0]))[: rows or None]
+        lines = [f"The most frequent words on {target.name}:", *table(words)]
+        return Result({"job": name, "host": target.name, "words": words}, lines)
 
     def heal(self, **_: object) -> Outcome:
         result = self._usual()
-        if len(self._inventory.solution_replicas) > 1 and (
-            job := (status := gather(self._drivers))["job"]
-        ):
+        if job := (status := gather(self._drivers))["job"]:
             self._say(explain(status))
-            result.answer.update(
-                job=job["name"], **{k: job[k] for k in ("missing", "needs_repair")}
-            )
+            result.answer.update(job=job["name"], missing=job["missing"])
         return result
 
     def read_repair(self, job: str | None = None, check: bool = False) -> Outcome:
         if len(hosts := self._inventory.solution_replicas) < 2:
             raise UsageError("This solution has one Redis server, so there is nothing to repair.")
-        plan, error, seconds = self._drivers.plan(job), "", 0.0
+        plan, reply, verdict = self._drivers.plan(job), {"seconds": 0.0}, []
         with jobs.held_back(self._drivers, plan):
             before = after = gather(self._drivers)
             if not check:
-                (reply,) = self._drivers.ask("repair", hosts[:1]).values()
-                error, seconds = reply.get("error", ""), reply.get("seconds", 0.0)
-                if not error:
+                reply |= self._drivers.ask("repair", hosts[:1])[host := hosts[0].name]
+                if "error" in reply:
+                    verdict.append(f"Your repair on {host} failed. {reply['error']}")
+                else:
+                    verdict.append(f"Your repair on {host} took {1000 * reply['seconds']:,.0f} ms.")
                     jobs.settle(self._drivers)
                 after = gather(self._drivers)
-        moments = {"now": after} if check else {"before": before, "after": after}
-        verdict = [f"On {hosts[0].name}, the repair failed. {error}"] if error else []
         verdict += [explain(after), *after["problems"]]
-        job_after, replicas = after["job"], after["replicas"].values()
-        is_right = bool(
-            job_after
-            and (after["converged"] or after["in_step"])
-            and all(one["twice"] == one["missing"] == 0 for one in replicas)
-            and not (error or job_after["miscounted"] or job_after["state"] == "incomplete")
-        )
-        answer = {"jobs": [plan.name], "seconds": seconds, "converged": is_right}
-        answer |= {"missing": sum(one["missing"] or 0 for one in before["replicas"].values())}
-        answer |= {"left": sum(one["missing"] or 0 for one in after["replicas"].values())}
-        took = (
-            []
-            if check or error
-            else [f"Your repair on {hosts[0].name} took {1000 * seconds:,.0f} ms."]
-        )
-        return Result(
-            answer, [*_tables(moments), *took, *verdict], "" if is_right else " ".join(verdict)
-        )
+        is_right = _is_right(after) and "error" not in reply
+        answer = {"jobs": [plan.name], "seconds": reply["seconds"], "converged": is_right}
+        for key, status in (("missing", before), ("left", after)):
+            answer[key] = sum(one["missing"] or 0 for one in status["replicas"].values())
+        tables = _tables({"now": after} if check else {"before": before, "after": after})
+        return Result(answer, [*tables, *verdict], "" if is_right else " ".join(verdict))
 
     def verify(self, job: str | None = None, limit: QuantityOption = None) -> Outcome:
         plan, shown = self._drivers.plan(job), allowed.ROWS.optional("--limit", limit, 10)
@@ -289,9 +223,12 @@ class Solution:
         )
 
 
-def _most_common(counts: Counter[str], limit: int) -> list[tuple[str, int]]:
-    """Return the most frequent words, or all of them if ``limit`` is 0."""
-    return sorted(counts.items(), key=lambda pair: (-pair[1], pair[0]))[: limit or None]
+def _is_right(status: Status) -> bool:
+    """Return True if every replica has every file once, and no counts are known to be wrong."""
+    if not (job := status["job"]) or job["miscounted"] or job["state"] == "incomplete":
+        return False
+    has_all = all(one["twice"] == one["missing"] == 0 for one in status["replicas"].values())
+    return has_all and (status["converged"] or status["in_step"])
 
 
 def _tables(moments: Mapping[str, Status]) -> Iterator[str]:

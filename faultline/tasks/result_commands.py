@@ -90,7 +90,6 @@ class ResultCommands(Commands):
             )
         return export(inventory, job or "", rows, hosts, self._listener, output=path, repair=repair)
 
-    @for_solutions
     @command
     def count(
         self,

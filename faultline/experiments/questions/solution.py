@@ -1,6 +1,6 @@
 """The labs' questions that can be answered for any solution, using only the labs' contract.
 
-They come without explanations, because explaining the results is the student's part.
+Those that do not depend on our design are the built-in experiments themselves.
 """
 
 from __future__ import annotations
@@ -73,16 +73,7 @@ def skew(lab: SolutionLab) -> Arms:
     return {k: partial(seconds, lab, lab.text(lab.pick(12, 24), v)) for k, v in sizes.items()}
 
 
-@answers(lab1.half_speed)
-def half_speed(lab: SolutionLab) -> Arms:
-    text = lab.long_text()
-
-    def count(percent: int) -> float:
-        lab.cluster(slow=True)
-        with lab.straggler(percent):
-            return lab.seconds(text)
-
-    return {f"one at {percent} %": partial(count, percent) for percent in (100, 50, 20)}
+half_speed = lab1.half_speed
 
 
 @answers(lab2.crashes)
@@ -125,18 +116,10 @@ def rates(lab: SolutionLab) -> Arms:
 @answers(lab3.failed_workers)
 def failed_workers(lab: SolutionLab) -> Arms:
     run = partial(latency, lab, "max_ms", RATE)
-    killed = {"two workers killed": KILL_TWO, "all workers killed": KILL_ALL}
-    return {"no crash": run} | {label: partial(run, fault) for label, fault in killed.items()}
+    return {"no crash": run, "two workers killed": partial(run, KILL_TWO)}
 
 
-@answers(lab3.slow_workers)
-def slow_workers(lab: SolutionLab) -> Arms:
-    run = partial(latency, lab, "p99_ms", RATE)
-    return {
-        "no straggler": run,
-        "one worker at 1% of a core": partial(run, "slow-worker --cpu 1 --for 1h --unmeasured"),
-        "one worker paused": partial(run, "pause-worker --for 3"),
-    }
+slow_workers = lab3.slow_workers
 
 
 @answers(lab4.redis_crash)
@@ -204,9 +187,9 @@ def heal_and_repair(lab: SolutionLab) -> float:
     """End a partition, and return how long the repair took."""
     lab.fab("heal")
     answer = lab.fab("read-repair", codes=(0, 1))
-    lab.effects.append(f"partition: {plural(answer['missing'], 'copy', 'copies')} of files missing")
-    if answer["converged"] and not answer["missing"]:  # for example, it repairs in the background
-        lab.effects[-1] += " when the repair began"
+    lab.effects.append(
+        f"partition: {plural(answer['missing'], 'copy', 'copies')} missing before the repair"
+    )
     return float(answer["seconds"])
 
 

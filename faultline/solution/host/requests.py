@@ -37,8 +37,6 @@ class Requests:
         self.calls = calls_for(site, self._plan)
         self.reply: dict[str, Any] = {"code": site.code.name.removeprefix(mistakes.CODE)}
 
-    def hello(self) -> None: ...
-
     def check(self) -> None:
         self.calls.load()
         self._site.load_library()
