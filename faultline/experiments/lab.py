@@ -183,9 +183,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
             **tables.get("workers", {}),
         }
         self.workers = hosts * workers["per_host"]
-        self.tell(
-            f"{plural(hosts, 'host')} with {plural(workers['per_host'], 'worker')}{' each' * (hosts > 1)}"
-        )
+        each = plural(workers["per_host"], "worker")
+        self.tell(f"{hosts} hosts with {each} each" if hosts > 1 else f"one host with {each}")
         for table, values in tables.items():
             named = [
                 f"{key} = {value}"
