@@ -201,13 +201,15 @@ def wait(drivers: Drivers, plan: Plan, until: str = "finished") -> str:
                 raise SolutionError(f"Another command has replaced {plan.name}.")
             facts = [job["solution"] for job in facts_of(plan.name, states).values()]
             done = sum(one["acknowledged"] for one in facts)
-            show(f"{plan.name}: {done:,} of {plural(total, 'file')} counted")
+            found = _errors(states)
+            show(
+                ". ".join([f"{plan.name}: {done:,} of {plural(total, 'file')} counted", *found[:1]])
+            )
             if len(facts) == len(states):
                 silent_since = time.monotonic()
                 if all(f["finished"] or (until == "drained" and not f["has_work"]) for f in facts):
                     return ""
             stalled = max([time.monotonic() - silent_since, *(one["stalled"] for one in facts)])
-            found = _errors(states)
             is_broken = not done and problems(states.values())
             if stalled > (BROKEN_SECONDS if is_broken else PATIENCE_SECONDS):
                 return "\n  ".join([f"No file has been counted for {stalled:.0f} s.", *found])

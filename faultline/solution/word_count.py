@@ -125,7 +125,7 @@ class Solution:
         plan = self._start("stream", name, inputs, RATE.option("--rate", rate), seconds)
         if no_wait:
             return self._leave_running(plan)
-        with suppress(KeyboardInterrupt):
+        with suppress(KeyboardInterrupt):  # Ctrl-C only ends the stream
             jobs.wait(self._drivers, plan)
         (self._drivers.folder / END).touch()
         return self._follow(plan, words)

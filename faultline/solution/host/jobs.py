@@ -101,9 +101,13 @@ def _position(entry: str) -> list[int]:
 
 def _watch_queue(site: Site, plan: Plan) -> NoReturn:
     """Record when each file is acknowledged. Only Redis is asked, and not the solution."""
-    journal, first, pending = site.journal(plan.name), 0, set[str]()
+    journal, first, pending, used = site.journal(plan.name), 0, set[str](), 0.0
     while True:
-        time.sleep(POLL_SECONDS * (1 if plan.kind == "stream" else 5))
+        # With thousands of pending entries, polling would otherwise take a whole core.
+        time.sleep(
+            max(POLL_SECONDS * (1 if plan.kind == "stream" else 5), 4 * (time.thread_time() - used))
+        )
+        used = time.thread_time()
         entries, done = journal.read().entries, journal.done
         while first in done:
             first += 1
