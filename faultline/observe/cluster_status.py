@@ -449,7 +449,9 @@ def _job(
         "losses": losses(jobs),
         "stream": job_status.stream,
         "missing": {host: holes(row) for host, row in rows["replicas"].items()},
-        "lost": drift.lost(by_host) if len(reported) == len(states) == len(by_host) else 0,
+        "lost": drift.lost(by_host)
+        if "solution" in jobs[0] and len(reported) == len(states)
+        else 0,
         "miscounted": [
             h for h, j in by_host.items() if "solution" in j and j["solution"]["is_wrong"]
         ],

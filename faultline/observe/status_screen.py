@@ -133,7 +133,7 @@ def _headline(status: Status) -> Text:
         splits = f"{job['applied']:,} of {plural(job['total'], status['unit'])}"
     text = _line(f"{job['name']}: {job['headline']}, {splits} applied, ")
     has_twice = any(replica["twice"] for replica in status["replicas"].values())
-    if has_twice or (status["solution"] and (job["lost"] or job["miscounted"])):
+    if has_twice or job["lost"] or job["miscounted"]:
         return text.append("some counted twice" if has_twice else "wrong counts", style="red")
     if status["converged"] or status["in_step"]:
         running = "in sync" if status["converged"] else "keeping up"

@@ -68,7 +68,7 @@ class Commands:
 
     def _runs_solution(self) -> bool:
         with suppress(CommandError):  # the command reports this, if it needs the inventory
-            return bool(self._open(reaches_hosts=False).solution.lab)
+            return bool(open_inventory(self._path, reaches_hosts=False).solution.lab)
         return False
 
     def _warn_ignored(self, reason: str, **options: object) -> None:

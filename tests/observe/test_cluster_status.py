@@ -80,6 +80,7 @@ def test_the_latest_job_is_the_newest_one_on_any_replica() -> None:
         "digest": "",
         "short_digest": short_digest(""),
         "missing": None,
+        "twice": None,
         "published": False,
         "extent": None,
         "redis": 0,

@@ -35,6 +35,9 @@ PROGRAMS = [process(p) for p in ("redis", "driver", "commands", "repair", "worke
 ROW = {host: [{"held": 100}] * 4 + [{}] * 6 for host in HOSTS}
 STATUS: dict[str, Any] = {
     "cluster": "lab",
+    "solution": None,
+    "unit": "split",
+    "problems": [],
     "hosts": {
         "h1": host_status("198.18.0.1", PROGRAMS),
         "h2": host_status("198.18.0.2", [*PROGRAMS[:5], process("worker-1", "BACKOFF", 2)]),
@@ -55,6 +58,8 @@ STATUS: dict[str, Any] = {
         "repairs": [],
         "copies": [],
         "disputed": False,
+        "lost": 0,
+        "miscounted": [],
         "rows": {"per_box": 100, "replicas": {"h1": ROW, "h2": ROW}, "union": ROW},
         "waits_for": [f"{n} splits of h{n} to be counted" for n in range(1, 6)],
         "stats": {"takeovers": 3, "duplicates": 7, "failures": 2, "wasted_ms": 3210},
@@ -72,6 +77,7 @@ STATUS: dict[str, Any] = {
             "refuses": "",
             "applied": 1200,
             "missing": None if host == "h3" else 0,
+            "twice": 0,
             "digest": host,
             "short_digest": host * 4,
             "published": False,

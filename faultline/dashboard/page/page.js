@@ -361,7 +361,7 @@ function showState(status) {
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
   const twice = Object.entries(status.replicas).filter(([, replica]) => replica.twice)
     .map(([name, replica]) => `${name} counted ${plural(replica.twice, unit)} twice`);
-  const isWrong = status.job?.miscounted?.length || (status.solution && status.job?.lost);
+  const isWrong = status.job?.miscounted?.length || status.job?.lost;
   const mistakes = twice.length || !isWrong ? twice : ["the counts are wrong"];
   const good = hasReplicas(status) ? (status.converged || status.in_step) && !mistakes.length && !isUnread : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
