@@ -30,8 +30,6 @@ from wc.core.replies import HostState
 
 #: The number of tweets in a generated file, and the most files in a job.
 TWEETS, MAX_FILES = 20, 20_000
-#: How long to wait for the first file if the solution has already raised an exception.
-BROKEN_SECONDS = 4.0
 
 
 def serial_counts(paths: Iterable[str]) -> dict[str, Counter[str]]:
@@ -210,8 +208,9 @@ def wait(drivers: Drivers, plan: Plan, until: str = "finished") -> str:
                 if all(f["finished"] or (until == "drained" and not f["has_work"]) for f in facts):
                     return ""
             stalled = max([time.monotonic() - silent_since, *(one["stalled"] for one in facts)])
-            is_broken = not done and problems(states.values())
-            if stalled > (BROKEN_SECONDS if is_broken else PATIENCE_SECONDS):
+            # Any other exception may be transient, for example if Redis was killed.
+            is_unfinished = not done and any("NotImplementedError" in text for text in found)
+            if stalled > (SETTLE_SECONDS if is_unfinished else PATIENCE_SECONDS):
                 return "\n  ".join([f"No file has been counted for {stalled:.0f} s.", *found])
             time.sleep(0.1)
 

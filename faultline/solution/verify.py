@@ -93,7 +93,7 @@ def _miscounted_files(files: list[File], replicas: dict[str, dict[str, int]]) ->
             hosts = tuple(host for host in times if times[host] == number)
             names[number, hosts].append(os.path.basename(file.path))
     for (number, hosts), those in sorted(names.items(), reverse=True):
-        who, what = format_list(hosts), miscounts.list_files(those)
+        who, what = format_list(hosts), miscounts.list_files(sorted(those))
         yield (
             f"{who} counted {what} {format_times(number)}."
             if number

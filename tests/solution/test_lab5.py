@@ -92,8 +92,8 @@ def test_wrong_counts_are_shown_while_the_job_is_still_running(hosts):
 
 
 def test_an_exception_is_shown_with_its_line_and_an_edit_lets_the_job_continue(hosts, tweets):
-    place = f"mrds.py, line {line_of(hosts, WRITE)}, in write: KeyError: 'oops'"
-    with edited(hosts, "mrds.py", WRITE, f"        {{}}['oops']\n{WRITE}"):
+    place = f"mrds.py, line {line_of(hosts, WRITE)}, in write: NotImplementedError"
+    with edited(hosts, "mrds.py", WRITE, f"        raise NotImplementedError\n{WRITE}"):
         assert place in hosts.call("start-job", "--input", tweets, code=1)["stuck"]
         assert hosts.call("status", code=1)["problems"] == [f"h1 worker-0 and 2 more: {place}"]
         log = hosts.fab("logs", "--host", "h2", "--process", "worker-0").stdout

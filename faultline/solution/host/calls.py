@@ -146,8 +146,9 @@ class Single(Replicated):
         # The shell exits at once, so that the server is not among the children that we wait for.
         start = 'LC_ALL=C "$0" --port 0 --unixsocket scratch.sock --save "" >/dev/null &'
         subprocess.run(["sh", "-c", start, self.site.server], cwd=HOME, check=True)
-        while not (HOME / "scratch.sock").exists():
-            time.sleep(0.005)
+        with chdir(HOME), socket.socket(socket.AF_UNIX) as probe:
+            while probe.connect_ex("scratch.sock"):
+                time.sleep(0.005)
         with self._rehearsal():
             self.site.load_library()
             self.grader.rds = self._storage()
