@@ -297,9 +297,8 @@ def compose(
         name: unanswered(answer) if isinstance(answer, HostError) else answer["state"]
         for name, answer in answers.items()
     }
-    with_redis = {
-        host.name: states[host.name] for host in inventory.replicas or inventory.solution_replicas
-    }
+    replica_hosts = inventory.replicas or inventory.solution_replicas
+    with_redis = {host.name: states[host.name] for host in replica_hosts}
     newest = latest(states.values())
     reached = reachability.reached_by_host(
         {name: one["reaches"] for name, one in snapshots.items() if one["reaches"]}
@@ -436,6 +435,7 @@ def _job(
         if state["reachable"] and not state.get("error")
     }
     reported = {host: one for host, one in dots.items() if "dots" in one}
+    facts = {host: job["solution"] for host, job in by_host.items() if "solution" in job}
     rows = (split_rows or SplitRows()).of(name, totals, reported)
     return {
         "name": name,
@@ -449,12 +449,8 @@ def _job(
         "losses": losses(jobs),
         "stream": job_status.stream,
         "missing": {host: holes(row) for host, row in rows["replicas"].items()},
-        "lost": drift.lost(by_host)
-        if "solution" in jobs[0] and len(reported) == len(states)
-        else 0,
-        "miscounted": [
-            h for h, j in by_host.items() if "solution" in j and j["solution"]["is_wrong"]
-        ],
+        "lost": drift.lost(by_host) if facts and len(reported) == len(states) else 0,
+        "miscounted": [host for host, one in facts.items() if one["is_wrong"]],
         "repair": "manual" if job_status.manual_repair else "auto",
         "repairs": drift.repairs(by_host),
         "rows": rows,

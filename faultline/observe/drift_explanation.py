@@ -26,8 +26,8 @@ def explain(status: Status) -> str:
         return "The replicas did not report their splits. Run `fab doctor` to see why."
     reaches = status["reachability"]
     is_cut = any(not reaches.get(a, {}).get(b, True) for a in rows for b in rows)
-    if miscounts := _miscounts(status, job):
-        sentences = [miscounts]
+    if status["solution"] and (miscounts := _miscounts(status, job)):
+        sentences = [*miscounts, "Run `fab verify` for details."]
     elif behind := {name: row for name, row in rows.items() if job["missing"][name]}:
         sentences = [_why_behind(status, job, behind)]
     else:
@@ -40,7 +40,7 @@ def explain(status: Status) -> str:
     return " ".join(sentences)
 
 
-def _miscounts(status: Status, job: JobStatus) -> str:
+def _miscounts(status: Status, job: JobStatus) -> list[str]:
     """Say what a solution has got wrong, without giving away how to fix it."""
     hosts = defaultdict(list)
     for name, replica in status["replicas"].items():
@@ -55,11 +55,7 @@ def _miscounts(status: Status, job: JobStatus) -> str:
     if not sentences and (job["miscounted"] or job["state"] == "incomplete"):
         wrong = format_list(job["miscounted"] or status["replicas"])
         sentences.append(f"The counts on {wrong} differ from a serial count of the same files.")
-    return (
-        " ".join([*sentences, "Run `fab verify` for details."])
-        if sentences and status["solution"]
-        else ""
-    )
+    return sentences
 
 
 def _why_behind(status: Status, job: JobStatus, behind: Totals) -> str:

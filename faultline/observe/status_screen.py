@@ -140,9 +140,8 @@ def _headline(status: Status) -> Text:
         word = running if status["in_step"] else "converged"
         return text.append(f"replicas {word}", style="green")
     differ = f"{format_list(silent)} unreachable" if silent else "replicas differ"
-    if not silent and (
-        unread := [name for name, one in status["replicas"].items() if one["error"]]
-    ):
+    unread = [name for name, replica in status["replicas"].items() if replica["error"]]
+    if unread and not silent:
         differ = f"{format_list(unread)} unreadable"
     return text.append(differ, style="yellow")
 

@@ -7,7 +7,6 @@ from functools import cached_property
 from typing import Any
 from zlib import crc32
 
-from cgroups.common.waiting import attempts
 from faultline.solution.host.records import Plan, read_plan
 from faultline.wc_client import old_hosts
 from faultline.wc_client.job_hosts import Answer, JobHosts
@@ -65,11 +64,8 @@ class Drivers(JobHosts):
     def require(
         self, call: str, hosts: Iterable[Host] | None = None, /, **values: Any
     ) -> dict[str, Answer]:
-        """Like `ask`, but wait for the drivers to start, and raise SolutionError on failure."""
-        for _ in attempts(SETTLE_SECONDS, 0.1):
-            replies = self.ask(call, hosts, **values)
-            if not any("is_down" in reply for reply in replies.values()):
-                break
+        """Like `ask`, but raise SolutionError if the request fails on any host."""
+        replies = self.ask(call, hosts, **values)
         for host, reply in replies.items():
             if "error" in reply:
                 raise SolutionError(f"{host}: {reply['error']}")

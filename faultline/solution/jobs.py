@@ -191,7 +191,8 @@ def first_problems(drivers: Drivers, plan: Plan) -> list[str]:
 
 def wait(drivers: Drivers, plan: Plan, until: str = "finished") -> str:
     """Wait until the job is "finished", or its queues are "drained". If it is stuck, return why."""
-    total, silent_since = sum(map(len, plan.files.values())), time.monotonic()
+    total, began = sum(map(len, plan.files.values())), time.monotonic()
+    silent_since = began
     with drivers.listener.activity() as show:
         while True:
             states = drivers.states("progress", seconds=2.0 if until == "finished" else 0.0)
@@ -210,7 +211,9 @@ def wait(drivers: Drivers, plan: Plan, until: str = "finished") -> str:
             stalled = max([time.monotonic() - silent_since, *(one["stalled"] for one in facts)])
             # Any other exception may be transient, for example if Redis was killed.
             is_unfinished = not done and any("NotImplementedError" in text for text in found)
-            if stalled > (SETTLE_SECONDS if is_unfinished else PATIENCE_SECONDS):
+            # The cause of an earlier stall may have just been fixed, so watch for a while.
+            waited = min(stalled, time.monotonic() - began + PATIENCE_SECONDS / 2)
+            if waited > (SETTLE_SECONDS if is_unfinished else PATIENCE_SECONDS):
                 return "\n  ".join([f"No file has been counted for {stalled:.0f} s.", *found])
             time.sleep(0.1)
 

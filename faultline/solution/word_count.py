@@ -185,6 +185,8 @@ class Solution:
             raise UsageError("This solution has one Redis server, so there is nothing to repair.")
         plan, reply, verdict = self._drivers.plan(job), {"seconds": 0.0}, []
         with jobs.held_back(self._drivers, plan):
+            if check:
+                jobs.settle(self._drivers)
             before = after = gather(self._drivers)
             if not check:
                 reply |= self._drivers.ask("repair", hosts[:1])[host := hosts[0].name]

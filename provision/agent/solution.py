@@ -32,7 +32,7 @@ class AskDriver(Request[dict[str, Any]]):
                 ask.sendall(json.dumps([self.call, self.values, self.seconds]).encode() + b"\n")
                 reply: dict[str, Any] = json.loads(ask.makefile("rb").readline())
         except (FileNotFoundError, ConnectionRefusedError):
-            return {"error": "The driver is not running. Run `fab provision`.", "is_down": True}
+            return {"error": "The driver is not running. Run `fab provision`."}
         except (OSError, ValueError):
             return {"error": "The driver did not answer. Run `fab logs --process driver`."}
         return reply

@@ -61,7 +61,8 @@ def of_program(
     if name == "redis":
         local = " 127.0.0.1" if capabilities(inventory).has_namespace else ""
         # Checkpoints are the task of lab 4. In lab 5, no design could survive a lost queue.
-        saving = "--appendonly yes --save ''" if is_replicated else "--save 1000000 1"
+        # With fsync, Redis would sometimes reply before it has written to its log.
+        saving = "--appendonly yes --appendfsync no" if is_replicated else "--save 1000000 1"
         options = f"--bind {host.address}{local} --protected-mode no {saving}"
         return {".redis": f"LC_ALL=C exec {shlex.quote(server)} {options}\n".encode()}
     settings = {

@@ -13,6 +13,7 @@ from provision.inventory.programs import Role, UserProgram
 from provision.inventory.schema import Host, Inventory
 
 RUN = "python3 -m faultline.solution.host"
+CONNECT = "import socket, sys; sys.exit(socket.socket(socket.AF_UNIX).connect_ex('driver.sock'))"
 
 
 def with_solution(inventory: Inventory) -> Inventory:
@@ -34,6 +35,6 @@ def with_solution(inventory: Inventory) -> Inventory:
             program(f"worker-{n}", (host for host in workers if n < workers[host]), RUN)
             for n in range(max(workers.values()))
         ),
-        program("driver", replicas, RUN),
+        program("driver", replicas, RUN, f'run:python3 -IS -c "{CONNECT}"'),
     )
     return replace(inventory, programs=(*programs, *inventory.programs))

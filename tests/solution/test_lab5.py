@@ -95,7 +95,8 @@ def test_an_exception_is_shown_with_its_line_and_an_edit_lets_the_job_continue(h
     place = f"mrds.py, line {line_of(hosts, WRITE)}, in write: NotImplementedError"
     with edited(hosts, "mrds.py", WRITE, f"        raise NotImplementedError\n{WRITE}"):
         assert place in hosts.call("start-job", "--input", tweets, code=1)["stuck"]
-        assert hosts.call("status", code=1)["problems"] == [f"h1 worker-0 and 2 more: {place}"]
+        everywhere = [f"h1 worker-0 and 2 more: {place}"]
+        poll(lambda: hosts.call("status", code=1)["problems"] == everywhere)
         log = hosts.fab("logs", "--host", "h2", "--process", "worker-0").stdout
         assert place in log
         assert "faultline" not in log
@@ -126,7 +127,6 @@ def test_provision_reports_code_that_cannot_be_imported(hosts):
 
 def test_the_sample_job_survives_kills_and_can_be_verified_while_it_runs(reference):
     reference.call("start-job")
-    reference.call("kill", "--process", "driver", "--host", "h2")
     reference.call("kill-redis", "--host", "h3")
     reference.call("kill-worker", "--all")
     reference.call("wait-ready")

@@ -41,7 +41,7 @@ def test_restarting_a_worker_or_the_driver_does_not_erase_the_counts(hosts, twee
 
 
 def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_fault(hosts):
-    name = hosts.call("stream", "--rate", "10", "--duration", "60", "--no-wait")["job"]
+    name = hosts.call("stream", "--rate", "5", "--duration", "200", "--no-wait")["job"]
     assert "still arriving" in hosts.call("verify", code=2)["reason"]
 
     def backlog():
@@ -49,7 +49,7 @@ def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_faul
         return job["total"] - job["applied"]
 
     with faultline.Cluster(hosts.path).pause_worker(all=True):
-        poll(lambda: backlog() > 14)  # the oldest of these files has waited for over a second
+        poll(lambda: backlog() > 7)  # the oldest of these files has waited for over a second
     hosts.call("end-stream")
     result = hosts.call("start-job", "--name", name)
     assert result["latency"]["max_ms"] > 1000

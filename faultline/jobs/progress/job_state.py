@@ -246,10 +246,8 @@ def _of_solution(
     if not all(one["finished"] for one in facts):
         left = sum(one["added"] - one["acknowledged"] for one in facts)
         counting = f"{plural(left, 'file')} to be counted" if left else "the solution to finish"
-        state, steps = (
-            "counting",
-            [*steps, STREAM_END if stream and not stream["stopped"] else counting],
-        )
+        steps.append(STREAM_END if stream and not stream["stopped"] else counting)
+        state = "counting"
     elif len(read) == replicas and all(one["is_exact"] for one in facts):
         state = "complete"
     else:

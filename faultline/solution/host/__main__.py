@@ -75,7 +75,9 @@ def _run_job() -> NoReturn:
 
 class Handler(socketserver.StreamRequestHandler):
     def handle(self) -> None:
-        call, values, seconds = json.loads(self.rfile.readline())
+        if not (line := self.rfile.readline()):  # a readiness check
+            return
+        call, values, seconds = json.loads(line)
         signal.alarm(int(seconds) + 5)  # in case even the deadline's thread cannot run
         requests = Requests(SITE)
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
+from threading import get_native_id
 from typing import Any
 
 import redis
@@ -48,7 +48,7 @@ class Site:
 
     def note(self, kind: str, text: str = "") -> None:
         with suppress(FileNotFoundError):  # the job or the code is being replaced
-            (unfinished := self.notes / f".{os.getpid()}").write_text(text, errors="replace")
+            (unfinished := self.notes / f".{get_native_id()}").write_text(text, errors="replace")
             unfinished.replace(self.notes / f"{self.label}.{kind}")
 
     def journal(self, job: str, origin: str = "") -> Journal:
