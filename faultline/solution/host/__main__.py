@@ -18,7 +18,7 @@ from typing import NoReturn
 from zlib import crc32
 
 from faultline.solution.host import jobs, mistakes
-from faultline.solution.host.calls import calls_for
+from faultline.solution.host.calls import calls_for, grader_driver
 from faultline.solution.host.records import PLAN, RUNNING, read_plan
 from faultline.solution.host.requests import Requests
 from faultline.solution.host.site import Site
@@ -116,6 +116,7 @@ def _install() -> None:
 
 
 def main() -> NoReturn:
+    grader_driver()  # once, instead of in every child
     server, keeper = None, Keeper()
     if SITE.name == "driver":
         _install()

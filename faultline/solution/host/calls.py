@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, contextmanager, suppress
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -22,18 +23,23 @@ from faultline.solution.host.records import File, Plan
 from faultline.solution.host.site import STREAM, Site
 
 HOME = Path.cwd()
-# The grader's driver makes the calls, with the patches in its sitecustomize.py.
-sys.path.insert(0, str(HOME / "faultline/grader/sandbox/clients"))
-sys.modules.pop("sitecustomize", None)  # the system may have one too
-GraderCalls = import_module("driver").Calls
-del sys.path[0], sys.modules["driver"]
+
+
+@cache
+def grader_driver() -> Any:
+    """Import the grader's driver, which applies the patches in its sitecustomize.py."""
+    sys.path.insert(0, str(HOME / "faultline/grader/sandbox/clients"))
+    sys.modules.pop("sitecustomize", None)  # the system may have one too
+    driver = import_module("driver")
+    del sys.path[0], sys.modules["driver"]
+    return driver
 
 
 class Replicated:
     """A solution of lab 5. Create one only in a child process, because it changes that process."""
 
     def __init__(self, site: Site, plan: Plan | None) -> None:
-        self.site, self.plan, self.grader = site, plan, GraderCalls()
+        self.site, self.plan, self.grader = site, plan, grader_driver().Calls()
         os.chdir(site.code)
         sys.path[0] = os.getcwd()
         connect = redis.Connection._connect
