@@ -182,17 +182,19 @@ class SentinelCluster(Cluster):
         """
         old = self.primary()
         self.write_setup(self.nodes[0], DOWN_AFTER)  # the notification script reads this file
-        self._configure_sentinel(DOWN_AFTER, failover_timeout=1.5, quorum=1)
+        self._configure_sentinel(DOWN_AFTER, quorum=1)
         try:
             eventually(lambda: self.primary() is not old, "a replica is promoted")
         finally:
-            self._configure_sentinel(NEVER, failover_timeout=NEVER, quorum=2)
+            self._configure_sentinel(NEVER, quorum=2)
         return self.primary()
 
-    def _configure_sentinel(self, down_after: float, failover_timeout: float, quorum: int) -> None:
+    def _configure_sentinel(self, down_after: float, quorum: int) -> None:
+        # The timeout stays short, because Sentinel also waits that long before it reconfigures a
+        # replica that seemed to be down during the failover.
         self.sentinels[0].execute_command(
             *("SENTINEL", "SET", SERVICE, "quorum", quorum),
-            *("failover-timeout", int(1000 * failover_timeout)),
+            *("failover-timeout", 1500),
             *("down-after-milliseconds", int(1000 * down_after)),
         )
 
