@@ -91,6 +91,14 @@ def test_wrong_counts_are_shown_while_the_job_is_still_running(hosts):
         assert "The counts on h1, h2 and h3 differ from a serial count" in printed
 
 
+def test_a_file_that_is_counted_before_add_file_returns_is_not_a_miscount(hosts):
+    add = "        self.local.xadd(IN, {FNAME: path})\n"
+    with edited(hosts, "stream.py", add, add + HANG):
+        hosts.call("start-job", "--no-wait", code=(0, 1))
+        poll(lambda: hosts.call("top")["words"])
+        assert "differ from a serial count" not in hosts.fab("status", code=(0, 1)).stdout
+
+
 def test_an_exception_is_shown_with_its_line_and_an_edit_lets_the_job_continue(hosts, tweets):
     place = f"mrds.py, line {line_of(hosts, WRITE)}, in write: NotImplementedError"
     with edited(hosts, "mrds.py", WRITE, f"        raise NotImplementedError\n{WRITE}"):

@@ -48,6 +48,7 @@ def run_driver(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
     def add(path: str) -> None:
         # An earlier attempt may have added the file, and failed before it could record that.
         if not (last := site.redis.xrevrange(STREAM, count=1)) or path not in last[0][1].values():
+            journal.add("adding")
             calls.add_file(path)
             last = site.redis.xrevrange(STREAM, count=1)
         if not last:

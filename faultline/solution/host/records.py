@@ -74,7 +74,8 @@ class Journal:
         self.entries: list[str] = []
         self.done: dict[int, float] = {}
         #: When the driver `connected`, `queued` the first files, `began` the job, last saw it
-        #: `move`, stopped adding files (`sent`), and `finished`.
+        #: `move`, stopped adding files (`sent`), and `finished`. While it is `adding` a file, that
+        #: file may be counted although it is not in ``entries`` yet.
         self.times: dict[str, float] = {}
         self._position = 0
         self.read()
@@ -93,6 +94,7 @@ class Journal:
                     if len(self.done) == len(self.entries):  # nothing could move until now
                         self.times["move"] = at
                     self.entries.append(value)
+                    self.times.pop("adding", None)
                 elif event == "done":
                     self.done |= dict.fromkeys(value, at)
                     self.times["move"] = at

@@ -120,7 +120,10 @@ class Requests:
         job["digest"] = f"{zlib.crc32(str(found).encode()):08x}" * 2
         job["counts"] = {word: counts[word]} if word is not None else {}
         # The counts of a file that is being written, or that cannot be recognized, are unknown.
-        is_known = is_idle and all(len(journals[o].read().entries) == len(shown[o]) for o in shown)
+        is_known = is_idle and all(
+            len(one.read().entries) == len(shown[origin]) and "adding" not in one.times
+            for origin, one in journals.items()
+        )
         job["solution"]["is_wrong"] = is_known and found != expected
         job["solution"]["top"] = counts.most_common(TOP_WORDS)
         job["solution"]["is_exact"] = found == sum(f.checksum for of in added.values() for f in of)
