@@ -4,11 +4,14 @@ Redis and Sentinel both rewrite their configuration files to record the current 
 uses a working copy of the provisioned file. At each start, this module regenerates the copy from
 the provisioned file and the Sentinels' current state.
 
-A replica starts at once, because it cannot be promoted until it has caught up (candidates.py). The
-primary has to be more careful, because the replicas discard any data that it lacks, and it may have
-lost some in a crash. It stays down if the Sentinels can promote another server, and then starts as
-a replica. If it is empty, it also waits until it has seen that every other server is empty. None of
-these waits has a time limit.
+A replica cannot be promoted until it has caught up (candidates.py). However, the Sentinels rely on
+what it reported before the restart for a few seconds, so it waits for that long if it is empty or
+the primary is down.
+
+The primary has to be more careful, because the replicas discard any data that it lacks, and it may
+have lost some in a crash. It stays down if the Sentinels can promote another server, and then
+starts as a replica. If it is empty, it also waits until it has seen that every other server is
+empty. None of the primary's waits has a time limit.
 """
 
 from __future__ import annotations
@@ -29,6 +32,8 @@ from wc.core.config import ReplicaAddress
 
 #: How often to poll the other servers, and to repeat a message while waiting, in seconds.
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0
+#: Sentinel promotes a replica on the strength of an INFO reply that is up to five seconds old.
+INFO_EXPIRY_SECONDS = 5.5
 #: An append-only file up to this size is considered to hold no keys or functions.
 EMPTY_BYTES = 1024
 #: The name of Sentinel's notification script in the ``work`` directory (see candidates.py).
@@ -86,18 +91,23 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     """
     has_data, said, speak_at = _has_data(setup), "", 0.0
     others = tuple(server for server in setup.servers if server != setup.own)
+    was_replica = _remembered(setup) not in (None, (setup.own.host, setup.own.port))
+    forgotten_at = time.monotonic() + INFO_EXPIRY_SECONDS * was_replica
     while True:
         # Ask the Sentinels last, so that they know about any promotion that the servers show.
         infos = candidates.survey(others, login)
         states = sentinels.states(setup.sentinels, setup.service, login)
         if (primary := _named(setup, states)) != setup.own:
-            return primary
-        if not (reason := obstacle(setup, has_data, infos, states)):
+            if (has_data and primary in infos) or time.monotonic() >= forgotten_at:
+                return primary
+            reason = "is waiting a few seconds, so that it cannot be promoted by mistake"
+        elif not (reason := obstacle(setup, has_data, infos, states)):
             return None
-        # A Sentinel would not know that this server is empty, and would keep waiting for it.
-        can_compare = not has_data and len(infos) == len(others) and len(states) >= setup.quorum
-        if can_compare and not candidates.eligible(setup, infos, states):
-            candidates.nominate(infos, login)
+        else:
+            # A Sentinel would not know that this server is empty, and would keep waiting for it.
+            can_compare = not has_data and len(infos) == len(others) and len(states) >= setup.quorum
+            if can_compare and not candidates.eligible(setup, infos, states):
+                candidates.nominate(infos, login)
         if reason != said or time.monotonic() >= speak_at:
             said, speak_at = reason, time.monotonic() + MESSAGE_SECONDS
             say(f"this server {reason}")

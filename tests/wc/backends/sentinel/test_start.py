@@ -117,6 +117,41 @@ def test_a_new_cluster_does_not_wait_for_all_of_its_hosts(tmp_path):
     assert "promote h2" in start.obstacle(setup, False, {SERVERS[1]: RESTARTED}, {})
 
 
+@pytest.fixture
+def clock(monkeypatch):
+    """A clock that only moves when the start-up code sleeps."""
+    sleeps = []
+    fake = mock.Mock(sleep=sleeps.append, monotonic=lambda: sum(sleeps))
+    monkeypatch.setattr(start, "time", fake)
+    return fake
+
+
+@pytest.mark.parametrize(
+    ("was_replica", "has_data", "is_primary_up", "must_wait"),
+    [
+        (True, False, True, True),
+        (True, True, False, True),
+        (True, True, True, False),
+        (False, False, False, False),
+    ],
+)
+def test_a_restarted_replica_is_not_promoted_for_the_data_that_it_used_to_have(
+    tmp_path, monkeypatch, clock, was_replica, has_data, is_primary_up, must_wait
+):
+    """For five seconds, Sentinel trusts the priority and offset from before the restart."""
+    if was_replica:
+        (tmp_path / "redis.conf").write_text(start.redis_text("port 1", "secret", SERVERS[0]))
+    (tmp_path / "appendonlydir").mkdir()
+    (tmp_path / "appendonlydir/aof").write_bytes(bytes(2 * start.EMPTY_BYTES * has_data))
+    infos = {SERVERS[0]: CURRENT | {"role": "master"}} if is_primary_up else {}
+    monkeypatch.setattr(start.candidates, "survey", lambda *_: infos)
+    monkeypatch.setattr(start.sentinels, "states", lambda *_: {})
+    setup = replace(SETUP, host="h2", work=tmp_path, data=tmp_path)
+    assert start.choose_primary(setup, mock.Mock()) == SERVERS[0]
+    assert clock.monotonic() > 5 if must_wait else clock.monotonic() == 0
+
+
+@pytest.mark.usefixtures("clock")
 def test_a_replica_keeps_its_previous_role_if_no_sentinel_responds(tmp_path):
     (tmp_path / "redis.conf").write_text(start.redis_text("port 1", "secret", SERVERS[1]))
     login = mock.MagicMock()
