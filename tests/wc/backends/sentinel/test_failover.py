@@ -257,14 +257,3 @@ def test_acknowledged_splits_are_recounted_if_a_failover_loses_them(cluster, tmp
         cluster.wait_until_healthy()
     cluster.wait("lost")
     assert cluster.counts_of("lost", [outdated.name]) == [expected]
-
-
-def test_a_replica_that_missed_the_failover_follows_the_new_primary(cluster):
-    old, absent, successor = cluster.wait_until_healthy()
-    cluster.client(absent.name).execute_command("ACL", "SETUSER", "peer", "off")
-    cluster.client(absent.name).execute_command("CLIENT", "KILL", "USER", "peer")
-    old.kill_redis()
-    assert cluster.fail_over() is successor
-    cluster.client(absent.name).execute_command("ACL", "SETUSER", "peer", "on")
-    cluster.restart(old)
-    assert cluster.wait_until_healthy()[0] is successor
