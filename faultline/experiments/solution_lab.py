@@ -8,21 +8,26 @@ from pathlib import Path
 from typing import Any
 from zlib import crc32
 
+from cgroups.common.waiting import wait_until
 from cgroups.common.wording import plural
 from faultline.experiments.lab import HOSTS, PER_HOST, LabCluster
 from faultline.experiments.theory import Expectations
-from faultline.solution.drivers import PATIENCE_SECONDS
+from faultline.solution.drivers import PATIENCE_SECONDS, Drivers
 from faultline.solution.tweets import make_data
 from faultline.wc_client.job_hosts import Answer
 from provision.host import solution_files
 from provision.inventory.schema import Inventory
+from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.result import Listener
 from wc.core.files.archive import unpack
 
 #: The average size of a generated tweet, in bytes.
 TWEET_BYTES = 135
 #: How long a job may take, even if it keeps making progress, as it may while Redis is rolled back.
 JOB_SECONDS = 4 * PATIENCE_SECONDS
+#: How long to wait for a job's first checkpoint. The starters take one every 2 s.
+CHECKPOINT_SECONDS = 3.0
 
 
 class SolutionLab(LabCluster):
@@ -73,6 +78,21 @@ class SolutionLab(LabCluster):
             self.fab("wait-ready")
             if self._provisioned and self._provisioned["slow"]:
                 self.limit_workers()
+
+    def inject(self, fault: str) -> None:
+        if fault.startswith("kill-redis"):
+            self.await_checkpoint()
+        super().inject(fault)
+
+    def await_checkpoint(self) -> None:
+        """Wait for the first checkpoint, because lab 4 does not require recovery without one."""
+        with Drivers(open_inventory(str(self.inventory)), Listener()) as drivers:
+
+            def has_saved() -> bool:
+                return any(reply.get("saved") for reply in drivers.ask("checkpoint").values())
+
+            if not wait_until(has_saved, CHECKPOINT_SECONDS, 0.1):
+                self.effects.append(f"no checkpoint was saved within {CHECKPOINT_SECONDS:g} s")
 
     def start(self, pattern: str, *options: str) -> str:
         return self._start("start-job", "--input", pattern, *options)

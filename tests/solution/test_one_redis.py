@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 import faultline
+from faultline.solution.drivers import Drivers
+from provision.reporting.result import Listener
 from tests.netns import CHECKOUT, FAB, poll
 from tests.solution.conftest import edited, solution_cluster
 
@@ -56,6 +58,16 @@ def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_faul
     assert Path(hosts.call("timeline")["png"]).parent == Path(result["run"])
     events = Path(result["run"], "events.jsonl").read_text().splitlines()
     assert {json.loads(line)["kind"] for line in events} == {"pause-worker"}
+
+
+def test_checkpoints_start_after_the_workers_as_they_do_in_the_course(hosts, tweets):
+    """This solution waits for the workers, and then takes its checkpoints."""
+    start = "    threading.Thread("
+    wait = '    while not rds.rds.exists("count"):\n        time.sleep(0.1)\n'
+    with edited(hosts, "checkpoint.py", start, wait + start):
+        assert hosts.call("start-job", "--input", tweets)["complete"]
+        with Drivers(hosts.inventory, Listener()) as drivers:
+            assert drivers.require("checkpoint")["h1"]["saved"]
 
 
 def test_an_error_in_the_lua_library_names_its_line(hosts):

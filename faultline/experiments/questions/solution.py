@@ -137,6 +137,7 @@ def before_reading(lab: SolutionLab) -> Arms:
         lab.cluster(slow=True)
         answer = lab.follow(name := lab.start(text))
         for fault in faults:
+            lab.await_checkpoint()
             lab.fab(fault)
             lab.fab("wait-ready")
             lab.effects.append(f"{fault}: after the job had finished")

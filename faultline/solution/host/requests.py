@@ -67,6 +67,13 @@ class Requests:
         journal = self._site.journal(self._plan.name if self._plan else "")
         self.reply |= {"added": len(journal.entries), "done": journal.done, "times": journal.times}
 
+    def checkpoint(self) -> None:
+        """Say whether Redis has saved a checkpoint since the workers began the job."""
+        site = self._site
+        began = site.journal(self._plan.name if self._plan else "").times.get("began", time.time())
+        dumps = Path(site.drivers[site.origin]).with_name("redis").glob("dump.rdb")
+        self.reply["saved"] = any(dump.stat().st_mtime > began for dump in dumps)
+
     def progress(self, seconds: float) -> None:
         """Wait up to ``seconds`` for the job to finish, and describe it without any counts."""
         journal = self._site.journal(self._plan.name if self._plan else "")
