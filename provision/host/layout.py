@@ -59,7 +59,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     folder, cluster = inventory.folder(host), inventory.cluster_folder(host)
     etc = (
         *("redis.conf", "users.acl", "wc.json", "programs.conf", "supervisord.conf", ROSTER),
-        *("servers.json", "sentinel.conf", "sentinel.acl"),
+        *("servers.json", "sentinel.conf", "sentinel.acl", SOLUTION),
     )
     inside = (
         *("etc", "etc/secrets", "log", "run", "redis", "sentinel", "jobs", "crash", "env"),
@@ -86,6 +86,8 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
 #: The file in etc/ that lists the cluster's hosts. Hosts that were removed from the inventory stay
 #: listed until they are destroyed.
 ROSTER = "hosts.json"
+#: The archive in etc/ that holds a student's solution.
+SOLUTION = "solution.files"
 
 
 #: The file in etc/secrets/ that holds object store credentials.

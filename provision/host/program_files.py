@@ -35,6 +35,9 @@ def install(
     `packages` maps program names to their pip bundles.
     """
     root = inventory.folder(host)
+    if host in inventory.solution_replicas:
+        archive, code = solution_files.archive_path(inventory, host), solution_files.code(inventory)
+        yield from operations.file(facts, archive, code, group=group, mode=0o640)
     for program in inventory.programs_of(host):
         name, bundle = program.name, packages.get(program.name)
         paths, environments = ProgramPaths(root, name), f"{inventory.cluster_folder(host)}/env"

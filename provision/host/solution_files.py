@@ -1,6 +1,7 @@
 """The files of the programs that run a solution (see faultline/solution/host/).
 
-Only the drivers get the solution's code, so only they restart after an edit.
+The solution's code is in a separate archive, which the drivers watch. An edit therefore takes
+effect without waiting for any program to restart and import pandas again.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from pathlib import Path
 
 from provision.build.cache import PACKAGES
 from provision.connect.factory import capabilities
-from provision.host.layout import ProgramPaths
+from provision.host.layout import SOLUTION, ProgramPaths
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import UsageError
@@ -45,6 +46,10 @@ def _files(folder: Path) -> Iterator[Path]:
             yield from _files(path)
 
 
+def archive_path(inventory: Inventory, host: Host) -> str:
+    return f"{inventory.folder(host)}/etc/{SOLUTION}"
+
+
 def job_folder(inventory: Inventory) -> Path:
     """Return the directory in which the controller describes the current job to all hosts."""
     return Path(inventory.folder(inventory.hosts[0]), "solution")
@@ -73,9 +78,10 @@ def of_program(
         "addresses": {one.name: one.address for one in replicas},
         "drivers": {h.name: ProgramPaths(inventory.folder(h), "driver").work for h in replicas},
         "jobs": str(job_folder(inventory)),
+        "archive": archive_path(inventory, host),
         "server": server,
     }
     paths = sorted(path for pattern in SOURCES for path in PACKAGES.glob(pattern))
     files = {str(path.relative_to(PACKAGES)): path.read_bytes() for path in paths}
     files["settings.json"] = json.dumps(settings).encode()
-    return files | ({"solution.tar": code(inventory)} if name == "driver" else {})
+    return files

@@ -131,6 +131,7 @@ def test_provision_reports_code_that_cannot_be_imported(hosts):
     with edited(hosts, "mrds.py", READ, "        total = (]\n", code=2) as printed:
         assert f"mrds.py, line {line_of(hosts, 'total = (]')}: SyntaxError" in printed
         assert "Traceback" not in printed
+        assert "restart" not in printed
 
 
 def test_the_sample_job_survives_kills_and_can_be_verified_while_it_runs(reference):

@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 from zlib import crc32
 
 from faultline.solution.host import jobs, mistakes
@@ -35,7 +35,8 @@ class Keeper:
         """Replace the child if the job or the code has changed, or if it has failed."""
         wanted = 0, Path()
         with suppress(FileNotFoundError):
-            wanted = Path(SITE.jobs, PLAN).stat().st_mtime_ns, SITE.code.resolve(strict=True)
+            code = SITE.latest_code.resolve(strict=True)
+            wanted = Path(SITE.jobs, PLAN).stat().st_mtime_ns, code
         if wanted != self._running:
             self._end()
             self._running, self._retry_at = wanted, 0.0
@@ -96,14 +97,24 @@ class Handler(socketserver.StreamRequestHandler):
 
 
 class Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
-    timeout = POLL_SECONDS
+    timeout, _installed = POLL_SECONDS, 0
+
+    def update_code(self) -> None:
+        """Install the solution if `fab provision` has replaced its archive."""
+        if (written := os.stat(SITE.archive).st_mtime_ns) != self._installed:
+            _install()
+            self._installed = written
+
+    def process_request(self, *arguments: Any) -> None:
+        self.update_code()  # so that a request never runs code that has been replaced
+        super().process_request(*arguments)
 
 
 def _install() -> None:
     """Unpack the solution into a new directory, and switch the driver and its workers to it."""
-    archive = Path("solution.tar")
+    archive = Path(SITE.archive)
     folder = Path(f"{mistakes.CODE}{crc32(archive.read_bytes()):08x}")
-    if SITE.code != folder.resolve():
+    if SITE.latest_code != folder.resolve():
         with tarfile.open(archive) as tar:
             tar.extraction_filter = lambda member, _: member  # we packed it ourselves
             tar.extractall(folder)  # noqa: S202
@@ -119,9 +130,9 @@ def main() -> NoReturn:
     grader_driver()  # once, instead of in every child
     server, keeper = None, Keeper()
     if SITE.name == "driver":
-        _install()
         Path("driver.sock").unlink(missing_ok=True)
         server = Server("driver.sock", Handler)
+        server.update_code()
     os.environ["OPENBLAS_NUM_THREADS"] = "1"  # or every process would start a thread for each core
     with suppress(ImportError):
         import_module("pandas")  # once, instead of in every child
@@ -130,6 +141,7 @@ def main() -> NoReturn:
         if server:
             server.handle_request()
             server.collect_children()
+            server.update_code()
         else:
             time.sleep(POLL_SECONDS)
 

@@ -30,6 +30,7 @@ class Site:
     addresses: dict[str, str]
     drivers: dict[str, str]
     jobs: str
+    archive: str
     server: str
 
     @property
@@ -37,9 +38,14 @@ class Site:
         return f"{self.host} {self.name}"
 
     @property
-    def code(self) -> Path:
+    def latest_code(self) -> Path:
         """The directory with the current version of the solution."""
         return Path(self.drivers[self.origin], "code").resolve()
+
+    @cached_property
+    def code(self) -> Path:
+        """The directory with the version that this process runs. Only use it in a child."""
+        return self.latest_code
 
     @property
     def notes(self) -> Path:
