@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
-from zlib import crc32
 
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments
@@ -32,8 +31,8 @@ def subject() -> Subject:
     inventory, built_in = open_inventory(None, reaches_hosts=False), all_experiments()
     if not (lab := inventory.solution.lab):
         return Subject("", built_in)
-    checksum = crc32(solution_files.code(inventory))
-    code = f"the solution in {inventory.path.parent.absolute()} (checksum {checksum:08x})"
+    checksum = solution_files.version(inventory)
+    code = f"the solution in {inventory.path.parent.absolute()} (checksum {checksum})"
     other_lab, own = "Lab 4" if lab == 5 else "Lab 5", all_experiments(["solution"])
     possible = {n: replace(one, code=code) for n, one in own.items() if one.lab != other_lab}
     skipped = {

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import cached_property
 from typing import Any
-from zlib import crc32
 
 from faultline.solution.host.records import Plan, read_plan
 from faultline.wc_client import old_hosts
@@ -41,7 +40,7 @@ class Drivers(JobHosts):
     @cached_property
     def code(self) -> str:
         """The checksum of the solution's files in the inventory's directory."""
-        return f"{crc32(solution_files.code(self.inventory)):08x}"
+        return solution_files.version(self.inventory)
 
     def ask(
         self, call: str, hosts: Iterable[Host] | None = None, /, **values: Any

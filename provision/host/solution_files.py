@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from zlib import crc32
 
 from provision.build.cache import PACKAGES
 from provision.connect.factory import capabilities
@@ -21,27 +22,44 @@ from wc.core.files.archive import ArchiveError, pack
 
 #: The files that belong to a solution. The others in its directory may be data or results.
 SUFFIXES = (".py", ".lua", ".json", ".ini", ".cfg", ".yaml", ".yml")
+#: A text file of up to this many bytes may be a word list. Larger ones are assumed to be input.
+SMALL = 1 << 20
 SOURCES = ("faultline/solution/host/*.py", "faultline/grader/sandbox/clients/[ds]*.py")
 
 
 def code(inventory: Inventory) -> bytes:
     """Return an archive of the solution's files. Raises UsageError if there is no solution."""
+    return _pack(inventory, lambda _: True, {".version": version(inventory).encode()})
+
+
+def version(inventory: Inventory) -> str:
+    """Return a checksum of the solution that does not change when notes or results are saved."""
+
+    def is_code(path: Path) -> bool:
+        return path.suffix not in (".txt", ".json") or path.name == "config.json"
+
+    return f"{crc32(_pack(inventory, is_code, {})):08x}"
+
+
+def _pack(inventory: Inventory, wanted: Callable[[Path], bool], extra: dict[str, bytes]) -> bytes:
     folder = inventory.path.parent.absolute()
     if not (folder / "worker.py").is_file():
         raise UsageError(
             f"There is no worker.py in {folder}. Keep {inventory.path.name} next to your solution."
         )
+    names = [str(path.relative_to(folder)) for path in _files(folder) if wanted(path)]
     try:
-        return pack((str(path.relative_to(folder)) for path in _files(folder)), folder, "solution")
+        return pack([*names, *inventory.solution.files], folder, "solution", extra)
     except ArchiveError as error:
         raise UsageError(str(error)) from None
 
 
 def _files(folder: Path) -> Iterator[Path]:
-    """Yield the code and settings in a directory, and in subdirectories that contain code."""
+    """Yield the solution's files in a directory, and in subdirectories that contain code."""
     for path in sorted(folder.glob("[!.]*")):
-        if path.is_file() and path.suffix in SUFFIXES:
-            yield path
+        if path.is_file():
+            if path.suffix in SUFFIXES or (path.suffix == ".txt" and path.stat().st_size <= SMALL):
+                yield path
         elif not path.is_symlink() and (any(path.glob("*.py")) or any(path.glob("*.lua"))):
             yield from _files(path)
 

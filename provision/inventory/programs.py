@@ -23,7 +23,7 @@ _READY = fields.text(
     r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
     '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
 )
-_FILES = fields.texts("a list of paths relative to the inventory file")
+FILES = fields.texts("a list of paths relative to the inventory file")
 PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
 
 
@@ -46,7 +46,7 @@ class ProgramKeys:
     hosts: Annotated[tuple[str, ...], fields.texts("a list of host names")] = ()
     #: Extra files and directories to copy to the hosts, up to 256 MiB in total. A file next to the
     #: inventory is copied automatically if a command or variable mentions it.
-    files: Annotated[tuple[str, ...], _FILES] = ()
+    files: Annotated[tuple[str, ...], FILES] = ()
     #: Environment variables for `command`, `init` and `ready`.
     environment: Annotated[tuple[tuple[str, str], ...], fields.variables()] = ()
     #: Python packages to install in a virtual environment for the program. By default, it uses the

@@ -16,7 +16,7 @@ from typing import Annotated
 
 from provision.inventory import fields
 from provision.inventory.fields import absolute_path, boolean, choice, nearest, number, size, text
-from provision.inventory.programs import PIP, UserProgram
+from provision.inventory.programs import FILES, PIP, UserProgram
 from provision.own_namespaces import is_only_user
 from provision.text_files import read_credentials
 from wc.core.host_settings import HostSettings
@@ -180,6 +180,8 @@ class SolutionSettings:
     lab: Annotated[int | None, number(1, 5)] = None
     #: The Python packages that the solution needs. redis-py is always installed.
     pip: Annotated[tuple[str, ...], PIP] = ("redis==4.6.0", "pandas>=2,<3")
+    #: Additional files and directories that the solution reads, relative to the inventory.
+    files: Annotated[tuple[str, ...], FILES] = ()
 
 
 @dataclass(frozen=True)

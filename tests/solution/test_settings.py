@@ -46,13 +46,16 @@ def test_settings_that_a_solution_cannot_honor_are_refused(starter, old, new, me
 
 def test_hosts_get_the_code_but_not_data_results_or_environments(starter):
     ignored = ("data/a.csv", "report/a.json", ".venv/a.py", "venv/pyvenv.cfg", "venv/bin/a.py")
-    for name in ("helpers/words.py", "notes.txt", *ignored):
+    shipped = ("helpers/words.py", "dictionary.txt", "data/stop.csv")
+    starter.write_text(starter.read_text() + 'files = ["data/stop.csv"]\n')
+    starter.with_name("book.txt").write_text("word " * 300_000)
+    for name in (*shipped, *ignored):
         (starter.parent / name).parent.mkdir(parents=True, exist_ok=True)
         (starter.parent / name).touch()
     with tarfile.open(fileobj=io.BytesIO(code(load(starter)))) as tar:
         names = set(tar.getnames())
-    assert {"worker.py", "mylib.lua", "config.json", "helpers/words.py"} <= names
-    assert names.isdisjoint(("notes.txt", *ignored))
+    assert {"worker.py", "mylib.lua", "config.json", *shipped} <= names
+    assert names.isdisjoint(("book.txt", *ignored))
 
     starter.with_name("worker.py").unlink()
     with pytest.raises(UsageError, match=r"no worker\.py"):
@@ -74,6 +77,8 @@ def test_every_question_is_either_measured_or_skipped_with_a_reason(starter):
 def test_results_are_not_reused_after_an_edit(starter):
     before = subject().experiments["crashes"]
     result = replace(CRASHES, question=before.question, code=before.code)
-    assert answers(result, before)
+    for name in ("notes.txt", "verdict.json"):
+        starter.with_name(name).write_text("not code")
+    assert answers(result, subject().experiments["crashes"])
     starter.with_name("mrds.py").write_text("# edited")
     assert not answers(result, subject().experiments["crashes"])

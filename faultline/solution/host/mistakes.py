@@ -40,6 +40,8 @@ def describe(error: BaseException, doing: str) -> str:
     summary = ": ".join(filter(None, (place, type(error).__name__, text)))
     if isinstance(error, ModuleNotFoundError):
         summary += ". If it is a package, add it to pip under [solution] in the inventory."
+    elif isinstance(error, FileNotFoundError):
+        summary += ". If the file is yours, add it to files under [solution] in the inventory."
     sys.stderr.write("".join([*traceback.format_list(frames), summary, "\n"]))
     return summary
 

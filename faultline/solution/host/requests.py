@@ -16,7 +16,6 @@ from typing import Any
 
 from redis import RedisError
 
-from faultline.solution.host import mistakes
 from faultline.solution.host.calls import calls_for
 from faultline.solution.host.records import File, Journal, Plan, checksum, read_plan
 from faultline.solution.host.site import Site
@@ -35,7 +34,7 @@ class Requests:
     def __init__(self, site: Site) -> None:
         self._site, self._plan = site, read_plan(Path(site.jobs), site.drivers)
         self.calls = calls_for(site, self._plan)
-        self.reply: dict[str, Any] = {"code": site.code.name.removeprefix(mistakes.CODE)}
+        self.reply: dict[str, Any] = {"code": site.version}
 
     def check(self) -> None:
         self.calls.load()

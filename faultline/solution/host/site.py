@@ -48,6 +48,10 @@ class Site:
         return self.latest_code
 
     @property
+    def version(self) -> str:
+        return (self.code / ".version").read_text()
+
+    @property
     def notes(self) -> Path:
         """The directory in which processes report on running the current job and code."""
         return self.code / ".notes"
