@@ -15,6 +15,8 @@ from faultline.solution.host.records import File, Plan, checksum
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list, format_times
 
+START_AGAIN = "To test your current code, run `fab provision` and start a new job."
+
 
 def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
     """Return the verdict. If it is invalid, its `reason` says which files explain that."""
@@ -23,7 +25,7 @@ def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
         revision=0, words=0, tokens=0, replicas={}, without=[],
     )  # fmt: skip
     try:
-        files, replicas = _read(drivers, plan)
+        files, replicas, is_current = _read(drivers, plan)
         expected = jobs.serial_counts(file.path for file in files)
         if changed := [f.path for f in files if checksum(expected[f.path]) != f.checksum]:
             raise SolutionError(f"{miscounts.list_files(changed)} changed after the job started.")
@@ -41,8 +43,11 @@ def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
     ]
     rows.sort(key=lambda row: (-abs(row[3] - row[4]), row[2]))
     answer |= {"words": len(total), "tokens": total.total(), "differences": rows[: limit or None]}
-    if not rows:
+    if not rows and is_current:
         return answer | {"verdict": "valid"}
+    if not rows:
+        reason = "The counts are right, but the job has run a different version of your code."
+        return answer | {"reason": f"{reason} {START_AGAIN}"}
     host = max(wrong, key=lambda host: len(wrong[host]))
     if way := miscounts.describe_tokenizer(total, replicas[host]):
         causes = [f"Unlike the serial count, the solution {way}.", miscounts.word_rule(expected)]
@@ -52,6 +57,8 @@ def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
             " they were split into words differently.",
             miscounts.word_rule(expected),
         ]
+    if not is_current:
+        causes.append(f"The job has run a different version of your code. {START_AGAIN}")
     return answer | {"verdict": "invalid", "reason": " ".join(causes)}
 
 
@@ -67,8 +74,8 @@ def verdict_lines(answer: Verdict) -> list[str]:
     ]
 
 
-def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str, int]]]:
-    """Return the files that were added, and each replica's counts."""
+def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str, int]], bool]:
+    """Return the added files, each replica's counts, and whether only the current code has run."""
     journals = drivers.require("journal")
     if plan.kind == "stream" and not all("sent" in one["times"] for one in journals.values()):
         raise SolutionError("Files are still arriving. Wait, or run `fab end-stream`.")
@@ -82,7 +89,8 @@ def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str,
     files = [file for host, one in journals.items() for file in plan.files[host][: one["added"]]]
     if not files:
         raise SolutionError("No file has been added. Run `fab status` to see why.")
-    return files, {host: reply["counts"] for host, reply in replies.items()}
+    is_current = all(one.get("versions") == [drivers.code] for one in journals.values())
+    return files, {host: reply["counts"] for host, reply in replies.items()}, is_current
 
 
 def _miscounted_files(files: list[File], replicas: dict[str, dict[str, int]]) -> Iterator[str]:

@@ -110,7 +110,13 @@ def test_an_exception_is_shown_with_its_line_and_an_edit_lets_the_job_continue(h
         assert "faultline" not in log
     assert "not running the code" in hosts.fab("top", code=0).stderr
     hosts.fab("provision")
-    assert hosts.call("verify")["verdict"] == "valid"
+    assert "The counts are right" in hosts.call("verify", code=2)["reason"]
+
+
+def test_code_gets_no_credit_for_a_job_that_another_version_counted(reference, tweets):
+    reference.call("start-job", "--input", tweets)
+    with edited(reference, "mrds.py", WRITE, f"        counts = {{}}\n{WRITE}"):
+        assert "different version" in reference.call("verify", code=2)["reason"]
 
 
 def test_a_stuck_worker_is_shown_with_its_line(hosts, tweets):

@@ -73,6 +73,8 @@ def run_driver(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
         if event not in journal.read().times:
             journal.add(event)
 
+    if site.version not in journal.versions:
+        journal.add("version", site.version)
     call(site.load_library)
     call(calls.load)
     call(partial(calls.connect, is_first="connected" not in journal.times))

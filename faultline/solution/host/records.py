@@ -77,6 +77,8 @@ class Journal:
         #: `move`, stopped adding files (`sent`), and `finished`. While it is `adding` a file, that
         #: file may be counted although it is not in ``entries`` yet.
         self.times: dict[str, float] = {}
+        #: The checksum of each version of the solution that has run during the job.
+        self.versions: set[str] = set()
         self._position = 0
         self.read()
 
@@ -98,6 +100,8 @@ class Journal:
                 elif event == "done":
                     self.done |= dict.fromkeys(value, at)
                     self.times["move"] = at
+                elif event == "version":
+                    self.versions.add(value)
                 elif event == "reopened":
                     self.times["move"] = at
                     del self.times["finished"]

@@ -65,6 +65,7 @@ class Requests:
     def journal(self) -> None:
         journal = self._site.journal(self._plan.name if self._plan else "")
         self.reply |= {"added": len(journal.entries), "done": journal.done, "times": journal.times}
+        self.reply["versions"] = sorted(journal.versions)
 
     def checkpoint(self) -> None:
         """Say whether Redis has saved a checkpoint since the workers began the job."""
