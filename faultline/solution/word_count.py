@@ -125,10 +125,11 @@ class Solution:
         plan = self._start("stream", name, inputs, RATE.option("--rate", rate), seconds)
         if no_wait:
             return self._leave_running(plan)
+        stuck = ""
         with suppress(KeyboardInterrupt):  # Ctrl-C only ends the stream
-            jobs.wait(self._drivers, plan)
+            stuck = jobs.wait(self._drivers, plan)
         (self._drivers.folder / END).touch()
-        return self._follow(plan, words)
+        return self._follow(plan, words, stuck)
 
     def end_stream(self, job: str | None = None) -> Outcome:
         name = self._drivers.plan(job).name
@@ -147,8 +148,8 @@ class Solution:
         lines = problems or ["Run `fab status --watch` or `fab dashboard` to follow it."]
         return Result({"job": plan.name, "attached": False}, lines, " ".join(problems))
 
-    def _follow(self, plan: Plan, words: int) -> Outcome:
-        stuck = jobs.wait(self._drivers, plan)
+    def _follow(self, plan: Plan, words: int, stuck: str = "") -> Outcome:
+        stuck = stuck or jobs.wait(self._drivers, plan)
         is_exact = not stuck and jobs.settle(self._drivers)
         answer = record(self._drivers, plan, is_complete=is_exact)
         answer["stuck"] = stuck
