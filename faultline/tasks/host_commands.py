@@ -211,7 +211,8 @@ class HostCommands(Commands):
         if process is None and len(inventory.programs) == 1:
             process = inventory.programs[0].name
         if process is None:
-            raise UsageError("Specify --process, as in `fab logs --process supervisord`.")
+            example = "worker-0" if inventory.has_word_count else "supervisord"
+            raise UsageError(f"Specify --process, as in `fab logs --process {example}`.")
         hosts = named_hosts(inventory, "--host", host)
         if host is None:
             hosts = logs.hosts_of(inventory, process)
