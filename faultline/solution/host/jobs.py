@@ -17,7 +17,7 @@ from redis import ConnectionError, RedisError, TimeoutError
 
 from faultline.solution.host import mistakes
 from faultline.solution.host.calls import Replicated
-from faultline.solution.host.records import END, HOLD, Plan
+from faultline.solution.host.records import END, HOLD, Journal, Plan
 from faultline.solution.host.site import STREAM, Site
 
 #: How often to check for files that are due or acknowledged. It limits the precision of latencies.
@@ -88,6 +88,14 @@ def run_driver(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
         time.sleep(POLL_SECONDS)
     note_once("began")
     threading.Thread(target=_watch_queue, args=(site, plan), daemon=True).start()
+    _follow_job(site, journal, calls, add_due)
+
+
+def _follow_job(
+    site: Site, journal: Journal, calls: Replicated, add_due: Callable[[float], None]
+) -> NoReturn:
+    """Add files as they become due, start the checkpoints, and record when the job finishes."""
+    call = partial(_call, site)
     checked, checkpoints_due = 0.0, time.monotonic() + FIRST_READ_SECONDS
     while True:
         add_due(time.time() - journal.read().times["began"])
