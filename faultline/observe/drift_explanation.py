@@ -50,7 +50,8 @@ def _miscounts(status: Status, job: JobStatus) -> list[str]:
         for number, names in hosts.items()
         if number
     ]
-    if lost := job["lost"]:
+    # If there are counts that no file explains, a file may have been split into other words.
+    if (lost := job["lost"]) and not job["miscounted"]:
         sentences.append(f"No replica has the counts of {plural(lost, 'acknowledged file')}.")
     if not sentences and (job["miscounted"] or job["state"] == "incomplete"):
         wrong = format_list(job["miscounted"] or status["replicas"])

@@ -51,6 +51,8 @@ def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
     host = max(wrong, key=lambda host: len(wrong[host]))
     if way := miscounts.describe_tokenizer(total, replicas[host]):
         causes = [f"Unlike the serial count, the solution {way}.", miscounts.word_rule(expected)]
+    elif replicas[host] and _lacks_markers(files, replicas[host]):
+        causes = ["The solution seems to drop or change some words.", miscounts.word_rule(expected)]
     else:
         causes = [*_miscounted_files(files, replicas)] or [
             "Every file is on every replica, so parts of files were skipped or counted again, or"
@@ -91,6 +93,11 @@ def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str,
         raise SolutionError("No file has been added. Run `fab status` to see why.")
     is_current = all(one.get("versions") == [drivers.code] for one in journals.values())
     return files, {host: reply["counts"] for host, reply in replies.items()}, is_current
+
+
+def _lacks_markers(files: list[File], counts: dict[str, int]) -> bool:
+    """Return True if each file has a word that identifies it, but none of them was counted."""
+    return all(file.times and file.word not in counts for file in files)
 
 
 def _miscounted_files(files: list[File], replicas: dict[str, dict[str, int]]) -> Iterator[str]:

@@ -73,6 +73,7 @@ def test_files_that_were_counted_twice_are_shown_although_the_replicas_agree(hos
     [
         ("counts = {}", 9, "h1, h2 and h3 did not count 000.csv"),
         ("counts.pop('nan', 0)", 0, "skips tweets that have no text"),
+        ("counts = {w: n for w, n in counts.items() if w == 'the'}", 9, "drop or change"),
     ],
 )
 def test_a_job_with_wrong_counts_is_never_complete(hosts, tweets, mistake, lost, reason):
