@@ -81,10 +81,10 @@ class SolutionLab(LabCluster):
 
     def inject(self, fault: str) -> None:
         if fault.startswith("kill-redis"):
-            self.await_checkpoint()
+            self._await_checkpoint()
         super().inject(fault)
 
-    def await_checkpoint(self) -> None:
+    def _await_checkpoint(self) -> None:
         """Wait for the first checkpoint, because lab 4 does not require recovery without one."""
         with Drivers(open_inventory(str(self.inventory)), Listener()) as drivers:
 

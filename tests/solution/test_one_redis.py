@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 import faultline
+from faultline.experiments.questions.solution import before_reading
+from faultline.experiments.solution_lab import SolutionLab
 from faultline.solution.drivers import Drivers
 from provision.reporting.result import Listener
 from tests.netns import CHECKOUT, FAB, poll
@@ -61,7 +63,7 @@ def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_faul
 
 
 def test_checkpoints_start_after_the_workers_as_they_do_in_the_course(hosts, tweets):
-    """This solution waits for the workers, and then takes its checkpoints."""
+    """This create_checkpoints() would never return if it were called before the workers start."""
     start = "    threading.Thread("
     wait = '    while not rds.rds.exists("count"):\n        time.sleep(0.1)\n'
     with edited(hosts, "checkpoint.py", start, wait + start):
@@ -75,6 +77,19 @@ def test_an_error_in_the_lua_library_names_its_line(hosts):
     with edited(hosts, "mylib.lua", first, f"{first}\nlocal = 1", code=2) as printed:
         assert "mylib.lua" in printed
         assert "line 2" in printed
+
+
+def test_a_result_that_was_never_saved_does_not_survive_a_crash(hosts, tweets):
+    """Restarted workers could count the files again, which would hide the loss."""
+    with (
+        edited(hosts, "mrds.py", "changed = self", "changed = False and self"),
+        edited(hosts, "checkpoint.py", "rds.checkpoint()", "pass"),
+    ):
+        lab = SolutionLab(hosts.path.parent, "unsaved", quick=True, original=hosts.inventory)
+        lab.inventory.symlink_to(hosts.path)  # use the shared cluster
+        lab.cluster, lab.text = lambda **_: None, lambda *_: tweets
+        before_reading.arms(lab)["one crash"]()
+    assert "saved in a checkpoint" in " ".join(lab.wrong)
 
 
 def test_an_experiment_names_the_code_and_answers_that_it_miscounts(hosts):

@@ -137,9 +137,15 @@ def before_reading(lab: SolutionLab) -> Arms:
         lab.cluster(slow=True)
         answer = lab.follow(name := lab.start(text))
         for fault in faults:
-            lab.await_checkpoint()
+            before = lab.fab("top", "--limit", "0")
+            # The course's workers have exited by now, so they cannot count anything again.
+            lab.fab("pause-worker", "--all")
             lab.fab(fault)
-            lab.fab("wait-ready")
+            lab.fab("wait-ready", "--process", "redis")
+            if lab.fab("top", "--limit", "0") != before:
+                lab.compared = True
+                lab.wrong.append("The job finished before its counts were saved in a checkpoint.")
+            lab.fab("resume-worker")
             lab.effects.append(f"{fault}: after the job had finished")
         lab.end(name)
         return float(answer["seconds"])
