@@ -223,11 +223,20 @@ def _errors(states: dict[str, HostState]) -> list[str]:
     return [*problems(states.values()), *errors]
 
 
-def settle(drivers: Drivers) -> bool:
+def finish(drivers: Drivers, plan: Plan, until: str = "finished") -> tuple[str, bool]:
+    """Wait for the final counts. Return why the job is stuck (or ""), and whether it is exact."""
+    # A worker that has only just read the last file looks idle, so check for work a second time.
+    for seconds in (SETTLE_SECONDS, 0):
+        if (stuck := wait(drivers, plan, until)) or settle(drivers, seconds):
+            return stuck, not stuck
+    return "", False
+
+
+def settle(drivers: Drivers, seconds: float = SETTLE_SECONDS) -> bool:
     """Return True once every replica is exact, or False if late counts have had time to appear."""
 
     def is_exact() -> bool:
         jobs = (state["job"] for state in drivers.states().values())
         return all(job and job["solution"]["is_exact"] for job in jobs)
 
-    return wait_until(is_exact, SETTLE_SECONDS, 0.2)
+    return wait_until(is_exact, seconds, 0.2)

@@ -81,12 +81,10 @@ def _read(drivers: Drivers, plan: Plan) -> tuple[list[File], dict[str, dict[str,
     journals = drivers.require("journal")
     if plan.kind == "stream" and not all("sent" in one["times"] for one in journals.values()):
         raise SolutionError("Files are still arriving. Wait, or run `fab end-stream`.")
-    if plan.kind != "sample" and (stuck := jobs.wait(drivers, plan)):
-        raise SolutionError(stuck)
+    until = "drained" if plan.kind == "sample" else "finished"
     with jobs.held_back(drivers, plan) as stuck:
-        if stuck:
-            raise SolutionError(stuck)
-        jobs.settle(drivers)
+        if reason := stuck or jobs.finish(drivers, plan, until)[0]:
+            raise SolutionError(reason)
         journals, replies = drivers.require("journal"), drivers.require("counts")
     files = [file for host, one in journals.items() for file in plan.files[host][: one["added"]]]
     if not files:

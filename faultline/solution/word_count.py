@@ -149,8 +149,7 @@ class Solution:
         return Result({"job": plan.name, "attached": False}, lines, " ".join(problems))
 
     def _follow(self, plan: Plan, words: int, stuck: str = "") -> Outcome:
-        stuck = stuck or jobs.wait(self._drivers, plan)
-        is_exact = not stuck and jobs.settle(self._drivers)
+        stuck, is_exact = (stuck, False) if stuck else jobs.finish(self._drivers, plan)
         answer = record(self._drivers, plan, is_complete=is_exact)
         answer["stuck"] = stuck
         files, took = plural(answer["files"], "file"), format_duration(answer["seconds"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import inspect
 import json
 import os
@@ -19,7 +20,7 @@ from typing import Any
 
 import redis
 
-from faultline.solution.host.records import File, Plan
+from faultline.solution.host.records import BUSY, File, Plan, checksum
 from faultline.solution.host.site import STREAM, Site
 
 HOME = Path.cwd()
@@ -75,6 +76,11 @@ class Replicated:
     def start_checkpoints(self) -> None: ...
 
     def is_pending(self) -> bool:
+        return False
+
+    def track_reads(self) -> None: ...
+
+    def is_counting(self, files: Sequence[File]) -> bool:  # noqa: ARG002
         return False
 
     def counts(self) -> dict[str, int]:
@@ -190,6 +196,32 @@ class Single(Replicated):
     def is_pending(self) -> bool:
         self.grader.doing = "is_pending()"
         return hasattr(self.grader.rds, "is_pending") and bool(self.grader.rds.is_pending())
+
+    def track_reads(self) -> None:
+        """Make a worker lock BUSY from when it gets a file until it asks for another or exits."""
+        execute: Callable[..., Any] = redis.Redis.execute_command
+        worker = threading.local()
+
+        def tracked(client: Any, name: str, *words: Any, **options: Any) -> Any:
+            if name.upper() != "XREADGROUP":
+                return execute(client, name, *words, **options)
+            worker.lock = None  # this closes the file
+            if reply := execute(client, name, *words, **options):
+                worker.lock = (self.site.notes / BUSY).open("a")
+                fcntl.flock(worker.lock, fcntl.LOCK_SH)
+            return reply
+
+        setattr(redis.Redis, "execute_command", tracked)  # noqa: B010
+
+    def is_counting(self, files: Sequence[File]) -> bool:
+        """Return True if the counts are not exact yet, and a worker is still busy with a file.
+
+        An empty queue does not rule that out, because lab 1 may acknowledge a file on reading it.
+        """
+        with suppress(BlockingIOError), (self.site.notes / BUSY).open("a") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return False
+        return checksum(self.counts()) != sum(file.checksum for file in files)
 
     def counts(self) -> dict[str, int]:
         """Read the sorted set that the settings name, or else the only one."""

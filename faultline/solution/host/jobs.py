@@ -17,7 +17,7 @@ from redis import ConnectionError, RedisError, TimeoutError
 
 from faultline.solution.host import mistakes
 from faultline.solution.host.calls import Replicated
-from faultline.solution.host.records import END, HOLD, Journal, Plan
+from faultline.solution.host.records import END, HOLD, File, Journal, Plan
 from faultline.solution.host.site import STREAM, Site
 
 #: How often to check for files that are due or acknowledged. It limits the precision of latencies.
@@ -88,11 +88,15 @@ def run_driver(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
         time.sleep(POLL_SECONDS)
     note_once("began")
     threading.Thread(target=_watch_queue, args=(site, plan), daemon=True).start()
-    _follow_job(site, journal, calls, add_due)
+    _follow_job(site, journal, calls, files, add_due)
 
 
 def _follow_job(
-    site: Site, journal: Journal, calls: Replicated, add_due: Callable[[float], None]
+    site: Site,
+    journal: Journal,
+    calls: Replicated,
+    files: list[File],
+    add_due: Callable[[float], None],
 ) -> NoReturn:
     """Add files as they become due, start the checkpoints, and record when the job finishes."""
     call = partial(_call, site)
@@ -107,6 +111,7 @@ def _follow_job(
                 call(calls.start_checkpoints)
                 checkpoints_due = 0.0
             is_busy = is_pending or call(site.queue)[2] or "sent" not in journal.times
+            is_busy = is_busy or call(partial(calls.is_counting, files[: len(journal.entries)]))
             if is_busy == ("finished" in journal.times):
                 journal.add("reopened" if is_busy else "finished")
             checked = time.monotonic()
@@ -158,6 +163,7 @@ def run_worker(site: Site, plan: Plan, calls: Replicated) -> NoReturn:
     wait_for(lambda: "queued" in journal.times)
     _report_whereabouts(site)
     os.register_at_fork(after_in_child=partial(_report_whereabouts, site))
+    calls.track_reads()
     kind = calls.load()
     kind.run = _reporting(site, kind.run)
     calls.connect()

@@ -20,6 +20,8 @@ PLAN, END = "plan.json", "end"
 #: Every process that runs a job shares a lock on RUNNING, so the controller can wait for them all
 #: to die. No file is added while the controller has locked HOLD.
 RUNNING, HOLD = "running.lock", "hold.lock"
+#: Workers that have a file share a lock on this file, which is kept with their notes.
+BUSY = "busy.lock"
 Kind = Literal["job", "sample", "stream"]
 
 

@@ -87,7 +87,7 @@ class Requests:
         site, plan = self._site, self._plan
         self.reply["problems"] = self._notes("problem") | self._notes("hang")
         try:
-            info, has_work = site.redis.info(), site.queue()[2]
+            info, (_, pending, has_work) = site.redis.info(), site.queue()
         except RedisError as error:
             self.reply["error"] = f"Redis is not responding: {error}"
             return
@@ -103,6 +103,7 @@ class Requests:
         added = {origin: plan.files[origin][: len(journals[origin].entries)] for origin in journals}
         shown = {origin: [file for file in files if file.times] for origin, files in added.items()}
         due = {origin: _pack(_due(added[origin], journals[origin])) for origin in journals}
+        has_work = has_work or self.calls.is_counting(added[site.origin])
         job = self.reply["job"] = _job(
             plan, plan.files[site.origin], journals[site.origin], shown, has_work
         )
@@ -111,10 +112,12 @@ class Requests:
             places = {name: f"{stuck} {at}" for name, at in self._notes("place").items()}
             if not has_work and "sent" in journals[site.origin].times:
                 places = {site.label: "The queue is empty, but is_pending() does not return False."}
+            elif pending and not (journals[site.origin].done or self.reply["problems"]):
+                places[site.label] = "Files have been read, but none was acknowledged with XACK."
             self.reply["problems"] = places | self.reply["problems"]
         if not has_counts:
             return
-        is_idle = all(len(one.done) == len(one.entries) for one in journals.values())
+        is_idle = not has_work and all(len(j.done) == len(j.entries) for j in journals.values())
         counts, expected = Counter(self.calls.counts()), 0
         job["dots"], job["earlier_dots"] = {}, due
         for origin, files in shown.items():
