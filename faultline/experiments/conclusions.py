@@ -124,7 +124,7 @@ def conclusion(result: Result) -> str:
         word = {"yes": "Yes", "no": "No", "not clear": "No answer"}[verdict_of_counts(result)]
         return f"{word}: {_correctness(result)}"
     if result.code and verdict_of_counts(result) == "no":
-        return "The solution did not produce the right counts, so its speed is not compared."
+        return "The solution did not finish with the right counts, so its speed is not compared."
     if result.is_withheld:
         return (
             f"No answer: {_busy(result)}. Once the machine is idle, run the command again to repeat"

@@ -10,9 +10,10 @@ from zlib import crc32
 
 from cgroups.common.waiting import wait_until
 from cgroups.common.wording import plural
+from faultline.experiments.conclusions import UNKNOWN
 from faultline.experiments.lab import HOSTS, PER_HOST, LabCluster
 from faultline.experiments.theory import Expectations
-from faultline.solution.drivers import PATIENCE_SECONDS, Drivers
+from faultline.solution.drivers import Drivers
 from faultline.solution.tweets import make_data
 from faultline.wc_client.job_hosts import Answer
 from provision.host import solution_files
@@ -24,14 +25,15 @@ from wc.core.files.archive import unpack
 
 #: The average size of a generated tweet, in bytes.
 TWEET_BYTES = 135
-#: How long a job may take, even if it keeps making progress, as it may while Redis is rolled back.
-JOB_SECONDS = 4 * PATIENCE_SECONDS
+#: How long a job may take in a quick and in a full run, even if it keeps making progress, as it
+#: may while Redis is rolled back.
+JOB_SECONDS = 120.0, 600.0
 #: How long to wait for a job's first checkpoint. The starters take one every 2 s.
 CHECKPOINT_SECONDS = 3.0
 
 
 class SolutionLab(LabCluster):
-    """A `LabCluster` whose input is tweets, and in which a job that does not finish is wrong."""
+    """A `LabCluster` whose input is tweets, and in which a job that gets stuck is wrong."""
 
     slow_percent = 10
 
@@ -106,14 +108,16 @@ class SolutionLab(LabCluster):
         return name
 
     def follow(self, name: str) -> Answer:
-        began = time.monotonic()
+        began, limit = time.monotonic(), self.pick(*JOB_SECONDS) * self.scale
         try:
             words = ("start-job", "--name", name, "--top", "0")
-            answer = self._cluster.run(*words, codes=(0, 1), timeout=JOB_SECONDS * self.scale)
-        except CommandError as error:
-            if (seconds := time.monotonic() - began) < JOB_SECONDS * self.scale:
+            answer = self._cluster.run(*words, codes=(0, 1), timeout=limit)
+        except CommandError:
+            if (seconds := time.monotonic() - began) < limit:
                 raise
-            answer = {"seconds": seconds, "stuck": str(error), "latency": {}}
+            self.compared = True
+            self.wrong.append(f"{UNKNOWN}: The job was still running after {limit:g} s.")
+            return {"seconds": seconds, "latency": {}}
         if answer["stuck"]:
             self.compared = True
             self.wrong.append(f"The job did not finish. {' '.join(answer['stuck'].split())}")
@@ -128,7 +132,7 @@ class SolutionLab(LabCluster):
     def end(self, name: str) -> None:
         had_faults = bool(self._faults)
         with self.meter.paused():
-            if self.wrong:  # the job is stuck, so there is nothing more to learn
+            if self.wrong:  # the job did not finish, so there is nothing more to learn
                 self._faults.clear()
             else:
                 self.verify(name)

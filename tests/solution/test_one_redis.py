@@ -72,6 +72,37 @@ def test_checkpoints_start_after_the_workers_as_they_do_in_the_course(hosts, twe
             assert drivers.require("checkpoint")["h1"]["saved"]
 
 
+@pytest.mark.parametrize(("increment", "code"), [("count", 0), ("2 * count", 1)])
+def test_a_job_waits_for_workers_that_acknowledge_before_counting(hosts, public, increment, code):
+    write = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
+    write_later = f"""rds.write(entry, {{}})
+            rds.rds.blpop("go")
+            for word, count in Counter(words(fields[FNAME.encode()].decode())).items():
+                rds.rds.zincrby("count", {increment}, word)"""
+    with (
+        edited(hosts, "worker.py", write, write_later),
+        Drivers(hosts.inventory, Listener()) as drivers,
+    ):
+
+        def job():
+            return drivers.states()["h1"]["job"]["solution"]
+
+        hosts.call("start-job", "--input", str(min(public.glob("tweets/*.csv"))), "--no-wait")
+        poll(lambda: job()["acknowledged"])
+        assert job()["has_work"]
+        poll(lambda: job()["stalled"] > 1)  # a finished job is never stalled
+        hosts.fab("exec", "--host", "h1", "redis-cli rpush go now")
+        hosts.call("verify", code=code)
+
+
+def test_a_job_that_runs_out_of_time_is_unknown_rather_than_wrong(hosts, tmp_path, monkeypatch):
+    monkeypatch.setattr("faultline.experiments.solution_lab.JOB_SECONDS", (1, 1))
+    lab = SolutionLab(tmp_path, "slow", quick=True, original=hosts.inventory)
+    lab.inventory.symlink_to(hosts.path)  # use the shared cluster
+    lab.follow(lab.start_stream(1, 200))
+    assert lab.wrong == ["unknown: The job was still running after 1 s."]
+
+
 def test_an_error_in_the_lua_library_names_its_line(hosts):
     first = hosts.path.with_name("mylib.lua").read_text().partition("\n")[0]
     with edited(hosts, "mylib.lua", first, f"{first}\nlocal = 1", code=2) as printed:
@@ -104,7 +135,7 @@ def test_an_experiment_names_the_code_and_answers_that_it_miscounts(hosts):
     )
     assert done.returncode == 1, done.stdout + done.stderr
     assert json.loads(done.stdout)["answer"].startswith(
-        "The solution did not produce the right counts"
+        "The solution did not finish with the right counts"
     )
     page = (hosts.path.parent / "report/report.md").read_text()
     assert f"measure the solution in {hosts.path.parent} (checksum" in page

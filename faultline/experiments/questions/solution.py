@@ -42,7 +42,7 @@ def seconds(lab: SolutionLab, text: str, *faults: str) -> float:
 @answers(lab1.cluster, name="workers")
 def workers(lab: SolutionLab) -> Arms:
     """Does a job finish sooner with more workers?"""
-    text = lab.text(lab.pick(4, 8), (1,) * lab.pick(100, 200))
+    text = lab.text(lab.pick(2, 8), (1,) * lab.pick(60, 200))
 
     def count(number: int) -> float:
         lab.cluster(slow=True)
