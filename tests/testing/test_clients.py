@@ -77,8 +77,10 @@ def add_to_set(history: Any, host: Any) -> None:
         found.value = redis.Redis(host.addresses["h1"], 7000).sscan_iter("s")
 
 
-def test_clients_run_inside_their_hosts(inventory: Path) -> None:
+def test_clients_run_inside_their_hosts(inventory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """When the clients finish, the logs, the verdict and the timeline are saved as a run."""
+    # The log must be in order even if the thread that copies it gets no CPU time.
+    monkeypatch.setattr("provision.agent.programs.capture.Capture.start", lambda _: None)
     cluster = faultline.Cluster(inventory)
 
     def since(moment: float, result: str) -> set[str]:

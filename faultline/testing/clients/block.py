@@ -307,6 +307,7 @@ class Client:
     def stage(self) -> int:
         with suppress(OSError):
             self._stage = max([self._stage, *self._control.recv(4096)])
+        self._capture.flush()  # timestamp the output so far before the next stage can begin
         return ENDED if self._code() is not None else self._stage
 
     def _code(self) -> int | None:
