@@ -1,0 +1,1 @@
+"""Systems with known bugs, and their correct versions, for bench/bugs."""

@@ -1,0 +1,1 @@
+"""The servers under test. This package is copied to the hosts."""
