@@ -46,7 +46,8 @@ class Faults(TypedDict):
     #: `target`, `text`, and the Unix times `began` and `ended` (None while it is active, and equal
     #: to `began` for an instantaneous fault). A power cut also has `lost`, with the number of
     #: truncated `files` and the `largest` losses as `{path: bytes}`. A fault that disappeared early
-    #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted.
+    #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted. A
+    #: partition has `packets`, the number that its firewall rules affected.
     faults: list[dict[str, Any]]
     #: The program exits that were not caused by a fault.
     exits: list[Exit]
@@ -102,9 +103,11 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[dic
     if not all(fault["ended"] for fault in faults):
         from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
 
+        counters = None
         with agent.ignore_unprovisioned():
-            agent.call(connector, folder, CheckFaults())
+            counters = agent.call(connector, folder, CheckFaults())
         faults = history(connector, folder, since + ahead)
+        faults = [(counters or {}).get(fault["id"], {}) | fault for fault in faults]
     for fault in faults:
         fault["began"] -= ahead
         if fault["ended"]:

@@ -48,8 +48,8 @@ def add(folder: str, entry: dict[str, Any], name: str = "faults") -> None:
     A fault entry is {"id", "fault", "target", "text", "began", "ended"}. The times are Unix
     timestamps, and "ended" is None while the fault is active. An optional "stage" marks the fault
     as "pending" or "refused", and a completed power cut has "lost" (see `Lost`). If a fault has
-    "vanished" (see `Vanished`), "ended" is when it was last seen in place. An exit entry is
-    {"process", "at", "text"}.
+    "vanished" (see `Vanished`), "ended" is when it was last seen in place. A healed partition has
+    "packets", the number that it affected. An exit entry is {"process", "at", "text"}.
     """
     path, earlier = _files(folder, name)
     with suppress(OSError):

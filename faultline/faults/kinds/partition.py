@@ -30,6 +30,7 @@ from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.interfaces import ListInterfaces
 from provision.agent.faults.partition_faults import Partition
+from provision.agent.probe import TRIES
 from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
@@ -75,7 +76,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     with report.connect(inventory):
         if spec.delay:
             spec = delay.choose_backend(spec, report)
-        plans = _plans(spec, tag, report)
+        plans = _plans(spec, tag, report, unmeasured)
         # Use the fault's ID as its target, so that partitions stack instead of replacing each
         # other.
         orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
@@ -103,7 +104,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
 
 
 def _plans(
-    spec: PartitionSpec, tag: str, report: FaultReport[Partitioned]
+    spec: PartitionSpec, tag: str, report: FaultReport[Partitioned], unmeasured: bool
 ) -> dict[Host, FaultPlan]:
     """Ask the hosts for their addresses, plan their rules, and report whatever stays open."""
     hosts, inventory, answer = report.hosts, report.hosts.inventory, report.answer
@@ -115,11 +116,26 @@ def _plans(
         if host.name in failed and not answer["dry_run"]:
             report.fail(host.name, failed[host.name])
         plans[host] = plan(coverage, host, spec, answer["id"], tag, answer["seconds"])
+        if isinstance(fault := plans[host].fault, Partition) and fault.rules and not unmeasured:
+            fault.rules[0]["probes"] = _probes(spec, host.name)
     if not report.errors:
         answer["left_open"] = coverage.left_open
         for gap in coverage.left_open:
             report.listener.warn(gap["text"])
     return plans
+
+
+def _probes(spec: PartitionSpec, host: str) -> int:
+    """Return how many packets of our own measurement will run into a host's rules."""
+    senders = {a for a, b in spec.cuts if b == host}
+    receivers = {b for a, b in spec.cuts if a == host}
+    if spec.reset:
+        number = len(senders | receivers)
+    elif spec.dead:  # each sender's request, and its reply if our request gets through
+        number = len(senders) + len(senders - receivers)
+    else:
+        number = 2 * TRIES * len(senders if spec.by_nfqueue else receivers) if spec.delay else 0
+    return number * (len(spec.ports) or 1)
 
 
 def _warn_of_closed_ports(spec: PartitionSpec, report: FaultReport[Partitioned]) -> None:

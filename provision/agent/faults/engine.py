@@ -167,15 +167,19 @@ class ListFaults(Request[list[ActiveFault]]):
         return _in_effect(folder, Records(folder).all())
 
 
-class CheckFaults(Request[None]):
-    """End any faults that have vanished, without waiting for their timers to notice."""
+class CheckFaults(Request[dict[str, dict[str, int]] | None]):
+    """End any faults that have vanished, without waiting for their timers to notice.
 
-    def run(self, folder: str) -> None:
+    Return the counters of the remaining faults by ID. Older hosts return None.
+    """
+
+    def run(self, folder: str) -> dict[str, dict[str, int]]:
         for record in (records := Records(folder)).all():
             if why_vanished(folder, record):
                 with records.lock():
                     if _stop_if_vanished(folder, record):
                         _end(folder, record)
+        return {record.id: _counters(record) for record in records.all()}
 
 
 class EndFaults(Request[Ending]):
@@ -248,11 +252,19 @@ def _end(folder: str, record: Record) -> None:
     if (records := Records(folder)).exists(record.id):
         _stop_if_vanished(folder, record)
         records.unwatch(record)
+        counters = _counters(record)
         if record.predates_boot:
             decode(record.effect).clean_up_after_reboot(folder, record)
         else:
             decode(record.effect).heal(folder, record)
-        records.close(record)
+        records.close(record, **counters)
+
+
+def _counters(record: Record) -> dict[str, int]:
+    with suppress(Exception):  # counting must not prevent healing
+        if (packets := decode(record.effect).packets(record)) is not None:
+            return {"packets": packets}
+    return {}
 
 
 def why_vanished(folder: str, record: Record) -> str:

@@ -49,6 +49,10 @@ class Fault(Message):
         """
         return ""
 
+    def packets(self, record: Record) -> int | None:
+        """Return how many packets the fault has affected so far, if it counts them."""
+        return None
+
     def is_over(self, folder: str, record: Record) -> bool:
         """Return True if the fault has stopped having an effect without `heal` being called."""
         return False

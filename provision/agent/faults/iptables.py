@@ -23,12 +23,14 @@ class Rule(TypedDict):
     """An iptables rule, or an ip6tables rule if `ipv6` is set.
 
     `hook` is INPUT or OUTPUT, and `text` is the rest of the rule, such as "-s 10.0.0.1 -j DROP".
+    A fault's first rule may have `probes`, the number of packets with which we measure the fault.
     """
 
     table: str
     hook: str
     text: str
     ipv6: NotRequired[bool]
+    probes: NotRequired[int]
 
 
 class Chain(NamedTuple):
@@ -164,6 +166,16 @@ def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
         if any(_bypasses(rule, appends) for rule in ahead):
             return "a firewall rule that accepts its packets was inserted ahead of it"
     return ""
+
+
+def packets(cluster: str, fault: str, rules: Sequence[Rule]) -> int:
+    """Return how many packets a fault's rules have acted on, apart from our own probes."""
+    total = -sum(rule.get("probes", 0) for rule in rules)
+    for ours in lines(cluster, fault, rules):
+        listing = run(ours.program, "-w", "-t", ours.table, "-nvxL", ours.name)
+        counters = re.findall(r"(?m)^ *(\d+) +\d+ +(\w+)", listing)
+        total += sum(int(number) for number, target in counters if target != "RETURN")
+    return max(0, total)
 
 
 def _bypasses(rule: str, ours: list[str]) -> bool:

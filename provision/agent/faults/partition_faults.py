@@ -95,6 +95,9 @@ class Partition(Fault):
             return "its tc queue was removed"
         return iptables.check(self.cluster, record.id, self.rules)
 
+    def packets(self, record: Record) -> int | None:
+        return iptables.packets(self.cluster, record.id, self.rules)
+
 
 class RemoveRestoredRules(Request[list[str]]):
     """Remove the rules of ended partitions that a saved ruleset brought back.
