@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, overload
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from faultline.testing.clients.client_process import ClientHistory, Host
 
 #: The arguments of `Cluster.clients` that `Cluster.chaos` accepts too.
-CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout")
+CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout", "allow")
 
 
 class Cluster(CoreCluster, StudyCommands):
@@ -85,6 +85,7 @@ class Cluster(CoreCluster, StudyCommands):
         rate: float = 50,
         no_answer: NoAnswer = (),
         timeout: float = 20,
+        allow: ListOption = None,
     ) -> AbstractContextManager[Clients]:
         """Run client processes on the hosts for the duration of a `with` block.
 
@@ -105,8 +106,10 @@ class Cluster(CoreCluster, StudyCommands):
         - ``per_host``: the number of clients on each host.
         - ``rate``: the maximum number of iterations per second for each client.
         - ``no_answer``: additional exception types that indicate a missing response. See `History`.
-        - ``timeout``: how many seconds clients get to leave their loops when the block exits. They
-          get the same time again for any final reads. Clients that take longer are killed.
+        - ``timeout``: how many seconds the system gets to recover when the block exits. Clients
+          get the same time to leave their loops, and again for any final reads. Clients that take
+          longer are killed.
+        - ``allow``: the requirements of a valid verdict that this test waives. See `History`.
 
         Raises Error if the hosts are remote, or if a client fails. In the latter case, the message
         includes the client's traceback.
@@ -114,7 +117,7 @@ class Cluster(CoreCluster, StudyCommands):
         __tracebackhide__ = True
         from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
 
-        plan = self._client_plan(function, hosts, per_host, rate, no_answer, timeout)
+        plan = self._client_plan(function, hosts, per_host, rate, no_answer, timeout, allow)
         return clients(self, self._inventory, plan)
 
     def _client_plan(
@@ -125,8 +128,10 @@ class Cluster(CoreCluster, StudyCommands):
         rate: float = 50,
         no_answer: NoAnswer = (),
         timeout: float = 20,
+        allow: ListOption = None,
     ) -> ClientPlan:
         __tracebackhide__ = True
+        from faultline.history.progress import allowances  # noqa: PLC0415 - slow
         from faultline.testing.clients.block import ClientPlan  # noqa: PLC0415 - slow
 
         inventory = self._inventory
@@ -140,14 +145,15 @@ class Cluster(CoreCluster, StudyCommands):
             per_host = count(1, 100).option("per_host", per_host)
             rate = number(0.01, 1e6).option("rate", rate)
             timeout = duration(0.1).option("timeout", timeout)
-        except CommandError as error:
+            allow = allowances(allow)
+        except (CommandError, ValueError) as error:
             raise Error(str(error)) from None
         places = {
             f"{host.name}.{number}" if per_host > 1 else host.name: host.name
             for host in chosen
             for number in range(1, per_host + 1)
         }
-        return ClientPlan(function, places, no_answer, rate, timeout)
+        return ClientPlan(function, places, no_answer, rate, timeout, allow=allow)
 
     @overload
     def chaos(
@@ -156,6 +162,8 @@ class Cluster(CoreCluster, StudyCommands):
         clients: Callable[[ClientHistory, Host], object],
         leader: Callable[[Host], object] | None = None,
         shrink_for: Duration = None,
+        setup: Callable[[Host], object] | None = None,
+        availability: float | Mapping[str, Any] | None = None,
         **options: Any,
     ) -> ChaosVerdict: ...
 
@@ -168,6 +176,8 @@ class Cluster(CoreCluster, StudyCommands):
         clients: Callable[[ClientHistory, Host], object] | None = None,
         leader: Callable[[Host], object] | None = None,
         shrink_for: Duration = None,
+        setup: Callable[[Host], object] | None = None,
+        availability: float | Mapping[str, Any] | None = None,
         **options: Any,
     ) -> ChaosVerdict | Judgements:
         """Search for a bug with random faults. Without ``clients``, this is `fab chaos`.
@@ -176,34 +186,42 @@ class Cluster(CoreCluster, StudyCommands):
         under random faults, heals the faults and checks the history. The first invalid run is
         shrunk. The result is truthy only if every run was valid::
 
-            assert cluster.chaos(clients=client, runs=10, leader=find_leader)
+            assert cluster.chaos(clients=client, leader=find_leader)
 
         - ``clients``: the client function. The other arguments of `clients` are accepted too.
         - ``leader``: called as `leader(host)` inside each host. It returns the name or address of
-          the leader according to that host, or None. Most faults are then aimed at the leader.
+          the leader according to that host, or None. Faults are then aimed by role.
         - ``shrink_for``: the time limit for shrinking (default: 180 s, or 0 for a given schedule).
         - ``schedule``: a list of (seconds, command) pairs to play instead of random faults.
+        - ``setup``: called as `setup(host)` once per run, inside the first client's host, before
+          the clients and ``leader``. Use it to create a stream, topic or table.
+        - ``availability``: how many seconds clients may take to recover after each heal, or a
+          dictionary with the arguments of `History.judge_availability`.
+        - ``allow``: as for `History`. It also accepts "exits", for programs that exit on purpose.
 
         The options of `fab chaos` also apply, except for ``workload`` and ``input``. By default, a
         run lasts 20 s and also uses the faults `delay`, `loss` and `reset`. ``interval`` is the
-        average length of a fault (default: 2.5 s).
+        average length of a fault (default: 2.5 s). There are 10 runs by default, or one if you
+        pass ``seed``, ``duration``, ``schedule`` or ``replay``.
 
         Raises Error if an argument is invalid, if the programs do not start, or if a client fails.
         """
         __tracebackhide__ = True
         for_clients = {name: options.pop(name) for name in CLIENT_OPTIONS if name in options}
+        extras = {"leader": leader, "setup": setup, "availability": availability}
+        given = {name: value for name, value in extras.items() if value is not None} | for_clients
         if clients is None:
-            if leader or shrink_for is not None or for_clients:
-                name = "leader" if leader else next(iter(for_clients), "shrink_for")
+            if given or shrink_for is not None:
+                name = next(iter(given), "shrink_for")
                 raise Error(f"{name} requires a client function. Pass it as clients=FUNCTION.")
             return super().chaos(**options)
         from faultline.chaos.search.bug_search import search  # noqa: PLC0415 - slow
 
         plan = self._client_plan(clients, **for_clients)
-        arguments = {"clients": clients, **({"leader": leader} if leader else {}), **for_clients}
+        arguments = {"clients": clients, **given}
         try:
             command = COMMANDS["chaos"]
-            return search(self._inventory, command, plan, leader, shrink_for, options, arguments)
+            return search(self._inventory, command, plan, shrink_for, options, arguments)
         except Error:
             raise
         except CommandError as error:

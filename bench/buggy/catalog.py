@@ -31,6 +31,7 @@ class Subject:
     no_answer: tuple[type[Exception], ...] = ()
     schedule: Sequence[Step] = ()
     needs: Mapping[str, str] = field(default_factory=dict)
+    setup: Callable[[Host], object] | None = None
 
 
 def inventory(command: str, *, disks: bool = False, **settings: object) -> dict[str, Any]:
@@ -120,6 +121,7 @@ TUNING = [
         ),
         clients.nats_client,
         leader=None,
+        setup=clients.create_stream,
         schedule=[(4, "power-cut --all")],
         needs={"nats-server": "nats-server"},
     ),

@@ -118,7 +118,7 @@ def _nats(host: Host, subject: str, body: object = None) -> Any:
 
 
 def create_stream(host: Host) -> None:
-    """Create a stream with three replicas on disk, unless it already exists."""
+    """Create a stream with three replicas on disk."""
     stream = {"name": "s", "subjects": ["s.*"], "storage": "file", "num_replicas": 3}
     deadline = time.monotonic() + RETRY_SECONDS
     while time.monotonic() < deadline:
@@ -141,8 +141,6 @@ def nats_client(history: ClientHistory, host: Host) -> None:
             raise ConnectionError("The stream has no leader.")
         return [bytes.fromhex(name[2:]).decode() for name in stream["state"].get("subjects", ())]
 
-    if host.name == "h1":
-        create_stream(host)
     for value in history.values():
         with history.add("s", value):
             _nats(host, f"s.{value.encode().hex()}")

@@ -23,9 +23,9 @@ from faultline.faults.injection import end
 from faultline.faults.kind import HOST, LINKS
 from faultline.faults.registry import KINDS, ended_by
 from faultline.history import operation as history
-from faultline.history.availability import AVAILABILITY, judge_availability
+from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
-from faultline.history.verdict import INVALID, VALID, Circumstances, Verdict
+from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.runs.moment import moment
 from faultline.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
 from faultline.tasks.command import Error
@@ -135,9 +135,8 @@ def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[C
     recorded = _file(run, HISTORY)
     if run.facts["kind"] == "history":
         operations, given = history.read(recorded, HISTORY), run.facts.get("given", {})
-        verdict = judge(operations, **given)
-        if verdict.verdict != INVALID and (arguments := run.saved_verdict.get(AVAILABILITY)):
-            verdict = judge_availability(operations, Circumstances(**given), **arguments)
+        arguments = run.facts.get(AVAILABILITY) or run.saved_verdict.get(AVAILABILITY)
+        verdict = with_availability(judge(operations, **given), operations, arguments)
         answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
         around = moment(run) if verdict.verdict == INVALID else []
         return verdict.result(cast(Checked, answer), [text, *map(Verbatim, around)])

@@ -17,6 +17,7 @@ from faultline.faults.kind import HOST, Firing, Kind
 from faultline.faults.registry import KINDS
 from faultline.history.inconclusive import describe_vanished
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
+from faultline.history.progress import idle_partitions
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.connect.hosts import Hosts, split_results
@@ -49,7 +50,7 @@ class Nemesis:
     over: threading.Event
     show: Callable[[str], None]
     _armed: list[_Armed] = field(default_factory=list)
-    _injected: dict[str, Operation] = field(default_factory=dict)  # by fault ID
+    injected: dict[str, Operation] = field(default_factory=dict)  # by fault ID
 
     def take(self, step: Step) -> Operation:
         """Wait until a step is due, run it, and return its record in the history."""
@@ -65,7 +66,7 @@ class Nemesis:
             self.show(f"{self.history.now():.0f} s: {step.run}")
             earlier = self._firings(kind) if kind else {}
             hits = self._run(step, kind, operation)
-            self._injected.update((hit["id"], operation) for hit in hits if "id" in hit)
+            self.injected.update((hit["id"], operation) for hit in hits if "id" in hit)
             if kind and kind.firings and hits:
                 targets = {(hit["host"], hit["target"]) for hit in hits}
                 self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
@@ -104,9 +105,15 @@ class Nemesis:
         except Error as error:  # aftermath.look reports the hosts that are unreachable
             answer = error.answer
         for fault in answer.get("faults", ()):
-            if "vanished" in fault and (step := self._injected.get(fault["id"])):
+            if "vanished" in fault and (step := self.injected.get(fault["id"])):
                 value = {"step": step.began, "ended": fault["ended"] - zero}
                 aftermath.record(self.history, "vanished", describe_vanished(fault), value)
+        # An unused port is as good as no fault. Without the word count, a run makes no traffic.
+        kind = "vanished" if self.inventory.cluster.counting else "note"
+        for name in idle_partitions(answer.get("faults", ())):
+            if (step := self.injected.get(name)) and "--port" in step.of:
+                value = {"step": step.began, "ended": step.began}
+                aftermath.record(self.history, kind, f"no traffic reached `{step.of}`", value)
 
     def _firings(self, kind: Kind) -> dict[str, set[Firing]]:
         """Ask each reachable host which faults of this kind have been triggered."""

@@ -82,9 +82,15 @@ class Scenario:
     steps: tuple[Step, ...]
 
     @classmethod
-    def of(cls, steps: Sequence[Step]) -> Scenario:
-        """Return a scenario without a workload, which ends when its last step is over."""
-        return cls(NONE, round(max(step.until for step in steps), 3), tuple(steps))
+    def of(cls, steps: Sequence[Step], conditions: Sequence[Step] = ()) -> Scenario:
+        """Return a scenario without a workload, which ends when the last of ``steps`` is over."""
+        return cls(NONE, round(max(step.until for step in steps), 3), (*conditions, *steps))
+
+    @property
+    def conditions(self) -> list[Step]:
+        """The faults that slow the system down for the whole run."""
+        whole = (step for step in self.steps if not step.at and step.until > self.seconds + 0.001)
+        return [step for step in whole if {"--delay", "--loss", "--rate", "slow"} & {*step.words}]
 
     def dump(self) -> str:
         steps = [{"at": step.at, "run": step.run} for step in self.steps]
@@ -110,11 +116,12 @@ def _link_fault(name: str, *effects: str) -> Kind:
 
 PARTITION = KINDS["partition"]
 #: Variants of a partition that have their own `--faults` names.
-LINK_FAULTS = (
-    _link_fault("delay", "--delay 50ms --jitter 40ms", "--delay 200ms", "--delay 600ms"),
-    _link_fault("loss", "--loss 10", "--loss 30", "--loss 60"),
-    _link_fault("reset", "--reset"),
-)
+LINK_EFFECTS = {
+    "delay": ["--delay 50ms --jitter 40ms", "--delay 200ms", "--delay 600ms"],
+    "loss": ["--loss 10", "--loss 30", "--loss 60"],
+    "reset": ["--reset"],
+}
+LINK_FAULTS = tuple(_link_fault(name, *effects) for name, effects in LINK_EFFECTS.items())
 
 
 def faults_of(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, list[Kind]]:

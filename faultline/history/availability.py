@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from faultline.history.inconclusive import LAST_TRIES, format_clients, vanished_faults
-from faultline.history.operation import OK, READS, Operation
+from faultline.history.operation import OK, READS, Operation, grouped
+from faultline.history.progress import Progress, idle_faults, is_on_client
 from faultline.history.verdict import (
     INVALID,
     UNKNOWN,
@@ -31,9 +32,9 @@ from faultline.history.verdict import (
 
 #: The moments from which an outage can be measured: the start of a fault, or its end.
 START, HEAL = "start", "heal"
-#: Selects more than half of the clients. They can be different clients for each fault.
+#: Selects more than half of the hosts. They can be different hosts for each fault.
 MAJORITY = "majority"
-#: If a run's verdict.json describes an outage, this key has the arguments of the check.
+#: The key for the arguments of the check, in a run's verdict.json or a chaos test's run.json.
 AVAILABILITY = "availability"
 
 
@@ -71,14 +72,23 @@ def judge_availability(
         raise ValueError(f"`after` must be {START!r} or {HEAL!r}, got {after!r}.")
     start = min((one.began for one in history), default=0.0)
     end = max((one.ended for one in history), default=-math.inf)
+    progress = Progress(history, given)
+    # A failed swap may only have lost a race.
+    kinds = [*map(progress.served_before, sorted({one.kind for one in history} - {"swap"}))]
     selected = [
-        _Client(name, operations, _stalls(name, given), within, start)
-        for name, operations in _select(history, given.clients, clients).items()
+        _Client(name, own, _stalls(name, given), within, start, kinds)
+        for name, own in _select(history, given, clients).items()
     ]
-    spare = (len(selected) - 1) // 2 if clients == MAJORITY else 0
+    names = [client.name for client in selected]
+    hosts = sorted({*map(_host, names)}) if clients == MAJORITY else []
+    spare = max(0, len(hosts) - 1) // 2
+
+    def are_too_many(names: Iterable[str]) -> bool:
+        return len({*map(_host, names)}) > spare
+
     evidence = gather(history, given)
     faults = [fault for fault in evidence.faults if fault.began <= end]
-    unknown = [*vanished_faults(history, given.faults), *given.gaps]
+    unknown = [*vanished_faults(history, given.faults), *given.gaps, *idle_faults(history, given)]
     if not faults:
         unknown.append("no fault was active while the clients ran")
     elif after == HEAL and _healed(last := max(faults, key=_healed)) > end:
@@ -88,26 +98,25 @@ def judge_availability(
     for period in (_starts if after == START else _heals)(faults, start, end):
         found = {client.name: client.check(period) for client in selected}
         failed = {name: one for name, one in found.items() if one.verdict == INVALID}
-        if len(failed) > spare:
-            # A majority may leave out the clients that waited longest, so name the next one.
-            name = sorted(failed, key=lambda name: -failed[name].witness[-1].ended)[spare]
-            others = failed.keys() - {name}
-            also = f" ({format_clients(others)} also exceeded the limit)" if others else ""
+        if are_too_many(failed):
+            outage = _summary(failed, hosts, {*given.hosts})
+            if outage.verdict == UNKNOWN:
+                unknown.append(outage.reason)
             # An outage can span several faults. Report it for the first one only.
-            if all(one.witness[-1] is not failed[name].witness[-1] for one in violations):
-                violations.append(replace(failed[name], reason=failed[name].reason + also))
-        elif sum(not one for one in found.values()) > spare:
+            elif all(one.witness[-1] is not outage.witness[-1] for one in violations):
+                violations.append(outage)
+        elif are_too_many(name for name, one in found.items() if not one):
             unknown += (one.reason for one in found.values() if one.verdict == UNKNOWN)
-        elif sum(not one or bool(one.reason) for one in found.values()) > spare:
+        elif are_too_many(name for name, one in found.items() if not one or one.reason):
             caveats += (one.reason for one in found.values() if one and one.reason)
+    lacking = {name: one for name, one in progress.shortfalls() if not one and name in ("", *names)}
+    unknown += (one.reason for one in lacking.values() if "" in lacking or are_too_many(lacking))
     updates = [one for one in history if one.kind not in READS]
     if not (violations or unknown) and len(updates) < len(history):
-        names = [client.name for client in selected]
         alone = judge_availability(updates, replace(given, clients=names), within, after, clients)
         if alone.verdict == INVALID:
             caveats.append(f"not counting reads, {alone.reason}")
-    who = format_clients([client.name for client in selected])
-    who = f"a majority of {who}" if spare else who
+    who = f"a majority of {format_clients(hosts)}" if spare else format_clients(names)
     since = "started" if after == START else "was healed"
     valid = f"{who} had no outage longer than {within:g} s after any fault {since}"
     verdict = Verdict.of(
@@ -121,20 +130,47 @@ def judge_availability(
         start=start,
         evidence=replace(evidence, notes=abridged(caveats + unknown if violations else caveats)),
         given=given,
+        anomalies=("outage",) if violations else (),
     )
 
 
+def with_availability(
+    verdict: Verdict, history: Sequence[Operation], arguments: Mapping[str, Any] | None
+) -> Verdict:
+    """Return the worse of a verdict and that of `judge_availability`, if it has ``arguments``."""
+    if not arguments or verdict.verdict == INVALID:
+        return verdict
+    found = judge_availability(history, verdict.given, **arguments)
+    if verdict and found:
+        return verdict.with_notes(found.evidence.notes)
+    return found if verdict or found.verdict == INVALID else verdict
+
+
+def _summary(failed: Mapping[str, Verdict], hosts: Sequence[str], servers: set[str]) -> Verdict:
+    """Describe the clients' outages. If only a majority had to be served, pass their ``hosts``."""
+    down = grouped(sorted(failed, key=lambda name: -failed[name].witness[-1].ended), _host)
+    # A majority may leave out the hosts that waited longest, so name the next one.
+    name = [*down.values()][max(0, len(hosts) - 1) // 2][0]
+    reason, others = failed[name].reason, failed.keys() - {name}
+    reason += f" ({format_clients(others)} also exceeded the limit)" if others else ""
+    if down.keys() < {*hosts} < servers and 2 * len(down) < len(servers):
+        unseen = format_clients(servers - {*hosts})
+        return Verdict(UNKNOWN, f"the majority depends on {unseen}, where no client ran; {reason}")
+    if hosts:
+        up = f"{len(hosts) - len(down)} of the hosts with clients ({format_clients(hosts)})"
+        reason += f"; {up} stayed available, but a majority is {len(hosts) // 2 + 1}"
+    return replace(failed[name], reason=reason)
+
+
 def _select(
-    history: Sequence[Operation], expected: Sequence[str], names: str | Sequence[str] | None
+    history: Sequence[Operation], given: Circumstances, names: str | Sequence[str] | None
 ) -> dict[str, list[Operation]]:
     """Return the operations of the named clients, in order of completion.
 
     A host's name selects all of its clients. Raises ValueError if a name matches no client.
     """
-    found: dict[str, list[Operation]] = {name: [] for name in expected}
-    for one in sorted(history, key=attrgetter("ended")):
-        parent = one.process.partition("/")[0]  # a client's threads have names like h1/Thread-1
-        found.setdefault(parent if parent in expected else one.process, []).append(one)
+    found: dict[str, list[Operation]] = {name: [] for name in given.clients}
+    found |= grouped(sorted(history, key=attrgetter("ended")), given.client_of)
     if names is None or names == MAJORITY or not found:
         return dict(sorted(found.items()))
     wanted = {names} if isinstance(names, str) else set(names)
@@ -147,7 +183,8 @@ def _select(
 
 
 def _host(client: str) -> str:
-    return client.partition(".")[0]  # `cluster.clients` uses names like h1 and h1.2
+    """Return h1 for the clients h1 and h1.2. A client that is named by an address is its host."""
+    return client if client[:1].isdigit() else client.partition(".")[0]
 
 
 def _stalls(client: str, given: Circumstances) -> list[tuple[float, float]]:
@@ -158,7 +195,7 @@ def _stalls(client: str, given: Circumstances) -> list[tuple[float, float]]:
     return [
         (fault["began"], math.inf if fault["ended"] is None else fault["ended"])
         for fault in given.faults
-        if fault["host"] == _host(client) and str(fault["target"]).startswith("client-")
+        if fault["host"] == _host(client) and is_on_client(fault)
     ]
 
 
@@ -186,16 +223,30 @@ def _heals(faults: Sequence[During], zero: float, end: float) -> Iterator[_Perio
 
 @dataclass(frozen=True)
 class _Client:
-    """A client's operations in order of completion. ``zero`` is the start of the history."""
+    """A client's operations in order of completion. ``zero`` is the start of the history.
+
+    ``kinds`` has the clients' operations of each kind that must work again after a heal.
+    """
 
     name: str
     operations: Sequence[Operation]
     stalls: Sequence[tuple[float, float]]
     within: float
     zero: float
+    kinds: Sequence[Mapping[str, Sequence[Operation]]]
+    noun: str = "operation"
 
     def check(self, period: _Period) -> Verdict:
         """Return the verdict for one period. If a valid verdict has a reason, it is a caveat."""
+        found = [self._check(period)]
+        healed = period._replace(began=period.healed, cutoff=period.ended)
+        for kind in self.kinds if healed.began < healed.ended else ():
+            own = sorted(kind.get(self.name, ()), key=attrgetter("ended"))
+            if any(one.result == OK and one.began < healed.began for one in own):
+                found.append(replace(self, operations=own, noun=f"`{own[0].kind}`")._check(healed))
+        return next((one for one in found if one.verdict == INVALID), found[0])
+
+    def _check(self, period: _Period) -> Verdict:
         unknown = caveat = ""
         for outage in self._outages(period):
             last, is_first = outage.attempts[-1], outage.began == period.began
@@ -258,7 +309,7 @@ class _Client:
         until = min(last.ended, period.cutoff)
         least = "" if last.result == OK and last.ended == until else "at least "
         reason = (
-            f"{self.name} had no successful operation for {least}{until - began:.2f} s"
+            f"{self.name} had no successful {self.noun} for {least}{until - began:.2f} s"
             f" ({self._span(began, until)}, limit {self.within:g} s) after {period.text}"
         )
         shown = {id(one): one for one in (*outage.before, attempts[first], *attempts[first:][-2:])}

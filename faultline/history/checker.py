@@ -6,6 +6,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import Any
 
 from cgroups.common.wording import plural
 from faultline.history import inconclusive
@@ -23,6 +24,7 @@ from faultline.history.operation import (
     address_in,
     canonical,
 )
+from faultline.history.progress import NO_RECOVERY, Progress, idle_faults
 from faultline.history.sets import check_set
 from faultline.history.verdict import (
     INVALID,
@@ -55,6 +57,7 @@ def judge(
     faults: Sequence[Fault] = (),
     clients: Sequence[str] = (),
     gaps: Sequence[str] = (),
+    **more: Any,
 ) -> Verdict:
     """Check every key, and return the worst verdict along with its evidence.
 
@@ -70,21 +73,29 @@ def judge(
     - ``faults``: the faults from `fab faults`, converted to the history's clock.
     - ``clients``: the clients that must each have received a response.
     - ``gaps``: descriptions of anything that could not be recorded.
+    - ``more``: the other fields of `Circumstances`.
 
-    The verdict is also unknown if the history contains too little evidence (see inconclusive.py).
+    The verdict is also unknown without enough evidence (see progress.py and inconclusive.py).
     """
     deadline = time.monotonic() + seconds
-    given = Circumstances(tuple(faults), tuple(clients), tuple(gaps))
+    given = Circumstances(tuple(faults), tuple(clients), tuple(gaps), **more)
     evidence = gather(history, given)
     unknown_reason, note = inconclusive.last_fault(history, evidence)
+    if NO_RECOVERY in given.allow:
+        unknown_reason, note = "", note or unknown_reason
     keys, left_out = _group_by_key(history)
     vanished = [*inconclusive.vanished_faults(history, faults)]
-    unknown = [*vanished, *gaps, *left_out]
-    problems = [*_check_keys(keys, kinds, clients, deadline)]
-    caveats = [UNSHARED] if _has_no_shared_key(history, clients) else []
+    failures = [Verdict(INVALID, reason, anomalies=(name,)) for name, reason in given.failures]
+    failures += (one for _, one in Progress(history, given).shortfalls())
+    unknown = [*vanished, *gaps, *left_out, *idle_faults(history, given)]
+    unknown += (one.reason for one in failures if one.verdict == UNKNOWN)
+    problems = [*_check_keys(keys, kinds, given, deadline)]
+    caveats = [UNSHARED] if _has_no_shared_key(history, given) else []
     caveats += inconclusive.refused_clients(history, evidence, clients)
     caveats += (one.reason for _, one in problems if one.verdict == VALID)
-    if violations := [one for _, one in problems if one.verdict == INVALID]:
+    caveats += (one.reason for one in failures if one.verdict == VALID and not note)
+    violations = [one for _, one in problems if one.verdict == INVALID]
+    if violations := violations + [one for one in failures if one.verdict == INVALID]:
         found = Verdict.of_violations(violations)
         caveats += vanished
         caveats += (one.reason for _, one in problems if one.verdict == UNKNOWN)
@@ -95,13 +106,13 @@ def judge(
             unknown += filter(None, [unknown_reason, *reasons])
         elif evidence.total.answered:
             unknown += filter(
-                None, [unknown_reason, *_weak_evidence(history, evidence, clients), *reasons]
+                None, [unknown_reason, *_weak_evidence(history, evidence, given), *reasons]
             )
             unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
         elif history:
             error = quote_errors(history)
-            outcome = inconclusive.none_served(history)
-            unknown.append(f"no operation {outcome} ({len(history):,} attempted){error}")
+            unknown.append(f"no operation succeeded ({len(history):,} attempted){error}")
+        unknown = unknown or [*inconclusive.never_served(history)]
         if not unknown and not any(one.kind in kinds for one in history):
             missing = f"the history contains no {format_list(kinds, 'or')} operations"
             unknown.append(missing if history else NOTHING)
@@ -113,27 +124,28 @@ def judge(
     return replace(found, start=start, evidence=evidence, given=given)
 
 
-def _has_no_shared_key(history: Sequence[Operation], clients: Sequence[str]) -> bool:
+def _has_no_shared_key(history: Sequence[Operation], given: Circumstances) -> bool:
     """Return True if there are several clients, and each key was used by only one of them."""
-    owners: dict[str, str] = {}
-    for process, key in {(one.process, one.of) for one in history}:
-        parent = process.partition("/")[0]  # a client's threads have names like h1/Thread-1
-        client = parent if parent in clients else process
-        if owners.setdefault(key, client) != client:
-            return False
-    return len(set(owners.values())) > 1
+    uses = {(one.of, given.client_of(one)) for one in history}
+    return len(owners := dict(uses)) == len(uses) and len({*owners.values()}) > 1
 
 
 def _weak_evidence(
-    history: Sequence[Operation], evidence: Evidence, clients: Sequence[str]
+    history: Sequence[Operation], evidence: Evidence, given: Circumstances
 ) -> Iterator[str]:
     """Yield the reasons, if any, why a history contains too little evidence."""
-    yield from inconclusive.silent_clients(history, evidence, clients)
-    if evidence.total.answered < len(history):
+    yield from inconclusive.silent_clients(history, evidence, given.clients)
+    if evidence.total.answered < len(history) and NO_RECOVERY not in given.allow:
         reads = [one for one in history if one.kind in READS]
         yield inconclusive.last_outage(history, "operations") or inconclusive.last_outage(
             reads, "reads"
         )
+        # Sets and counters check their own final reads.
+        is_required = given.clients and Progress(history, given).is_healed
+        late = inconclusive.late_reads(history) if is_required else {}
+        for name, (*_, last) in late.items():
+            if last.kind == "read" and not last.was_refused:
+                yield inconclusive.failed_final_reads(last.of, {name: [last]})
     if len(history) > 1 and all(one.began == one.ended == history[0].began for one in history):
         yield "all operations have the same timestamp, so any order is possible"
 
@@ -191,7 +203,7 @@ def _group_by_key(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
 
 
 def _check_keys(
-    keys: Keys, kinds: Sequence[str], clients: Sequence[str], deadline: float
+    keys: Keys, kinds: Sequence[str], given: Circumstances, deadline: float
 ) -> Iterator[tuple[Key, Verdict]]:
     """Yield each problem along with its key. A valid verdict is only a caveat.
 
@@ -201,7 +213,7 @@ def _check_keys(
     asked = {_MODELS.get(kind) for kind in kinds}
     for key in sorted(keys, key=lambda key: (key[0] == REGISTERS, len(keys[key]))):
         model, name = key
-        for found in _check_key(key, keys[key], clients, deadline):
+        for found in _check_key(key, keys[key], given, deadline):
             if model in asked:
                 yield key, found
             elif not found:
@@ -210,24 +222,23 @@ def _check_keys(
 
 
 def _check_key(
-    key: Key, operations: Sequence[Operation], clients: Sequence[str], deadline: float
+    key: Key, operations: Sequence[Operation], given: Circumstances, deadline: float
 ) -> list[Verdict]:
     model, name = key
     if not any(one.result == OK for one in operations):
-        outcome = inconclusive.none_served(operations)
-        reason = f"no operation on {name!r} {outcome}{quote_errors(operations)}"
+        reason = f"no operation on {name!r} succeeded{quote_errors(operations)}"
         return [] if any(map(inconclusive.was_served, operations)) else [Verdict(UNKNOWN, reason)]
     if model == COUNTERS:
-        return [*check_counter(name, operations, clients, deadline)]
+        return [*check_counter(name, operations, given, deadline)]
     values = (one.value for one in operations if type(one.value) is not int)
     if address := next(filter(None, map(address_in, values)), ""):
         reason = f"{name!r} contains {address}, which cannot be compared (record a plain value)"
         return [Verdict(UNKNOWN, reason)]
     if model == SETS:
-        found = [*check_set(name, operations)]
+        found = [*check_set(name, operations, given)]
     else:
         verdict = check_register(name, operations, deadline)
-        found = [] if verdict is None else [verdict]
+        found = [] if verdict is None else [replace(verdict, anomalies=("not-linearizable",))]
     if any(one.verdict == INVALID for one in found) and (text := _number_as_text(operations)):
         reason = (
             f"the number {text} was written to {name!r} but read back as a string"

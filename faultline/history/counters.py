@@ -22,7 +22,8 @@ from operator import attrgetter
 from cgroups.common.wording import plural
 from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
 from faultline.history.operation import FAIL, OK, READS, Operation, shortened
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
+from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict
 
 _INTEGER = re.compile(r"\s*([-+]?[0-9]{1,100})(\.0*)?\s*")
 #: Each client's reads after the last increment.
@@ -32,11 +33,11 @@ MAX_GAPS = 500_000
 
 
 def check_counter(
-    name: str, operations: Sequence[Operation], clients: Sequence[str], deadline: float
+    name: str, operations: Sequence[Operation], given: Circumstances, deadline: float
 ) -> Iterator[Verdict]:
     """Yield a verdict for each problem with a counter. A valid verdict is only a caveat.
 
-    Any of ``clients`` that used the counter must have a final read. ``deadline`` is a
+    Any of ``given.clients`` that used the counter must have a final read. ``deadline`` is a
     `time.monotonic` timestamp.
     """
     if time.monotonic() > deadline:
@@ -60,10 +61,11 @@ def check_counter(
     else:
         yield from _out_of_bounds(operations, increments)
     yield from _disagreement(name, late, unanswered)
-    yield from _missing_reads(name, operations, late, clients)
-    if not unanswered.is_exact:
-        reason = f"{name!r} has too many possible totals to list, so only its bounds were checked"
-        yield Verdict(VALID, reason)
+    yield from _missing_reads(name, operations, late, given if finals else replace(given, allow=()))
+    obvious = 0, unanswered.low, unanswered.high, unanswered.low + unanswered.high
+    if not unanswered.is_exact and any(read.value - total not in obvious for read in finals):
+        reason = f"{name!r} has too many possible totals to check (use fewer different amounts)"
+        yield Verdict(UNKNOWN, reason)
     if finals and not wrong:
         yield from _unchecked(name, operations, finals, total, unanswered)
 
@@ -125,7 +127,8 @@ def _wrong_total(
             reason += f" would only allow {low:,} to {high:,}"
     # The last increment shows how much time the replicas had to converge.
     last = [max(increments, key=attrgetter("ended"))] if increments else []
-    return Verdict(INVALID, reason, (*last, read))
+    anomaly = "undercounted" if read.value < total else "overcounted"
+    return Verdict(INVALID, reason, (*last, read), anomalies=(anomaly,))
 
 
 def _out_of_bounds(
@@ -143,7 +146,8 @@ def _out_of_bounds(
             why = f"the increments so far only allow {low:,} to {high:,}"
             if not started:
                 why = "it had not been incremented yet (counters start at 0)"
-            yield Verdict(INVALID, f"{read.of!r} held {read.value:,}, but {why}", (read,))
+            reason = f"{read.of!r} held {read.value:,}, but {why}"
+            yield Verdict(INVALID, reason, (read,), anomalies=("unexpected",))
             return
 
 
@@ -169,7 +173,7 @@ def _disagreement(name: str, late: Late, unanswered: Sums) -> Iterator[Verdict]:
     values = ", ".join(f"{read.process} read {read.value:,}" for read in witness)
     reason = f"the final reads of {name!r} disagree ({values})"
     if impossible:
-        yield Verdict(INVALID, reason, witness)
+        yield Verdict(INVALID, reason, witness, anomalies=("diverged",))
     else:
         cause = "but an unanswered increment may have taken effect between them"
         yield Verdict(UNKNOWN, f"{reason}, {cause} (have every client wait and read again)")
@@ -182,26 +186,26 @@ def _unchanged(reads: Sequence[Operation]) -> Iterator[Operation]:
 
 
 def _missing_reads(
-    name: str, operations: Sequence[Operation], late: Late, clients: Sequence[str]
+    name: str, operations: Sequence[Operation], late: Late, given: Circumstances
 ) -> Iterator[Verdict]:
     """Yield a verdict if some replica's final value may not have been checked.
 
-    A client needs a final read if it is listed in ``clients``, or if it read the counter earlier.
+    A client needs a final read if it is listed in ``given``, or if it read the counter earlier.
     Jepsen renames a client after a timeout, so an unlisted client may also end with a timeout.
     """
     if failed := failed_final_reads(name, late):
-        yield Verdict(UNKNOWN, failed)
+        yield Verdict(VALID if NO_RECOVERY in given.allow else UNKNOWN, failed)
     others = sorted((one for one in operations if one.process not in late), key=attrgetter("began"))
     last_result = {one.process: one.result for one in others}
     readers = {one.process for one in others if one.kind in READS}
     required = {client for client in readers if last_result[client] in (OK, FAIL)}
-    required |= last_result.keys() & clients
+    required |= last_result.keys() & given.clients
     if not late:
         yield Verdict(UNKNOWN, f"{name!r} was not read after the last increment")
     elif others:
         names = format_clients(required or last_result)
         reason = f"{names} did not read {name!r} after the last increment"
-        yield Verdict(UNKNOWN if required else VALID, reason)
+        yield Verdict(UNKNOWN if required and STOPPED_CLIENTS not in given.allow else VALID, reason)
     if len(late) == 1:  # a client that reads each replica in turn looks like one that is polling
         ((client, reads),) = late.items()
         if len({read.value for read in reads if read.result == OK}) > 1:

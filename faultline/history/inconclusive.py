@@ -9,11 +9,10 @@ A set or counter also needs final reads, which show its state after the last upd
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from operator import attrgetter
 
-from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation, canonical
+from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation, canonical, grouped
 from faultline.history.verdict import Evidence, Fault, quote_errors
 from provision.reporting.formats import format_list, format_times
 
@@ -34,23 +33,12 @@ def was_served(operation: Operation) -> bool:
     return operation.result == OK or (operation.result, operation.kind) == (FAIL, "swap")
 
 
-def none_served(operations: Sequence[Operation]) -> str:
-    """Complete "no operation ..." for operations that all failed."""
-    refused = any(one.was_refused for one in operations)
-    return "succeeded" if refused else "got a response"
-
-
 def refused_clients(
     history: Sequence[Operation], evidence: Evidence, expected: Sequence[str]
 ) -> Iterator[str]:
     """Yield a caveat for each client that only got refusals, as the client of a follower does."""
-    refusals: dict[str, list[Operation]] = {
-        name: [] for name, tally in evidence.clients.items() if tally.refused and not tally.answered
-    }
-    for operation in history if refusals else ():
-        if operation.process in refusals and operation.was_refused:
-            refusals[operation.process].append(operation)
-    for name, refused in refusals.items():
+    refusals = (o for o in history if o.was_refused and not evidence.clients[o.process].answered)
+    for name, refused in sorted(grouped(refusals, attrgetter("process")).items()):
         if (len(refused) > RENAMED_TRIES or name in expected) and not any(map(was_served, refused)):
             times = format_times(len(refused))
             yield f"client {name} was refused {times} and never succeeded{quote_errors(refused)}"
@@ -76,13 +64,14 @@ def silent_clients(
             tried[operation.process].append(operation)
         if operation.result == UNKNOWN:
             first_timeout = min(first_timeout, operation.ended)
+    threaded = {name.partition("/")[0] for name in evidence.clients if "/" in name}
     for name, operations in tried.items():
         is_renamed = name not in expected and len(operations) <= RENAMED_TRIES
         is_renamed = is_renamed and all(one.began >= first_timeout for one in operations)
-        if not operations:
+        if not operations and name not in threaded:
             yield f"client {name} recorded no operations"
-        elif not is_renamed:
-            yield f"client {name} never got a response{quote_errors(operations)}"
+        elif operations and not is_renamed:
+            yield f"client {name} never succeeded{quote_errors(operations)}"
 
 
 def is_change_seen(operations: Sequence[Operation]) -> bool:
@@ -126,7 +115,7 @@ def last_outage(operations: Sequence[Operation], unit: str) -> str:
     earlier = _longest_outage([one for one in operations if one.ended <= last])
     if earlier >= OUTAGE_SECONDS and seconds <= 3 * earlier:
         return ""
-    outcomes = {"were refused" if one.was_refused else "got no response" for one in unanswered}
+    outcomes = {"were refused" if one.was_refused else "failed" for one in unanswered}
     outcome = " or ".join(sorted(outcomes))
     return f"the last {len(unanswered):,} {unit} {outcome}{quote_errors(unanswered)}"
 
@@ -184,10 +173,7 @@ def late_reads(operations: Sequence[Operation]) -> dict[str, list[Operation]]:
     updates = (one for one in operations if one.kind not in READS and one.result != FAIL)
     until = max((one.ended for one in updates), default=-math.inf)
     late = (one for one in operations if one.kind in READS and one.began > until)
-    reads = defaultdict(list)
-    for read in sorted(late, key=attrgetter("ended")):
-        reads[read.process].append(read)
-    return dict(reads)
+    return grouped(sorted(late, key=attrgetter("ended")), attrgetter("process"))
 
 
 def failed_final_reads(name: str, late: Mapping[str, Sequence[Operation]]) -> str:
@@ -195,6 +181,13 @@ def failed_final_reads(name: str, late: Mapping[str, Sequence[Operation]]) -> st
     failed = [reads[-1] for reads in late.values() if reads[-1].result != OK]
     clients = format_clients([read.process for read in failed])
     return f"the final read of {name!r} by {clients} failed{quote_errors(failed)}" if failed else ""
+
+
+def never_served(history: Sequence[Operation]) -> Iterator[str]:
+    """Yield a message for each kind of operation that was tried repeatedly, but never worked."""
+    for kind in sorted({one.kind for one in history} - {o.kind for o in history if was_served(o)}):
+        if len(tried := [one for one in history if one.kind == kind]) > RENAMED_TRIES:
+            yield f"no `{kind}` succeeded ({len(tried):,} attempted){quote_errors(tried)}"
 
 
 def format_clients(clients: Collection[str]) -> str:

@@ -8,13 +8,13 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Collection, Iterator, Mapping, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass
 from decimal import Decimal
 from json.encoder import encode_basestring_ascii
 from numbers import Integral, Real
 from sys import intern
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -36,6 +36,7 @@ SHOWN = 60
 _SCALARS = frozenset((str, int, float, bool, type(None)))
 #: Matches the default `repr` of an object.
 _ADDRESS = re.compile(r"<[^<>]* at 0x[0-9a-f]+>")
+T = TypeVar("T")
 
 
 @dataclass
@@ -77,7 +78,7 @@ class Operation:
     @property
     def outcome(self) -> str:
         """A remark to show after an operation that did not succeed, such as " (refused)"."""
-        return "" if self.result == OK else " (refused)" if self.was_refused else " (no response)"
+        return "" if self.result == OK else " (refused)" if self.was_refused else " (error)"
 
     def __str__(self) -> str:
         """Describe the operation, such as `write 'x' 5`, `swap 'x' 5 -> 6` or `read 'x': 6`."""
@@ -98,6 +99,13 @@ class Operation:
             name: value for name, value in vars(self).items() if name not in optional or value
         }
         return json.dumps(fields | {"value": plain(self.value)})
+
+
+def grouped(items: Iterable[T], key: Callable[[T], str]) -> dict[str, list[T]]:
+    groups: dict[str, list[T]] = {}
+    for item in items:
+        groups.setdefault(key(item), []).append(item)
+    return groups
 
 
 def shortened(value: str, length: int = SHOWN) -> str:

@@ -28,8 +28,10 @@ from faultline.history.operation import (
     plain,
     read,
 )
+from faultline.history.progress import allowances
 from faultline.history.verdict import Circumstances, Verdict
 from provision.agent.history import intended_end
+from provision.inventory.units import ListOption
 from provision.reporting.exit_codes import CommandError
 
 #: Used to report invalid or unknown verdicts, and hung clients.
@@ -65,9 +67,14 @@ class History:
     If a block raises an exception, the checker assumes that the operation may or may not have taken
     effect. OSError, HTTPException and any types in ``no_answer`` are treated as a missing response
     and suppressed. All other exceptions propagate.
+
+    A valid verdict needs evidence that the faults had an effect, that every client kept working,
+    and that the system recovered. To waive these requirements, set ``allow`` to any of
+    "idle-faults", "stopped-clients" and "no-recovery".
     """
 
-    def __init__(self, *, no_answer: NoAnswer = ()) -> None:
+    def __init__(self, *, no_answer: NoAnswer = (), allow: ListOption = None) -> None:
+        self._allow = allowances(allow)
         self._no_answer = (no_answer,) if isinstance(no_answer, type) else tuple(no_answer)
         self._journal, self._numbers = Journal(), itertools.count()
         self._zero, self._epoch = clock() - wall_clock(), 0.0
@@ -219,8 +226,11 @@ class History:
 
         - ``after``: "start" to measure from the start of each fault, or "heal" to allow any outage
           while a fault is active, and measure from its end.
-        - ``clients``: the names of the clients to check, or of their hosts. With "majority", more
-          than half of the clients must pass for each fault. The default is all clients.
+        - ``clients``: the names of the clients to check, or of their hosts. With "majority", the
+          clients of more than half of the hosts must pass for each fault. The default is all
+          clients.
+
+        Once the faults are healed, the limit applies to each kind of operation separately.
 
         The verdict is unknown if there was no fault, or if a client stopped too early, was not
         trying, or was itself paused or killed. This does not check consistency, so call `judge`
@@ -243,8 +253,8 @@ class History:
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
-        clients = sorted({one.process for one in operations}.intersection(self._clients))
-        return Circumstances(faults, clients, gaps)
+        clients = sorted({one.process.partition("/")[0] for one in operations} & {*self._clients})
+        return Circumstances(faults, clients, gaps, self._allow)
 
 
 def _logged(verdict: Verdict) -> Verdict:

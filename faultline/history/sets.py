@@ -10,12 +10,15 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from cgroups.common.wording import plural
-from faultline.history.inconclusive import failed_final_reads, late_reads
-from faultline.history.operation import FAIL, OK, Operation, canonical, shortened
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, quote_errors
+from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
+from faultline.history.operation import FAIL, OK, Operation, canonical, grouped, shortened
+from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict, quote_errors
 
 
-def check_set(name: str, operations: Sequence[Operation]) -> Iterator[Verdict]:
+def check_set(
+    name: str, operations: Sequence[Operation], given: Circumstances
+) -> Iterator[Verdict]:
     """Yield a verdict for each problem with a set. A valid verdict is only a caveat.
 
     No read may contain more copies of an element than were added. Each client's last read must also
@@ -41,21 +44,31 @@ def check_set(name: str, operations: Sequence[Operation]) -> Iterator[Verdict]:
     if not finals:
         errors = quote_errors(operations) if late else ""
         yield Verdict(UNKNOWN, f"{name!r} was not read after the last element was added{errors}")
-    elif failed := failed_final_reads(name, late):
-        yield Verdict(VALID, failed)  # another read showed that the elements survived
+        return
+    clients = grouped(sorted(operations, key=attrgetter("began")), attrgetter("process"))
+    if failed := failed_final_reads(name, late):
+        # A follower refuses everything, so its client has nothing to show.
+        unread = (client for client, reads in late.items() if reads[-1].result != OK)
+        last = (one for client in unread for one in clients[client][-len(late[client]) - 1 :])
+        is_expected = NO_RECOVERY in given.allow or all(one.was_refused for one in last)
+        yield Verdict(VALID if is_expected else UNKNOWN, failed)
+    for client in sorted((clients.keys() & given.clients) - late.keys()):
+        reads = [one for one in clients[client] if one.kind == "read_all" and one.result == OK]
+        if reads and STOPPED_CLIENTS not in given.allow and elements.is_stale(reads[-1]):
+            reason = f"{client} was still missing elements of {name!r}, and made no final read"
+            yield Verdict(UNKNOWN, reason)
 
 
 class _Elements:
     """What the reads so far have shown about each element, keyed by its canonical text."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
-        self._adds: dict[str, list[Operation]] = defaultdict(list)
-        for add in operations:
-            if add.kind == "add":
-                self._adds[canonical(add.value)].append(add)
+        adds = (one for one in operations if one.kind == "add")
+        self._adds = defaultdict(list, grouped(adds, lambda add: canonical(add.value)))
         #: The first operation that confirmed each element, in order of completion.
         self.known: dict[str, Operation] = {}
         self._required: set[str] = set()
+        self._finals: dict[str, Counter[str]] = {}  # by client
         # These map an element to the first read that showed the problem.
         self._lost: dict[str, Operation] = {}
         self._duplicated: dict[str, Operation] = {}
@@ -65,7 +78,8 @@ class _Elements:
         """Compare a read with the elements that had been added."""
         found = Counter(map(canonical, read.value or ()))
         if is_final:
-            required = {text for text, first in self.known.items() if first.ended < read.began}
+            self._finals[read.process] = found
+            required = self._known_before(read)
             self._required |= required
             for text in required.difference(found):
                 self._lost.setdefault(text, read)
@@ -78,13 +92,37 @@ class _Elements:
             if copies > added:
                 (self._duplicated if added else self._unexpected).setdefault(text, read)
 
+    def is_stale(self, read: Operation) -> bool:
+        found = map(canonical, read.value) if isinstance(read.value, list | dict) else ()
+        return bool(self._known_before(read).difference(found))
+
+    def _known_before(self, read: Operation) -> set[str]:
+        return {text for text, first in self.known.items() if first.ended < read.began}
+
+    def _whereabouts(self, lost: Sequence[str]) -> tuple[str, str]:
+        """Return the anomaly, and a phrase that says which final reads lack the lost elements."""
+        finals = self._finals
+        kept = [text for text in lost if any(text in found for found in finals.values())]
+        if not kept:
+            return "lost", f"missing from every final read: {format_clients(finals)}"
+        behind = {client for client in finals if any(text not in finals[client] for text in kept)}
+        where = "each missing on some replicas, but not on all"
+        if others := finals.keys() - behind:
+            where = f"missing on {format_clients(behind)}, but present on {format_clients(others)}"
+        if gone := len(lost) - len(kept):
+            return "lost", f"{gone:,} missing from every final read, and {len(kept):,} {where}"
+        return "diverged", where
+
     def violations(self, name: str) -> Iterator[Verdict]:
         """Yield a verdict for each kind of violation, with the earliest one as its example."""
         if lost := [text for text in self.known if text in self._lost]:
             total = plural(len(self._required), "acknowledged element")
             reason = f"{name!r} lost {len(lost):,} of {total}, including {shortened(lost[0])}"
             firsts = tuple(self.known[text] for text in lost)
-            yield Verdict(INVALID, reason, (firsts[0], self._lost[lost[0]]), lost=firsts)
+            witness = firsts[0], self._lost[lost[0]]
+            anomaly, where = self._whereabouts(lost)
+            reason += f" ({where})" if len(self._finals) > 1 else ""
+            yield Verdict(INVALID, reason, witness, lost=firsts, anomalies=(anomaly,))
         if self._duplicated:
             text, read = next(iter(self._duplicated.items()))
             copies = [*map(canonical, read.value)].count(text)
@@ -92,11 +130,11 @@ class _Elements:
                 f"{name!r} contains {plural(len(self._duplicated), 'duplicated element')}"
                 f" ({copies:,} copies of {shortened(text)}, more than were added)"
             )
-            yield Verdict(INVALID, reason, (*self._adds[text][:3], read))
+            yield Verdict(INVALID, reason, (*self._adds[text][:3], read), anomalies=("duplicated",))
         if self._unexpected:
             text, read = next(iter(self._unexpected.items()))
             reason = (
                 f"{name!r} contains {plural(len(self._unexpected), 'unexpected element')}"
                 f" ({shortened(text)} had not been added)"
             )
-            yield Verdict(INVALID, reason, (*self._adds[text][:3], read))
+            yield Verdict(INVALID, reason, (*self._adds[text][:3], read), anomalies=("unexpected",))

@@ -14,13 +14,15 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
-from faultline.history.operation import OK, READS, Operation, shortened
+from faultline.history.operation import OK, READS, Operation, grouped, shortened
 from provision.reporting.result import Result
 
 #: A fault on one host, as reported by `fab faults` (began, ended, host, target and text).
 Fault = Mapping[str, Any]
 #: How many clients and faults the table lists before it summarizes the rest.
 ROWS = 6
+#: The table's columns. An error can be a timeout, or a reply that leaves the outcome open.
+HEADINGS = "succeeded", "refused", "errors"
 #: The table cuts the description of a fault after this many characters.
 TITLE_CHARACTERS = 120
 #: Matches a word that contains a digit, such as a port number, a UUID or "h1-35".
@@ -55,13 +57,30 @@ class During(NamedTuple):
 class Circumstances:
     """Everything that the checker needs besides the operations themselves.
 
-    This is saved so that a run can be checked again later. ``clients`` lists the clients that must
-    appear in the history, and ``gaps`` describes anything that could not be recorded.
+    This is saved so that a run can be checked again later.
+
+    - ``clients``: the clients that must keep working to the end of the history.
+    - ``gaps``: descriptions of anything that could not be recorded.
+    - ``allow``: the requirements that the test has waived (see progress.py).
+    - ``patience``: if set, it is a violation to keep failing for this long after the faults.
+    - ``failures``: the violations that were found on the hosts, as (anomaly, reason) pairs.
+    - ``hosts``: the hosts that run the user's programs, if they are known.
+    - ``stopped``: when the clients were told to stop, if that is known.
     """
 
     faults: Sequence[Fault] = ()
     clients: Sequence[str] = ()
     gaps: Sequence[str] = ()
+    allow: Sequence[str] = ()
+    patience: float = 0
+    failures: Sequence[tuple[str, str]] = ()
+    hosts: Sequence[str] = ()
+    stopped: float | None = None
+
+    def client_of(self, operation: Operation) -> str:
+        """Return an operation's client. A client's threads have names like h1/Thread-1."""
+        parent = operation.process.partition("/")[0]
+        return parent if parent in self.clients else operation.process
 
 
 @dataclass(frozen=True)
@@ -93,7 +112,7 @@ class Evidence:
         """Format the evidence as a table and notes. Times are in seconds since ``zero``."""
         faults = [(_title(fault, zero), fault.tally) for fault in self.faults]
         rows = [*_fewest([*self.clients.items()], "clients"), *_fewest(faults, "faults")]
-        cells: list[tuple[Sequence[str], str]] = [(Tally._fields, "")] if rows else []
+        cells: list[tuple[Sequence[str], str]] = [(HEADINGS, "")] if rows else []
         cells += [(tuple(f"{number:,}" for number in tally), name) for name, tally in rows]
         table = ["{:>10} {:>9} {:>11}  {}".format(*row, name).rstrip() for row, name in cells]
         return [*table, *(f"note: {note}" for note in self.notes)]
@@ -186,11 +205,8 @@ def _spans(faults: Sequence[Fault]) -> list[During]:
 
 def _effects(parts: Sequence[Fault]) -> str:
     """Describe a fault's effect on every host. An isolated host comes first."""
-    hosts = defaultdict(list)
-    for part in parts:
-        hosts[part["text"]].append(part["host"])
-    texts = sorted(hosts, key=lambda text: len(hosts[text]))
-    return "; ".join(f"{', '.join(hosts[text])}: {text}" for text in texts)
+    groups = sorted(grouped(parts, lambda part: part["text"]).values(), key=len)
+    return "; ".join(f"{', '.join(p['host'] for p in own)}: {own[0]['text']}" for own in groups)
 
 
 def quote_errors(operations: Sequence[Operation]) -> str:
@@ -209,9 +225,7 @@ def quote_errors(operations: Sequence[Operation]) -> str:
 def _most_frequent(operations: Iterable[Operation]) -> str:
     """Return the most frequent error. Errors that differ only in numbers or IDs count as one."""
     errors = Counter(one.error for one in operations if one.error and one.result != OK)
-    groups: dict[str, list[str]] = defaultdict(list)
-    for error, _ in errors.most_common():
-        groups[_ID.sub("0", error)].append(error)
+    groups = grouped((error for error, _ in errors.most_common()), lambda text: _ID.sub("0", text))
     largest = max(groups.values(), key=lambda group: sum(errors[e] for e in group), default=[""])
     return largest[0].removesuffix(": ")  # an exception may have no message
 
@@ -235,6 +249,7 @@ class Verdict:
     - ``evidence``: operation counts per client and per fault.
     - ``lost``: for each element that a set lost, the operation that acknowledged it.
     - ``given``: the additional inputs needed to repeat the check.
+    - ``anomalies``: the type of each violation, such as "lost" or "not-linearizable".
     """
 
     verdict: str
@@ -244,6 +259,7 @@ class Verdict:
     evidence: Evidence = field(default=Evidence({}, ()), hash=False)
     lost: tuple[Operation, ...] = ()
     given: Circumstances = field(default=Circumstances(), hash=False)
+    anomalies: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, wrong: Sequence[str], inconclusive: Sequence[str], right: str = "") -> Verdict:
@@ -263,7 +279,11 @@ class Verdict:
             cls.of([found.reason for found in ordered], ()),
             witness=tuple(sorted(shown.values(), key=lambda one: one.began)),
             lost=tuple(one for found in ordered for one in found.lost),
+            anomalies=tuple(dict.fromkeys(one for found in ordered for one in found.anomalies)),
         )
+
+    def with_notes(self, notes: Sequence[str]) -> Verdict:
+        return replace(self, evidence=replace(self.evidence, notes=[*self.evidence.notes, *notes]))
 
     def __bool__(self) -> bool:
         return self.verdict == VALID

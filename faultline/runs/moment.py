@@ -2,7 +2,8 @@
 
 The logs rarely fit, so their lines compete for the space. A line is more likely to be shown if it
 is close to a guilty operation or a fault, if it mentions a guilty value, an election or an error,
-and if few lines like it, or from the same log, are shown already.
+and if few lines like it, or from the same log, are shown already. A message that a program also
+logged before the clients began is part of its normal start-up, even if it is a warning.
 """
 
 from __future__ import annotations
@@ -19,8 +20,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cgroups.common.wording import plural
+from faultline.faults.past_faults import describe_losses
 from faultline.history.availability import AVAILABILITY
-from faultline.history.operation import OK, Operation
+from faultline.history.operation import OK, Operation, grouped
 from faultline.history.verdict import INVALID, During, Evidence
 from faultline.runs.host_logs import EXITS
 from faultline.runs.log_lines import Line, continued, display_text, escaped, row, split_time
@@ -36,6 +38,8 @@ BEFORE_SECONDS, AFTER_SECONDS = 5.0, 0.25
 LONG_SECONDS = 0.5
 #: A message that a log repeats more often than this is routine, and only samples of it are shown.
 REPEATS = 6
+#: How many start-up messages each log may show.
+START_UP_MESSAGES = 2
 #: Lines are cut after this many characters.
 WIDTH = 240
 #: A log of this size may have lost its beginning, because only the end of a log is saved.
@@ -48,7 +52,8 @@ ELECTION = re.compile(
     r"|step\w* down",
     re.IGNORECASE,
 )
-TROUBLE = re.compile(r"error|warn|fail|fatal|panic|exception|truncat|roll.*back", re.IGNORECASE)
+TROUBLE = re.compile(r"error|warn|fail|exception|cannot|\b(err|wrn)\b", re.IGNORECASE)
+DAMAGE = re.compile(r"checksum|corrupt|discard|fatal|panic|truncat|roll.*back", re.IGNORECASE)
 _WORD = re.compile(r"[\w-]+")
 #: A word that contains a digit, which usually varies between repeats of a message.
 _VARIABLE = re.compile(r"\b\w*\d\w*")
@@ -96,11 +101,14 @@ def moment(run: Run) -> list[str]:
             origin = "the start of the run"
             witness = [replace(o, began=zero + o.began, ended=zero + o.ended) for o in witness]
             faults = [f._replace(began=zero + f.began, ended=zero + (f.ended or 0)) for f in faults]
-        guilty = witness if AVAILABILITY in verdict else _first_violation(witness)
+        # The operations around an outage belong together, whatever their keys.
+        is_outage = AVAILABILITY in verdict or (witness[-1].error and len(witness) <= OPERATIONS)
+        guilty = witness if is_outage else _first_violation(witness)
         start, end = guilty[0].began - BEFORE_SECONDS, max(one.ended for one in guilty)
         faults = [one for one in faults if one.began <= end and (one.ended or end) >= start]
         nearest = sorted(faults, key=lambda fault: _gap(fault, guilty))[:FAULTS]
         rows = [*_fault_rows(nearest, zero, end + AFTER_SECONDS), *_guilty_rows(guilty, zero)]
+        rows += [one for one in losses(run) if start <= one.at <= end][:FAULTS]
         points = sorted({*(one.at for one in rows), *(one.ended for one in guilty)})
         window = Window(zero, min(start, points[0]), end + AFTER_SECONDS, points, _values(guilty))
         lines, omitted = _log_rows(run.path.glob("*.log"), window, ROWS - len(rows))
@@ -118,19 +126,26 @@ def moment(run: Run) -> list[str]:
     ]
 
 
-def last_lines(logs: Iterable[Path], zero: float) -> list[str]:
+def losses(run: Run) -> list[Row]:
+    """Return a row for each host on which a power cut discarded data."""
+    return [
+        Row(fault["began"], "fault", f"{fault['host']} {describe_losses(fault['lost'])}", FAULT)
+        for fault in run.facts.get("given", {}).get("faults", ())
+        if fault.get("lost", {}).get("files")
+    ]
+
+
+def last_lines(logs: Iterable[Path], zero: float, faults: Sequence[Row] = ()) -> list[str]:
     """Return a short merged list of the most recent lines, for a failure without a violation."""
     window = Window(zero, -math.inf, math.inf)
     rows, omitted = _log_rows(logs, window, LAST_ROWS)
     left_out = [f"Left out: {plural(omitted, 'log line')}."] if omitted else []
-    return [*_formatted(rows, window), *left_out]
+    return [*_formatted([*faults[-FAULTS:], *rows], window), *left_out]
 
 
 def _first_violation(witness: Sequence[Operation]) -> list[Operation]:
     """Return the guilty operations of the key that went wrong first, sorted by start time."""
-    keys = defaultdict(list)
-    for one in sorted(witness, key=attrgetter("began")):
-        keys[one.of].append(one)
+    keys = grouped(sorted(witness, key=attrgetter("began")), attrgetter("of"))
     guilty = min(keys.values(), key=lambda own: own[-1].began)
     del guilty[OPERATIONS // 2 : -OPERATIONS // 2]
     return guilty
@@ -153,8 +168,9 @@ def _gap(fault: During, guilty: Sequence[Operation]) -> float:
 def _guilty_rows(guilty: Sequence[Operation], zero: float) -> Iterator[Row]:
     for one in guilty:
         source = f"client {one.process}"
-        outcome = "succeeded" if one.result == OK else "refused" if one.was_refused else "gave up"
-        yield Row(one.began, source, f"{one} ({outcome} at {one.ended - zero:.3f} s)", GUILTY)
+        outcome = "succeeded" if one.result == OK else "refused" if one.was_refused else "failed"
+        end = f"{outcome} at {one.ended - zero:.3f} s{one.error and f': {one.error}'}"
+        yield Row(one.began, source, f"{one} ({end})", GUILTY)
         if one.ended - one.began > LONG_SECONDS:
             yield Row(one.ended, source, f"{outcome}: {one}", GUILTY)
 
@@ -175,9 +191,12 @@ def _log_rows(logs: Iterable[Path], window: Window, room: int) -> tuple[list[Row
     messages = {path: _messages(_read(path, window), window) for path in sorted(logs)}
     offers = []
     for path, own in messages.items():
+        start_up = [number for number, repeats in enumerate(own) if repeats[0].is_start_up]
+        hidden = set(start_up[:-START_UP_MESSAGES] if window.points else ())
         costs = sorted(
             (cost, number, place)
             for number, repeats in enumerate(own)
+            if number not in hidden
             for cost, place in _costs(repeats, window)
         )
         urgency = 0.01 if path.name == EXITS else 1
@@ -204,19 +223,24 @@ class Entry(NamedTuple):
     at: float
     number: int
     text: str
+    is_start_up: bool
 
 
 def _read(path: Path, window: Window) -> Iterator[Entry]:
     """Yield a log's lines within the window. Add a note to the window if the log is unusable."""
     opening, earliest, latest = "", math.inf, -math.inf
+    start_up: set[str] = set()
     with path.open(encoding="utf-8-sig", errors="replace", newline="\n") as log:
         lines = continued(split_time(text[: 2 * WIDTH].rstrip()) for text in log)
         for number, (at, text) in enumerate(lines):
             opening = opening or text
             if at:
                 earliest, latest = min(earliest, at), max(latest, at)
+                if at < window.zero and path.name != EXITS and not _is_key(text, window):
+                    start_up.add(_VARIABLE.sub("0", text))
                 if text and window.start <= at <= window.end:
-                    yield Entry(at, number, text)
+                    is_known = bool(start_up) and _VARIABLE.sub("0", text) in start_up
+                    yield Entry(at, number, text, is_known and not _is_key(text, window))
     if earliest == math.inf:
         if opening:
             window.notes.append(f"{path.name} has no usable times. It begins: {opening}")
@@ -237,12 +261,13 @@ def _messages(entries: Iterable[Entry], window: Window) -> list[list[Entry]]:
 
 def _costs(repeats: Sequence[Entry], window: Window) -> Iterator[tuple[float, int]]:
     """Yield the cost and index of each line of a message that is worth showing. Cheap lines win."""
-    if not window.points:
-        yield 1 + 1 / (1 + repeats[-1].number), len(repeats) - 1
-        return
     text = repeats[0].text
-    is_key = ELECTION.search(text) or window.values.intersection(_WORD.findall(text))
-    weight = 1 if is_key else 5 if TROUBLE.search(text) else 20
+    is_key = _is_key(text, window)
+    weight = 0.1 if DAMAGE.search(text) else 1 if is_key else 3 if TROUBLE.search(text) else 20
+    weight = 80 if repeats[0].is_start_up else weight
+    if not window.points:
+        yield weight * (1 + 1 / (1 + repeats[-1].number)), len(repeats) - 1
+        return
     distances = [window.distance(one.at) for one in repeats]
     places = sorted(range(len(repeats)), key=distances.__getitem__)
     # A long window can have many elections.
@@ -252,13 +277,19 @@ def _costs(repeats: Sequence[Entry], window: Window) -> Iterator[tuple[float, in
         places, weight = sorted({0, max(near)}), 4 * weight
     else:
         places = [p for p in places if not p or not _is_echo(repeats[p - 1], repeats[p])]
+        places = places if is_key else places[:1]
     for rank, place in enumerate(places, 1):
         start_up = 4 if repeats[place].at < window.zero else 1
         yield (distances[place] + 0.5) * weight * rank * start_up, place
 
 
+def _is_key(text: str, window: Window) -> bool:
+    is_guilty = window.values.intersection(_WORD.findall(text))
+    return bool(is_guilty or ELECTION.search(text) or DAMAGE.search(text))
+
+
 def _is_echo(before: Entry, entry: Entry) -> bool:
-    return (before.number + 1, before.text) == (entry.number, entry.text)
+    return before.text == entry.text and entry.at - before.at < BEFORE_SECONDS
 
 
 def _collapsed(
@@ -267,7 +298,7 @@ def _collapsed(
     """Yield the line number and row of each chosen line, with a count of those it stands for."""
     counts = Counter(max(0, bisect(places, place) - 1) for place in range(len(repeats)))
     for index, place in enumerate(places):
-        at, number, text = repeats[place]
+        at, number, text, _ = repeats[place]
         text = _cut(display_text(Line(at, text)))
         similar = f"  [+{counts[index] - 1:,} similar]" if counts[index] > 1 else ""
         yield number, Row(at, path.stem, text + similar, FAULT if path.name == EXITS else "")

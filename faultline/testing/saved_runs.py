@@ -7,17 +7,23 @@ import re
 from pathlib import Path
 
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.history.recording import LOG, wall_clock
+from faultline.history.checker import judge
+from faultline.history.operation import read
+from faultline.history.recording import LOG, History, wall_clock
 from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
 from faultline.runs.log_lines import Line
+from faultline.runs.record_history import keep_history
 from faultline.tasks.command import Error
 from provision.agent.programs.supervisord import short_name
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
+from provision.reporting.exit_codes import CommandError
 
 
-def save_run(cluster: CoreCluster, inventory: Inventory, file: Path, since: float) -> Path | None:
-    """Save a history file as a run, and plot its timeline.
+def save_run(
+    cluster: CoreCluster, inventory: Inventory, file: Path, since: float, of: History | None = None
+) -> Path | None:
+    """Save a history file as a run, and plot its timeline. ``of`` is the history, if it is at hand.
 
     The run includes the logs next to the file, and the programs' logs from the Unix time ``since``.
     Errors are logged rather than raised, so that they cannot hide the test's verdict.
@@ -26,9 +32,15 @@ def save_run(cluster: CoreCluster, inventory: Inventory, file: Path, since: floa
         return None
     copy_logs(cluster, inventory, file.parent, since)
     try:
-        run = cluster.record_history(file, logs=file.parent)["run"]
+        if of is None:
+            run = cluster.record_history(file, logs=file.parent)["run"]
+        else:
+            logs = {log.name: log.read_text(errors="replace") for log in file.parent.glob("*.log")}
+            operations = read(of.lines())
+            verdict = judge(operations, **vars(of._circumstances(operations)))
+            run = keep_history(inventory, file.stem, operations, verdict, logs).name
         return Path(cluster.timeline(run=run)["html"]).parent
-    except Error as error:
+    except (CommandError, Error) as error:
         LOG.warning("could not finish saving the run: %s", error)
         return None
 

@@ -104,3 +104,10 @@ def test_a_step_is_recorded_as_failed_if_the_run_ends_before_it_is_due():
     over.set()
     Nemesis(None, None, history, over, print).take(scenario.Step(at=600, run="partition --for 1"))
     assert "the run ended before this step" in history.lines()
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_partition_of_an_unused_port_makes_the_verdict_unknown(cluster, nemesis):
+    nemesis.take(scenario.Step(0, "partition --isolate h1 --port 9 --unmeasured --for 10m"))
+    assert judge(cluster, nemesis)["reason"].startswith("no traffic reached `partition")

@@ -147,3 +147,37 @@ def test_a_valid_verdict_says_if_only_reads_succeeded() -> None:
     verdict = check(client(down=range(10, 20)) + reads, FAULT)
     assert verdict
     assert "but not counting reads, h1 had no successful operation for 10.25 s" in verdict.reason
+
+
+@pytest.mark.parametrize("after", ["start", "heal"])
+@pytest.mark.parametrize(
+    ("down", "until", "expected"),
+    [
+        (range(10, 40), 40, "invalid: h1 had no successful `write` for at least 19.25 s"),
+        (range(10, 28), 40, "invalid: h1 had no successful `write` for 8.25 s"),
+        (range(10, 24), 24, "unknown: `write` did not recover"),
+    ],
+)
+def test_reads_do_not_hide_writes_that_fail_after_the_heal(after, down, until, expected):
+    reads = [Operation("h1", "read", "x", ZERO + n + 0.5, ZERO + n + 0.6, OK) for n in range(until)]
+    verdict = check(client(down=down, until=until) + reads, FAULT, after=after)
+    assert repr(verdict).startswith(expected)
+
+
+def test_a_majority_is_a_majority_of_the_hosts():
+    def clients(host, number, **options):
+        return [one for n in range(number) for one in client(f"{host}.{n}", **options)]
+
+    down = {"down": range(10, 20)}
+    assert check(clients("h1", 3, **down) + client("h2") + client("h3"), FAULT, clients="majority")
+    history = clients("h1", 3) + client("h2", **down) + client("h3", **down)
+    assert check(history, FAULT, clients="majority").reason.endswith(
+        "1 of the hosts with clients (h1, h2 and h3) stayed available, but a majority is 2"
+    )
+
+
+def test_the_majority_is_unknown_if_it_depends_on_a_host_without_clients():
+    given = Circumstances([FAULT], hosts=["h1", "h2", "h3"])
+    history = client(down=range(10, 20)) + client("h2")
+    verdict = judge_availability(history, given, 5, clients="majority")
+    assert repr(verdict).startswith("unknown: the majority depends on h3, where no client ran")

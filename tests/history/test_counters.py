@@ -94,10 +94,10 @@ def test_a_recorded_counter_is_valid_before_and_after_saving() -> None:
     assert history.judge_sets().verdict == "unknown"
 
 
-def test_only_the_bounds_are_checked_if_there_are_too_many_possible_sums() -> None:
-    verdict = judged(inc(1), *(inc(3**n, UNKNOWN) for n in range(60)), get(2))
-    assert verdict
-    assert "only its bounds were checked" in verdict.reason
+def test_the_verdict_is_unknown_if_there_are_too_many_possible_sums() -> None:
+    verdict = judged(inc(1), *(inc(3**n, UNKNOWN) for n in range(60)), get(3))
+    assert verdict.verdict == "unknown"
+    assert "too many possible totals" in verdict.reason
     assert Sums([1, *[1000, -5000] * 10_000]).is_exact
 
 

@@ -54,10 +54,10 @@ SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
         (
             pairs(range(1)) + outage(range(1, 1000)),
             {},
-            "the last 1,998 operations got no response: down",
+            "the last 1,998 operations failed: down",
         ),
-        (HEALTHY + outage(range(10, 13)), {}, "the last 6 operations got no response"),
-        (HEALTHY + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads got no response"),
+        (HEALTHY + outage(range(10, 13)), {}, "the last 6 operations failed"),
+        (HEALTHY + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads failed"),
         ([EMPTY_READ, done(0, "write", 0)], {}, "no read observed an update to 'x' (1 attempted)"),
         (
             [*HEALTHY, *(done(n, "add", n, UNKNOWN) for n in range(5)), done(11, "read_all", [])],
@@ -73,10 +73,10 @@ SLOW_WRITE = replace(done(2, "write", "late", UNKNOWN), ended=4)
             {},
             "no read observed an update to 'y' (11 attempted)",
         ),
-        (outage(range(2), client="b") + HEALTHY, {}, "client b never got a response: down"),
-        ([done(0, "read", None, FAIL, "b"), *HEALTHY], {"clients": "ab"}, "client b never got"),
+        (outage(range(2), client="b") + HEALTHY, {}, "client b never succeeded: down"),
+        ([done(0, "read", None, FAIL, "b"), *HEALTHY], {"clients": "ab"}, "b never succeeded"),
         (HEALTHY, {"clients": ["a", "b"]}, "client b recorded no operation"),
-        (outage(range(1), key="y") + HEALTHY, {}, "no operation on 'y' got a response: down"),
+        (outage(range(1), key="y") + HEALTHY, {}, "no operation on 'y' succeeded: down"),
         (HEALTHY, {"faults": [fault(10, 11), fault(12, 12)]}, "first fault started after"),
         (HEALTHY, {"faults": [fault(-5, -4), fault(10, 11)]}, "first fault started after"),
         (HEALTHY + outage(range(10, 11)), {"faults": [fault(9.9, None)]}, "no operation succeeded"),
@@ -168,7 +168,7 @@ def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:
     verdict = judge([*HEALTHY, *others, done(9.7, "read", 9, client="b")], faults=faults)
     assert str(verdict).splitlines() == [
         "valid: no violations found in 22 operations",
-        "  answered   refused  unanswered",
+        " succeeded   refused      errors",
         "        20         0           0  a",
         "         1         1           2  b",
         "         4         1           2  during partition, h1: no packets from h2, 2.0 to 4.0 s",

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from faultline.history.checker import judge
-from faultline.history.operation import FAIL, Operation
+from faultline.history.operation import Operation
 from tests.history.test_evidence import done, pairs
 
 ALL = list(range(12))
@@ -24,7 +26,7 @@ def test_an_element_is_reported_as_lost_if_it_is_missing_from_any_final_read() -
     values = {"a": 5, "b": [*ALL, 3, 99], "c": ALL[:-1], "d": ALL[1:]}
     reads = [done(at, "read_all", values[c], client=c) for at, c in enumerate(values, 20)]
     verdict = judge(ADDS + reads)
-    assert verdict.reason.startswith("'x' lost 2 of 12 acknowledged elements, including 0; ")
+    assert verdict.reason.startswith("'x' lost 2 of 12 acknowledged elements, including 0 ")
     assert [add.value for add in verdict.lost] == [0, 11]
 
 
@@ -39,8 +41,16 @@ def test_losses_are_reported_before_violations_on_other_keys() -> None:
     assert "on 'r' are not linearizable" in judge(duplicates("a") + register).reason
 
 
-def test_the_evidence_mentions_that_a_final_read_failed() -> None:
-    reads = [done(0, "read_all", [], client="b"), done(20, "read_all", None, FAIL, "b")]
-    verdict = judge([*ADDS, *reads, done(21, "read_all", ALL)])
-    assert verdict
-    assert verdict.evidence.notes == ["the final read of 'x' by b failed: down"]
+@pytest.mark.parametrize(
+    ("a", "b", "anomaly", "where"),
+    [
+        (ALL[1:], ALL[1:], "lost", "(missing from every final read: a and b)"),
+        (ALL, ALL[1:], "diverged", "(missing on b, but present on a)"),
+        (ALL[1:], ALL[:-1], "diverged", "(each missing on some replicas, but not on all)"),
+        (ALL[1:], ALL[3:], "lost", "(1 missing from every final read, and 2 missing on b,"),
+    ],
+)
+def test_a_loss_says_which_replicas_are_missing_the_elements(a, b, anomaly, where):
+    verdict = judge([*ADDS, done(20, "read_all", a), done(20, "read_all", b, client="b")])
+    assert where in verdict.reason
+    assert verdict.anomalies == (anomaly,)

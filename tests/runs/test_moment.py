@@ -146,3 +146,14 @@ def test_the_last_lines_include_every_log(tmp_path):
 )
 def test_common_timestamps_are_recognized(time):
     assert split_time(f"{time} text") == (START + 0.5, "text")
+
+
+def test_damage_is_listed_ahead_of_start_up_messages_and_repeated_errors(listed):
+    banner = [f"warning: option {word(n)} is not set" for n in range(80)]
+    lines = [(at + n / 1000, text) for at in (-1, 20.5) for n, text in enumerate(banner)]
+    lines += [(20 + n / 5, f"error: no route to peer {n}") for n in range(5)]
+    lines.append((17, "bad checksum in block 1"))
+    cut = fault("without power", 16, 16.5) | {"lost": {"files": 1, "largest": {"wal": 512}}}
+    shown = listed(STALE_READ, {"h1-node.log": log(*lines)}, [cut])
+    assert_in_order(shown, "h1 lost 512 bytes of 'wal'", "bad checksum", r"peer \d +\[\+4 similar")
+    assert sum("is not set" in line for line in shown) == 2

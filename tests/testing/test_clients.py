@@ -170,9 +170,7 @@ def test_the_verdict_names_a_client_that_never_got_a_response(cluster: faultline
         pass
     assert history.run
     saved = json.loads((history.run / "verdict.json").read_text())
-    assert (
-        saved["reason"] == history.judge().reason == "client h2 never got a response: TimeoutError"
-    )
+    assert saved["reason"] == history.judge().reason == "client h2 never succeeded: TimeoutError"
 
 
 def test_the_context_manager_raises_if_a_client_raises(cluster: faultline.Cluster) -> None:
@@ -361,3 +359,32 @@ def test_a_fault_context_manager_raises_if_someone_else_heals_the_fault(cluster)
         with fault():
             cluster.run(command)
     cluster.wait_ready()
+
+
+@pytest.mark.parametrize("effect", [{}, {"reset": True}])
+def test_measuring_a_partition_does_not_count_as_its_traffic(cluster, effect):
+    with cluster.partition(isolate="h2", port=7001, for_="5m", **effect):
+        active = cluster.faults()["faults"][-2:]
+    assert [one["packets"] for one in (*active, *cluster.faults()["faults"][-2:])] == [0] * 4
+
+
+@pytest.mark.parametrize(("allow", "expected"), [(None, "unknown"), ("stopped-clients", "valid")])
+def test_the_block_waits_for_recovery_and_notices_a_client_that_left(cluster, allow, expected):
+    key = str(uuid.uuid4())
+
+    def client(history, host):
+        store = redis.Redis(host.addresses["h1"], 7000, socket_timeout=60)
+        for value in history.values():
+            with history.write(key, value):
+                store.set(key, value)
+            with history.read(key) as found:
+                found.value = store.get(key)
+            if host.name == "h2":
+                return
+
+    with cluster.clients(client, rate=2, allow=allow) as history, cluster.pause(for_="5m"):
+        poll(lambda: operations(history)[-1].result == "unknown")
+    verdict = history.judge()
+    assert verdict.verdict == expected
+    assert allow or verdict.reason.startswith("client h2 did not keep working to the end")
+    assert json.loads((history.run / "verdict.json").read_text())["verdict"] == expected

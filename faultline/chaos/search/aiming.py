@@ -1,4 +1,6 @@
-"""Draw random schedules for runs with clients, and aim their faults at the leader.
+"""Draw the schedule of a seed of 0 or more, with every fault from the same mixture.
+
+Tests rely on these seeds, so their schedules must not change. See swarm.py for negative seeds.
 
 A schedule is a series of attacks with short pauses between them. Faults overlap only within an
 attack, because a cluster that never has a majority holds no elections and reveals no bugs.

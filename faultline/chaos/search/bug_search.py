@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
+import itertools
 import os
+import secrets
 import sys
 from collections.abc import Iterable, Mapping
-from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from pathlib import Path
@@ -21,9 +23,12 @@ from faultline.chaos.search.aiming import Schedules, kinds_of
 from faultline.chaos.search.chaos_verdict import ORIGINAL, ChaosVerdict, Finding, conclude
 from faultline.chaos.search.client_runs import Played, Player
 from faultline.chaos.search.minimize import Minimizer
+from faultline.chaos.search.swarm import Swarm
 from faultline.dispatch.core_cluster import ForkingCluster
 from faultline.faults.targets import CLIENT
+from faultline.history.availability import AVAILABILITY, HEAL, judge_availability
 from faultline.history.recording import LOG, clock
+from faultline.history.verdict import Circumstances
 from faultline.runs.record_history import keep_history
 from faultline.runs.run_folders import RunFolders
 from faultline.tasks.command import Command, Error
@@ -37,16 +42,17 @@ from provision.reporting.exit_codes import UsageError
 
 #: The defaults, in seconds, for the length of a run and of a fault, and for shrinking.
 RUN_SECONDS, INTERVAL, SHRINK_SECONDS = 20.0, 2.5, 180.0
+#: The default number of runs, and how many runs in a row may be redrawn because nothing happened.
+RUNS, REDRAWS = 10, 5
 
 
 def search(
     inventory: Inventory,
     command: Command,
     clients: ClientPlan,
-    leader: leaders.FindLeader | None,
     shrink_for: Duration,
     options: dict[str, Any],
-    arguments: Mapping[str, object],
+    arguments: Mapping[str, Any],
 ) -> ChaosVerdict:
     """Run `Cluster.chaos` with clients. ``options`` are the options of the chaos ``command``.
 
@@ -54,6 +60,8 @@ def search(
     test cannot start, or if a client fails.
     """
     __tracebackhide__ = True
+    if all(options.get(key) is None for key in ("runs", "seed", "duration", "schedule", "replay")):
+        options["runs"] = RUNS
     test = current_test()
     if test and test.replay:
         options, shrink_for = {"runs": options.get("runs"), "replay": test.replay}, None
@@ -70,8 +78,11 @@ def search(
     if isinstance(shrink_for, timedelta):
         shrink_for = shrink_for.total_seconds()
     seconds = duration(0).optional("shrink_for", shrink_for, 0.0 if given else SHRINK_SECONDS)
-    found = Search(inventory, ChaosOptions.parse(**options), clients, leader, steps, seconds).run()
-    verdict = conclude(found, arguments, ForkingCluster(inventory.path))
+    leader, setup = _function("leader", arguments), _function("setup", arguments)
+    availability = _availability(arguments.get(AVAILABILITY), clients)
+    player = Player(ForkingCluster(inventory.path), inventory, clients, leader, setup, availability)
+    found = Search(inventory, _parse(options), player, steps, seconds).run()
+    verdict = conclude(found, arguments, player.cluster)
     if test and verdict.run:  # pytest truncates values in assertions
         test.chaos_reports.append(str(verdict))
         test.runs.append(verdict.run)
@@ -80,48 +91,80 @@ def search(
     return verdict
 
 
+def _parse(options: dict[str, Any]) -> ChaosOptions:
+    """Validate the options. Swarm testing has the negative seeds, which count downwards."""
+    seed = str(options.pop("seed", -1 - secrets.randbelow(10**6)))
+    parsed = ChaosOptions.parse(seed=seed.removeprefix("-"), **options)
+    negated = range(-parsed.seeds.start, -parsed.seeds.stop, -1)
+    return replace(parsed, seeds=negated) if seed.startswith("-") else parsed
+
+
+def _function(name: str, arguments: Mapping[str, Any]) -> leaders.FindLeader | None:
+    if (given := arguments.get(name)) is not None:
+        try:
+            inspect.signature(given).bind("host")
+        except (TypeError, ValueError):
+            raise Error(f"{name} must be a function that takes (host), got {given!r}.") from None
+    return given
+
+
+def _availability(given: Any, clients: ClientPlan) -> dict[str, Any]:
+    """Return the arguments for `judge_availability`. Raises UsageError if they are invalid."""
+    if given is None:
+        return {}
+    arguments = dict(given) if isinstance(given, Mapping) else {"within": given, "after": HEAL}
+    try:
+        if not isinstance(arguments.get("clients"), str | None):
+            arguments["clients"] = sorted(arguments["clients"])
+        judge_availability([], Circumstances(clients=[*clients.places]), **arguments)
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"Cannot use availability={given!r}. {error}") from None
+    return arguments
+
+
 @dataclass(frozen=True)
 class Search:
     """A chaos test with clients. ``steps`` is a schedule that was given as a list."""
 
     inventory: Inventory
     options: ChaosOptions
-    clients: ClientPlan
-    leader: leaders.FindLeader | None
+    player: Player
     steps: Iterable[Any] | None
     shrink_seconds: float
 
     def run(self) -> list[Finding]:
         """Play the runs until one is invalid, and return them all."""
         __tracebackhide__ = True
-        inventory, cluster = self.inventory, ForkingCluster(self.inventory.path)
-        if not inventory.programs:
+        if not self.inventory.programs:
             raise UsageError("Chaos with clients needs [[programs]] in the inventory.")
-        written = self._written()
-        draw = self._schedules().draw if written is None else lambda _: written
-        watch = self.leader and leaders.watching(cluster, inventory, self.clients, self.leader)
+        written, planned = self._written(), self.options.seeds
+        player = replace(self.player, is_strict=bool(written) and not self.options.replay)
+        seeds, began, redrawn = itertools.count(planned.start, planned.step), clock(), 0
         found: list[Finding] = []
-        began = clock()
-        with self._folders.holding(inventory.runs.keep), watch or nullcontext() as watched:
-            is_strict = bool(written) and not self.options.replay
-            player = Player(cluster, inventory, self.clients, watched, is_strict)
-            for number, drawn in enumerate(self.options.seeds, 1):
+        with self._folders.holding(self.inventory.runs.keep):
+            while len(found) < len(planned):
+                scenario = written or self._draw(drawn := next(seeds))
                 seed = None if written else drawn
-                title = f"run {number} of {len(self.options.seeds)}"
+                title = f"run {len(found) + 1} of {len(planned)}"
                 title += "" if seed is None else f" (seed {seed})"
                 try:
-                    played = player.play(draw(drawn))
+                    played = player.play(scenario)
                 except Error as error:
                     error.add_note(f"This happened in {title}.")
                     raise
-                path = self._save(played, seed)
+                # A swarm may pick only faults that this system never notices.
+                if played.is_idle and (seed or 0) < 0 and redrawn < REDRAWS:
+                    _say(f"{title} does not count, because none of its faults had an effect")
+                    redrawn += 1
+                    continue
+                path, redrawn = self._save(played, seed), 0
                 if played.error:
                     played.error.add_note(f"This happened in {title}, which is saved in {path}")
                     raise played.error
                 _say(f"{title} is {played.verdict.verdict}, saved in {path}")
                 story = f"{title.capitalize()} was {played.verdict.verdict}"
                 story += f", {clock() - began:.0f} s into the search."
-                found.append(Finding.of(played, seed, path, story))
+                found.append(Finding(scenario, played.verdict, seed, path, story, played.missed))
                 if played.is_invalid:
                     found[-1] = self._shrink(found[-1], played, player)
                     break
@@ -131,17 +174,23 @@ class Search:
     def _folders(self) -> RunFolders:
         return RunFolders(self.inventory.runs.folder)
 
-    def _schedules(self) -> Schedules:
+    def _draw(self, seed: int) -> Scenario:
         options, kinds = self.options, kinds_of(self.inventory)
         require_faults(self.inventory, options.faults)
-        return Schedules(
+        settings = Schedules(
             self.inventory,
             [kinds[one_of(*kinds).option("faults", name)] for name in options.faults or kinds],
             options.seconds or RUN_SECONDS,
             options.interval or INTERVAL,
             options.intensity,
-            has_leader=bool(self.leader),
+            has_leader=bool(self.player.leader),
         )
+        if seed >= 0:
+            return settings.draw(seed)
+        # An outage can only exceed its limit if nothing else happens for longer than that.
+        wanted = self.player.availability
+        rest = wanted["within"] + 1 if wanted else 0
+        return Swarm(settings, seed, rest, 0 if wanted.get("after") == HEAL else rest).draw()
 
     def _written(self) -> Scenario | None:
         """Return the given schedule, if there is one. Raises UsageError if a step is invalid."""
@@ -152,7 +201,7 @@ class Search:
             scenario = load_written(self.inventory, self.options, [NONE], clients=True)
         else:
             return None
-        for step in () if self.leader else scenario.steps:
+        for step in () if self.player.leader else scenario.steps:
             if role := leaders.ROLE.search(step.run):
                 raise UsageError(f"{name} uses {role[0]}, so it needs the `leader` function.")
         hosts = leaders.candidates(self.inventory)
@@ -171,23 +220,24 @@ class Search:
         if not (self.options.shrinks and (seconds := self.shrink_seconds)):
             return found
         _say(f"shrinking {plural(len(played.scenario.steps), 'fault')} for up to {seconds:g} s")
+        player = replace(player, probation=0) if played.verdict.witness else player  # saves time
         minimizer = Minimizer(played, player.play, self.options.interval or INTERVAL)
         minimizer.run(seconds)
-        smallest, path = minimizer.smallest, found.path
+        smallest, path, seed = minimizer.smallest, found.path, found.seed
         if smallest is not played:
-            path = self._save(smallest, found.seed)
+            path = self._save(smallest, seed)
             with self._folders.as_owner():
                 found.path.rename(path / ORIGINAL)
-        story = f"{found.story} {minimizer.summary(len(played.scenario.steps))}"
-        shrunk = Finding.of(smallest, found.seed, path, story)
+        story = f"{found.story} {minimizer.summary(len(played.scenario.steps))}".strip()
+        shrunk = Finding(smallest.scenario, smallest.verdict, seed, path, story, smallest.missed)
         return shrunk._replace(replays=minimizer.replays, error=minimizer.error)
 
     def _save(self, played: Played, seed: int | None) -> Path:
-        name, test = run_name(self.clients.function), current_test()
+        name, test = run_name(self.player.clients.function), current_test()
         files = {**played.logs, SCENARIO: played.scenario.dump()}
         return keep_history(
             self.inventory, name, played.operations, played.verdict, files,
-            seed=seed, test=test.test if test else "",
+            seed=seed, test=test.test if test else "", availability=self.player.availability,
         )  # fmt: skip
 
 

@@ -5,19 +5,18 @@ from __future__ import annotations
 import inspect
 import json
 import textwrap
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
 from cgroups.common.wording import plural
 from faultline.chaos.chaos_commands import replay_command
-from faultline.chaos.scenario import Scenario
-from faultline.chaos.search.client_runs import Played
+from faultline.chaos.scenario import Scenario, Step
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.history.verdict import INVALID, VALID, Verdict, abridged
-from faultline.runs.moment import last_lines, moment
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
+from faultline.runs.moment import last_lines, losses, moment
 from faultline.runs.run_folders import Run, RunFolders
 from faultline.tasks.command import Error
 
@@ -42,7 +41,8 @@ class ChaosVerdict:
     - ``run``: its directory.
     - ``seed``: its seed, or None if the schedule was not random.
     - ``schedule``: the smallest schedule that is known to fail, as (seconds, command) pairs.
-    - ``replays``: the verdict of each replay of that schedule.
+    - ``replays``: the verdict of each replay of that schedule. A replay that failed in a different
+      way counts as "unknown".
     """
 
     verdict: str
@@ -72,14 +72,9 @@ class Finding(NamedTuple):
     seed: int | None
     path: Path
     story: str
+    missed: Collection[Step]
     replays: Sequence[str] = ()
     error: str = ""
-
-    @classmethod
-    def of(cls, played: Played, seed: int | None, path: Path, story: str) -> Finding:
-        """Describe a run. If it is invalid, leave out the steps that did not take effect."""
-        steps = (s for s in played.scenario.steps if not (played.is_invalid and s in played.missed))
-        return cls(replace(played.scenario, steps=tuple(steps)), played.verdict, seed, path, story)
 
 
 def conclude(
@@ -96,7 +91,11 @@ def conclude(
         reason += f", but {notes[0]}" if notes else ""
         report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
         return ChaosVerdict(VALID, reason, paths, _report=report)
-    scenario, verdict, seed, path, story, replays, shrinking_error = failed[0]
+    scenario, verdict, seed, path, story, missed, replays, shrinking_error = failed[0]
+    if verdict.verdict == INVALID:
+        story += f" {_reliability(replays)}"
+    if missed:  # the schedule is offered exactly as it failed, with the steps that had no effect
+        arguments = {**arguments, "allow": sorted({*verdict.given.allow})}
     run, original = RunFolders(path.parent).find(path.name), path.absolute() / ORIGINAL
     try:
         timeline = f"The timeline is {cluster.timeline(run=path)['html']}"
@@ -108,9 +107,11 @@ def conclude(
         *(moment(run) or _end_of_logs(run)),
         *([f"The run before shrinking is in {original}"] if original.exists() else ()),
         timeline,
-        *("", "To replay it:", "", f"    {replay_command(run)}", ""),
-        *("To keep it as a regression test:", "", *_regression_test(scenario, arguments, replays)),
+        *("", "To replay it:", "", f"    {replay_command(run)}"),
     ]
+    if verdict.verdict == INVALID:
+        purpose = "To keep it as a regression test" if INVALID in replays else "To try it again"
+        report += ["", f"{purpose}:", "", *_regression_test(scenario, arguments, replays)]
     report += ["", "The error while shrinking:", shrinking_error] if shrinking_error else []
     schedule = [(step.at, step.run) for step in scenario.steps]
     return ChaosVerdict(
@@ -118,8 +119,20 @@ def conclude(
     )
 
 
+def _reliability(replays: Sequence[str]) -> str:
+    if not replays:
+        return (
+            "The schedule below failed once, but has not been reproduced. To replay it and measure"
+            " how often it fails, pass a longer `shrink_for`."
+        )
+    rate = f"{replays.count(INVALID)} of {plural(len(replays), 'replay')}"
+    others = f" ({n} failed for another reason)" if (n := replays.count(UNKNOWN)) else ""
+    warning = "" if INVALID in replays else " It is too unreliable for a regression test."
+    return f"The schedule below reproduced the bug in {rate}{others}.{warning}"
+
+
 def _end_of_logs(run: Run) -> list[str]:
-    lines = last_lines(run.path.glob("*.log"), run.facts["start"])
+    lines = last_lines(run.path.glob("*.log"), run.facts["start"], losses(run))
     return [
         "The end of the logs:",
         *lines,
@@ -134,7 +147,8 @@ def _regression_test(
     client = inspect.unwrap(getattr(arguments["clients"], "func", arguments["clients"]))  # type: ignore[arg-type]
     names = getattr(client, "__globals__", {})
     given = {name: _source(value, names) for name, value in arguments.items()}
-    given["runs"] = str(RELIABLE_RUNS if {*replays} == {INVALID} else UNRELIABLE_RUNS)
+    is_reliable = {*replays} == {INVALID} and len(replays) >= RELIABLE_RUNS
+    given["runs"] = str(RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS)
     if not scenario.steps or Scenario.of(scenario.steps) != scenario:
         given["duration"] = f"{scenario.seconds:g}"
     return [

@@ -5,23 +5,31 @@ from __future__ import annotations
 import tempfile
 import threading
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
+from typing import Any
 
-from cgroups.common.waiting import wait_until
 from faultline.chaos.aftermath import even_if_failed
 from faultline.chaos.nemesis import Nemesis
 from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.search.leaders import NEW_LEADER, Leaders, resolved
+from faultline.chaos.search.leaders import NEW_LEADER, FindLeader, Leaders, resolved, watching
 from faultline.dispatch.core_cluster import CoreCluster
+from faultline.faults.registry import KINDS
+from faultline.history import progress
+from faultline.history.availability import with_availability
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
+from faultline.history.progress import IDLE_FAULTS, IF_INTENDED, NO_RECOVERY, PROGRAM_EXITS
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID, Verdict, abridged
-from faultline.runs.host_logs import EXITS
-from faultline.testing.clients.block import ClientError, ClientPlan, Clients, run_clients
+from faultline.history.verdict import INVALID, Fault, Verdict, abridged
+from faultline.runs.host_logs import EXITS, exit_line
+from faultline.tasks.command import Error
+from faultline.testing.clients.block import Client, ClientError, ClientPlan, Clients, run_clients
+from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import read_logs
 from provision.agent.programs.capture import stamped, unstamped
@@ -30,9 +38,8 @@ from provision.reporting.formats import format_not_ready
 
 #: After healing, the clients run for at least this long, so that they can see what was lost.
 AFTER_SECONDS = 1.0
-#: Once the system works again, this is how long the remaining clients get to reach it.
-STRAGGLER_SECONDS = 3.0
-POLL_SECONDS = 0.25
+#: How long a step waits for the hosts to agree on a leader while a condition may prevent that.
+AGREEMENT_SECONDS = 3.0
 #: Measuring the effect of these faults would take longer than most of them last.
 MEASURED = ("partition", "slow", "slow-worker")
 
@@ -42,9 +49,10 @@ class Played:
     """The outcome of playing a scenario.
 
     ``effective`` lists the steps that took effect before the violation, if there was one, and
-    ``suspects`` lists those that overlap with it. ``missed`` lists the steps that failed or were
-    skipped. ``logs`` maps file names to their contents. If a client failed, ``error`` says how, and
-    should be raised once the run has been saved.
+    ``suspects`` lists those that overlap with it. ``missed`` lists the steps that had no effect,
+    and ``is_idle`` is set if the run is unknown only because none had. ``logs`` maps file names to
+    their contents. If a client failed, ``error`` says how, and should be raised once the run has
+    been saved.
     """
 
     scenario: Scenario
@@ -55,6 +63,7 @@ class Played:
     missed: Collection[Step] = ()
     logs: Mapping[str, str] = field(default_factory=dict)
     error: ClientError | None = None
+    is_idle: bool = False
 
     @property
     def is_invalid(self) -> bool:
@@ -63,68 +72,100 @@ class Played:
 
 @dataclass(frozen=True)
 class Player:
-    """Plays scenarios. If ``is_strict`` is set, a run is only valid if every step took effect."""
+    """Plays scenarios. If ``is_strict`` is set, a run is only valid if every step took effect.
+
+    ``availability`` has the arguments of `judge_availability`, or is empty. A restarted program is
+    watched for at least ``probation`` seconds, in case it crashes.
+    """
 
     cluster: CoreCluster
     inventory: Inventory
     clients: ClientPlan
-    leaders: Leaders | None
-    is_strict: bool
+    leader: FindLeader | None
+    setup: Callable[[Host], object] | None
+    availability: Mapping[str, Any]
+    is_strict: bool = False
+    probation: float = 5.0
 
     def play(self, scenario: Scenario) -> Played:
-        """Play a scenario. Raises Error if the programs do not start."""
+        """Play a scenario. Raises Error if the programs do not start, or if the setup fails."""
         __tracebackhide__ = True
-        self.cluster.heal(all=True)
+        cluster, inventory = self.cluster, self.inventory
+        cluster.heal(all=True)
         since = wall_clock()
         if test := current_test():
             test.reset = since
-        self.cluster.restart(empty=True)
-        if self.leaders:
-            self.leaders.await_first(self.inventory.cluster.ready_seconds)
-        history = Clients(self.cluster, self.clients.places, self.clients.no_answer)
-        taken, error = [], None
+        cluster.restart(empty=True)
+        watch = self.leader and watching(cluster, inventory, self.clients, self.leader)
         with tempfile.TemporaryDirectory(prefix="faultline-") as name:
-            try:
-                with run_clients(self.cluster, self.inventory, self.clients, history, Path(name)):
-                    try:
-                        taken = self._inject(scenario, history)
-                    finally:
-                        self.cluster.heal(all=True)
-                    gaps = self._recover(history)
-            except ClientError as failure:
-                gaps, error = ["a client failed"], failure
+            if self.setup:
+                self._set_up(self.setup, Path(name))
+            with watch or nullcontext() as leaders:
+                run = _Run(self, scenario, leaders)
+                run.perform(Path(name))
             logs = {log.name: log.read_text(errors="replace") for log in Path(name).iterdir()}
-        logs |= read_logs(self.cluster, self.inventory, since)
-        if self.leaders:
-            self.leaders.check()
-            self.leaders.update()
-            logs["leader.log"] = "".join(
-                stamped(at, f"{host} is now the leader\n") for at, host in self.leaders.elections
-            )
-        missed = {} if error else _missed(scenario, taken)
-        if self.is_strict:
-            gaps += missed.values()
-        elif scenario.steps and all(step in missed or step.is_end for step in scenario.steps):
-            gaps += ["no fault took effect", *missed.values()]
-        # A random fault can race with another one, and not every fault causes an election.
-        notes = [missed[step] for step, _ in taken if step in missed]
-        notes += unstamped(logs[EXITS]).splitlines()
-        verdict = _judge(history, operations := read(history.lines()), gaps, notes)
-        start = min((one.began for one in verdict.witness), default=0)
-        end = max((one.ended for one in verdict.witness), default=wall_clock())
-        hits = [(step, one) for step, one in taken if one.result == OK and one.began < end]
-        suspects = [step for step, one in hits if one.ended + step.until - step.at > start]
-        effective = [step for step, _ in hits]
-        return Played(scenario, operations, verdict, effective, suspects, {*missed}, logs, error)
+        return run.outcome(logs | read_logs(cluster, inventory, since))
 
-    def _inject(self, scenario: Scenario, history: History) -> list[tuple[Step, Operation]]:
-        """Start the steps in order, and return those that were not skipped, with their outcomes.
+    def _set_up(self, setup: Callable[[Host], object], logs: Path) -> None:
+        __tracebackhide__ = True
+        place = {"setup": next(iter(self.clients.places.values()))}
+        plan = replace(self.clients, function=partial(_call_setup, setup), places=place)
+        history = Clients(self.cluster, place, plan.no_answer)
+        with run_clients(self.cluster, self.inventory, plan, history, logs) as (process,):
+            pass
+        if process.has_hung:
+            raise Error(f"setup did not finish within {plan.timeout:g} s. Pass a longer `timeout`.")
+
+
+def _call_setup(setup: Callable[[Host], object], history: ClientHistory, host: Host) -> object:
+    """Run ``setup`` in place of a client's final reads. This runs on the host."""
+    list(history.values())
+    return setup(host)
+
+
+class _Run:
+    """One run of the clients under a scenario, and what was noticed along the way."""
+
+    def __init__(self, player: Player, scenario: Scenario, leaders: Leaders | None) -> None:
+        self._player, self._scenario, self._leaders = player, scenario, leaders
+        cluster, inventory = player.cluster, player.inventory
+        self._cluster, self._plan = cluster, player.clients
+        self._history = Clients(cluster, self._plan.places, self._plan.no_answer)
+        self._nemesis = Nemesis(cluster, inventory, History(), threading.Event(), lambda _: None)
+        self._taken: list[tuple[Step, Operation]] = []
+        self._gaps: list[str] = []
+        self._failures: list[tuple[str, str]] = []
+        self._error: ClientError | None = None
+        self._timeout = max(self._plan.timeout, player.availability.get("within", 0) + 1)
+
+    def perform(self, logs: Path) -> None:
+        __tracebackhide__ = True
+        cluster, inventory = self._cluster, self._player.inventory
+        if self._leaders:
+            self._leaders.await_first(inventory.cluster.ready_seconds)
+        try:
+            with run_clients(cluster, inventory, self._plan, self._history, logs) as running:
+                try:
+                    self._inject()
+                finally:
+                    # Healing also fails if a program cannot start, which `_recover` reports.
+                    if even_if_failed(cluster.heal, all=True).get("errors"):
+                        cluster.heal(all=True)
+                self._recover(running)
+        except ClientError as failure:
+            self._gaps, self._error = ["a client failed"], failure
+        if self._leaders:
+            self._leaders.check()
+            self._leaders.update()
+            lines = (stamped(at, f"{h} is now the leader\n") for at, h in self._leaders.elections)
+            (logs / "leader.log").write_text("".join(lines))
+
+    def _inject(self) -> None:
+        """Start the steps in order, and keep the outcomes of those that were not skipped.
 
         Time starts with the history. If a step has to wait, the remaining steps are postponed.
         """
-        nemesis = Nemesis(
-            self.cluster, self.inventory, History(), threading.Event(), lambda _: None
-        )
+        scenario, history = self._scenario, self._history
         zero = min((one.began for one in read(history.lines())), default=history.now())
         started: list[tuple[Step, Future[Operation]]] = []
         busy_until, elections = 0.0, 1
@@ -132,14 +173,18 @@ class Player:
             for step in sorted(scenario.steps, key=lambda step: step.at):
                 time.sleep(max(0, zero + step.at - history.now()))
                 aimed = self._aim(step, elections, busy_until - history.now())
+                if self._gaps:
+                    break
                 zero = max(zero, history.now() - step.at)
-                elections = len(self.leaders.elections) if self.leaders else 0
+                elections = len(self._leaders.elections) if self._leaders else 0
                 if aimed:
                     run = aimed.run + " --unmeasured" * (step.words[0] in MEASURED)
-                    started.append((step, threads.submit(nemesis.take, Step(0, run))))
-                    busy_until = max(busy_until, zero + step.until)
-            time.sleep(max(0, zero + scenario.seconds - history.now()))
-        return [(step, future.result()) for step, future in started]
+                    started.append((step, threads.submit(self._nemesis.take, Step(0, run))))
+                    if step not in scenario.conditions:
+                        busy_until = max(busy_until, zero + step.until)
+            else:
+                time.sleep(max(0, zero + scenario.seconds - history.now()))
+        self._taken = [(step, future.result()) for step, future in started]
 
     def _aim(self, step: Step, elections: int, busy: float) -> Step | None:
         """Replace a step's roles with hosts. Return None if it needs an election, and none is held.
@@ -147,58 +192,81 @@ class Player:
         ``elections`` is the number of elections before the previous step, and ``busy`` is the time
         until the earlier faults end.
         """
-        if not self.leaders:
+        if not self._leaders:
             return step
         if NEW_LEADER in step.run:
-            if not self.leaders.await_election(elections, busy + AFTER_SECONDS):
+            if not self._leaders.await_election(elections, busy + AFTER_SECONDS):
                 return None
-        elif busy <= 0:
-            self.leaders.await_agreement(self.clients.timeout)
-        return resolved(step, self.leaders.update())
+        elif busy <= 0 and (self._scenario.conditions or NO_RECOVERY in self._plan.allow):
+            self._leaders.await_agreement(AGREEMENT_SECONDS)
+        elif busy <= 0 and not self._leaders.await_agreement(self._timeout):
+            self._gaps.append(f"the hosts did not agree on a leader for {self._timeout:g} s")
+        return resolved(step, self._leaders.update())
 
-    def _recover(self, history: Clients) -> list[str]:
-        """Wait until the clients are being served again. Describe any program that is not ready."""
-        not_ready = even_if_failed(self.cluster.wait_ready)["not_ready"]
-        since = history.now() + AFTER_SECONDS
+    def _recover(self, running: Sequence[Client]) -> None:
+        """Keep the clients running until the system has recovered, or clearly will not."""
+        healed = wall_clock()
+        for host, programs in even_if_failed(self._cluster.wait_ready)["not_ready"].items():
+            for program, why in () if NO_RECOVERY in self._plan.allow else programs.items():
+                reason = f"{program} on {host} did not recover: {format_not_ready(why)}"
+                self._failures.append((NO_RECOVERY, reason))
+        restarts = (
+            min(healed, one.ended + step.until - step.at)
+            for step, one in self._taken
+            if not step.is_end and KINDS[step.words[0]].loses_data
+        )
+        time.sleep(max(AFTER_SECONDS, max(restarts, default=0) + self._player.probation - healed))
+        self._history._await_recovery(running, 0 if self._gaps or self._failures else self._timeout)
 
-        def responses() -> list[Operation]:
-            recent = (one for one in read(history.lines()) if one.began > since)
-            return [one for one in recent if one.result == OK or one.was_refused]
+    def outcome(self, logs: Mapping[str, str]) -> Played:
+        scenario, allow, operations = self._scenario, self._plan.allow, read(self._history.lines())
+        given = self._history._circumstances(operations)
+        missed = {} if self._error else self._missed(given.faults)
+        # A program may exit while it waits for its peers, before the clients begin.
+        since = min((one.began for one in operations), default=wall_clock())
+        exits = self._cluster.faults(last=wall_clock() - since + 60)["exits"]
+        exits = [one for one in exits if one["at"] >= since and PROGRAM_EXITS not in allow]
+        crashes = [(f"{one['process']} {one['text']}", exit_line(one).text) for one in exits]
+        given = replace(
+            given, clients=sorted(self._plan.places), gaps=[*self._gaps, *given.gaps],
+            allow=[*allow, IDLE_FAULTS],  # they are reported by step, below
+            patience=0 if self._error else self._timeout / 2, failures=crashes + self._failures,
+        )  # fmt: skip
+        verdict, is_idle = judge(operations, **vars(given)), False
+        untested = [*missed.values()] if self._player.is_strict else []
+        if scenario.steps and all(step in missed or step.is_end for step in scenario.steps):
+            untested = untested or ["no fault took effect", *missed.values()]
+        elif scenario.steps and progress.slept_through(operations, given.faults):
+            untested.append("no operation ran during any fault")
+        if untested and IDLE_FAULTS not in allow and verdict.verdict != INVALID:
+            untested[-1] += IF_INTENDED[IDLE_FAULTS]
+            is_idle, given = bool(verdict), replace(given, gaps=[*given.gaps, *untested])
+            verdict = judge(operations, **vars(given))
+        verdict = with_availability(verdict, operations, self._player.availability)
+        # A random fault can race with another one, and not every fault causes an election.
+        notes = [missed[step] for step, _ in self._taken if step in missed and not is_idle]
+        notes += () if exits else unstamped(logs[EXITS]).splitlines()
+        start = min((one.began for one in verdict.witness), default=0)
+        end = exits[0]["at"] if exits else wall_clock()
+        end = max((one.ended for one in verdict.witness), default=end)
+        hits = [(step, one) for step, one in self._taken if step not in missed and one.began < end]
+        suspects = [step for step, one in hits if one.ended + step.until - step.at > start]
+        if not verdict.witness:  # a program most likely went down because of the latest fault
+            suspects.reverse()
+        return Played(
+            scenario, operations, verdict.with_notes(abridged(notes)), [step for step, _ in hits],
+            suspects, {*missed}, logs, self._error, is_idle,
+        )  # fmt: skip
 
-        def have_all_responded() -> bool:
-            return {one.process.partition("/")[0] for one in responses()} >= {*self.clients.places}
-
-        time.sleep(AFTER_SECONDS)
-        if wait_until(
-            lambda: OK in (one.result for one in responses()), self.clients.timeout, POLL_SECONDS
-        ):
-            wait_until(have_all_responded, STRAGGLER_SECONDS, POLL_SECONDS)
-        return [
-            f"{program} on {host} did not recover: {format_not_ready(why)}"
-            for host, programs in not_ready.items()
-            for program, why in programs.items()
-        ]
-
-
-def _missed(scenario: Scenario, taken: Sequence[tuple[Step, Operation]]) -> dict[Step, str]:
-    """Explain each step that did not take effect."""
-    missed = {}
-    for step in scenario.steps:
-        outcomes = [one for same, one in taken if same is step]
-        if not outcomes:
-            missed[step] = f"`{step.run}` was skipped because no new leader was elected"
-        elif outcomes[0].result != OK:
-            missed[step] = f"`{step.run}` failed: {outcomes[0].value['error']}"
-    return missed
-
-
-def _judge(
-    history: Clients, operations: Sequence[Operation], gaps: Sequence[str], notes: Sequence[str]
-) -> Verdict:
-    """Check a history. ``gaps`` keep it from being valid, whereas ``notes`` are only reported."""
-    given = history._circumstances(operations)
-    verdict = judge(
-        operations, faults=given.faults, clients=sorted(history._clients), gaps=[*gaps, *given.gaps]
-    )
-    notes = [*verdict.evidence.notes, *abridged(notes)]
-    return replace(verdict, evidence=replace(verdict.evidence, notes=notes))
+    def _missed(self, faults: Sequence[Fault]) -> dict[Step, str]:
+        """Explain each step that did not take effect."""
+        missed, idle = {}, [*map(self._nemesis.injected.get, progress.idle_partitions(faults))]
+        for step in self._scenario.steps:
+            outcomes = [one for same, one in self._taken if same is step]
+            if not outcomes:
+                missed[step] = f"`{step.run}` was skipped because no new leader was elected"
+            elif outcomes[0].result != OK:
+                missed[step] = f"`{step.run}` failed: {outcomes[0].value['error']}"
+            elif outcomes[0] in idle:
+                missed[step] = f"`{step.run}` did not affect a single packet"
+        return missed

@@ -126,10 +126,6 @@ def watching(
 ) -> Iterator[Leaders]:
     """Call ``find`` on every candidate during a `with` block, with the settings of ``clients``."""
     __tracebackhide__ = True
-    try:
-        inspect.signature(find).bind("host")
-    except (TypeError, ValueError):
-        raise Error(f"leader must be a function that takes (host), got {find!r}.") from None
     hosts = candidates(inventory)
     with (
         tempfile.TemporaryDirectory(prefix="faultline-") as folder,

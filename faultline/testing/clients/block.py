@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import ClassVar
 
@@ -28,9 +28,10 @@ from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
 from faultline.history.availability import AVAILABILITY
-from faultline.history.operation import read
+from faultline.history.operation import Operation, read
+from faultline.history.progress import STOPPED_CLIENTS, Progress, stopped_early
 from faultline.history.recording import LOG, Environment, History, NoAnswer, clock, wall_clock
-from faultline.history.verdict import INVALID, Verdict
+from faultline.history.verdict import INVALID, Circumstances, Verdict
 from faultline.imports import PREAMBLE
 from faultline.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.tasks.command import Error
@@ -60,6 +61,9 @@ ENDED = client_process.LEFT_LOOP + 1
 POLL_SECONDS, STACK_SECONDS = 0.01, 5.0
 #: How many lines from the end of a client's output to include in an error.
 SHOWN_LINES = 40
+#: The clients are not stopped while something has been failing for this long. If the test leaves a
+#: fault active, they only get ACTIVE_SECONDS to succeed again.
+SETTLED_SECONDS, ACTIVE_SECONDS = 0.25, 1.0
 
 
 class Clients(History):
@@ -74,6 +78,28 @@ class Clients(History):
         super().__init__(no_answer=no_answer)
         self._environment, self._clients = cluster_environment(cluster), names
         self._cluster = cluster
+        self._servers: list[str] = []
+        self._stopped: float | None = None
+        self._dropouts: list[str] = []  # the clients that exited early or hung
+
+    def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
+        given = super()._circumstances(operations)
+        dropouts = () if STOPPED_CLIENTS in given.allow else self._dropouts
+        gaps = [*given.gaps, *map(stopped_early, dropouts)]
+        return replace(given, gaps=gaps, hosts=self._servers, stopped=self._stopped)
+
+    def _await_recovery(self, running: Sequence[Client], seconds: float) -> None:
+        """Keep the clients running for up to ``seconds``, until everything has worked again."""
+        self._stopped = self.now()
+        given = self._circumstances(read(self.lines()))
+        while given.faults:
+            self._dropouts = [client.name for client in running if client.stage() == ENDED]
+            progress = Progress(read(self.lines()), given, SETTLED_SECONDS)
+            awaited = dict(progress.shortfalls()).keys() - self._dropouts
+            deadline = self._stopped + (seconds if progress.is_healed else ACTIVE_SECONDS)
+            if not awaited or len(self._dropouts) == len(running) or self.now() > deadline:
+                return
+            time.sleep(SETTLED_SECONDS)
 
     def _keep_outage(self, verdict: Verdict, arguments: Mapping[str, object]) -> None:
         run = self.run and Run.load(self.run)
@@ -102,6 +128,7 @@ class ClientPlan:
     rate: float
     timeout: float
     observers: bool = False
+    allow: Sequence[str] = ()
 
 
 @contextmanager
@@ -112,12 +139,13 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
     since = test.reset if (test := current_test()) else wall_clock()
     with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
         try:
-            with run_clients(cluster, inventory, plan, history, Path(folder)):
+            with run_clients(cluster, inventory, plan, history, Path(folder)) as running:
                 yield history
+                history._await_recovery(running, plan.timeout)
         finally:
             if not isinstance(sys.exception(), KeyboardInterrupt):
                 file = history.save(Path(folder, f"{run_name(plan.function)}.jsonl"))
-                history.run = save_run(cluster, inventory, file, since)
+                history.run = save_run(cluster, inventory, file, since, history)
             if history.run and Environment.current:
                 Environment.current.runs.append(history.run)
     recorded = {one.process.partition("/")[0] for one in read(history.lines())}
@@ -136,6 +164,8 @@ def run_clients(
     __tracebackhide__ = True
     work, modules = _pickled(plan.function, plan.no_answer), Modules(plan.function)
     running: list[Client] = []
+    history._allow = [*plan.allow]
+    history._servers = [host.name for host in inventory.hosts if inventory.programs_of(host)]
     try:
         with ExitStack() as ends:
             targets = {} if plan.observers else plan.places
@@ -163,6 +193,7 @@ def run_clients(
             with warning_of_changes(plan.function):
                 yield running
             stages.finish()
+            history._dropouts += (client.name for client in running if client.has_hung)
     except Exception as error:
         for client in running:
             if not isinstance(error, ClientError) and (failure := client.failure()):
@@ -273,7 +304,7 @@ class Client:
         self._control, self._theirs = socket.socketpair()
         self._control.setblocking(False)
         self._process: subprocess.Popen[bytes] | None = None
-        self._stage, self._was_ended = 0, False
+        self._stage, self._was_ended, self.has_hung = 0, False, False
         # The test's process adds the timestamps, because faults stop the client's parent too.
         self._file = self._log.open("ab", buffering=0)
         self._capture = Capture(self._file.fileno())
@@ -342,7 +373,7 @@ class Client:
 
     def end_hanging(self) -> None:
         """Make a hung client write a stack trace to its log, then kill it."""
-        deadline = clock() + STACK_SECONDS
+        deadline, self.has_hung = clock() + STACK_SECONDS, True
         self._signal(signal.SIGURG)
         while clock() < deadline and not self.output().endswith("in <module>"):
             time.sleep(POLL_SECONDS)

@@ -1,6 +1,7 @@
 """The random schedules of runs with clients."""
 
 import re
+import zlib
 
 import pytest
 
@@ -46,3 +47,7 @@ def test_most_faults_hit_the_leader_and_some_strike_again_around_the_election(dr
 def test_a_program_that_runs_on_only_some_candidates_is_targeted_by_host_name(draw):
     steps = [step for step in draw().steps if "--process proxy" in step.run]
     assert {step.words[step.words.index("--host") + 1] for step in steps} == {"h1", "h4"}
+
+
+def test_a_released_seed_keeps_its_schedule(draw):
+    assert zlib.crc32(draw(1).dump().encode()) == 2134948051

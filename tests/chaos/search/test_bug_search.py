@@ -6,13 +6,16 @@ import re
 import shlex
 import subprocess
 import textwrap
+import time
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+import redis
 
 import faultline
-from tests.netns import CHECKOUT, netns_cluster
+from tests.netns import CHECKOUT, netns_cluster, poll
 from tests.testing.user_pytest import PYTEST_COMMAND
 
 REDIS = "redis-server --protected-mode no --port 7000 --save ''"
@@ -146,3 +149,86 @@ def test_a_run_is_saved_if_a_client_fails(project):
     assert "a bug in the client" in (run / "client-h2.log").read_text()
     assert "--loss" in (run / "scenario.toml").read_text()
     assert (run / "history.jsonl").stat().st_size
+
+
+def connect(host):
+    return redis.Redis(host.addresses["h1"], 7000, retry=None)
+
+
+def is_up(host):
+    with suppress(redis.RedisError):
+        return connect(host).ping()
+    return False
+
+
+def use_register(history, host):
+    store = connect(host)
+    for value in history.values():
+        with history.write("x", value):
+            store.set("x", value)
+        with history.read("x") as read:
+            read.value = store.get("x")
+
+
+def chaos(project, *steps, clients=use_register, **options):
+    schedule = [(0, step) for step in steps]
+    return project.cluster.chaos(
+        clients=clients, schedule=schedule, hosts="h2", rate=10, no_answer=redis.RedisError,
+        **options,
+    )  # fmt: skip
+
+
+def test_setup_runs_once_in_each_run_before_the_clients_and_the_leader_function(project):
+    def leader(host):
+        assert connect(host).get("setups") == b"1"
+        return "h1"
+
+    def client(history, host):
+        leader(host)
+        use_register(history, host)
+
+    def setup(host):
+        connect(host).incr("setups")
+
+    assert chaos(project, clients=client, leader=leader, setup=setup, runs=2, duration=1)
+
+
+def test_a_partition_of_an_unused_port_proves_nothing(project):
+    verdict = chaos(project, "partition --isolate h1 --port 7001 --for 10m", duration=1)
+    assert verdict.verdict == "unknown"
+    assert "--port 7001 --for 10m` did not affect a single packet" in verdict.reason
+    assert "regression test" not in str(verdict)
+
+
+def test_a_program_that_exits_is_a_finding_that_is_not_called_reproducible(project):
+    def client(history, host):
+        with history.write("x", None):
+            connect(host).shutdown()
+        poll(lambda: is_up(host))
+        use_register(history, host)
+
+    verdict = chaos(project, clients=client, duration=1)
+    assert repr(verdict) == "invalid: h1 store ended unexpectedly: exited with status 0"
+    assert "failed once, but has not been reproduced" in " ".join(str(verdict).split())
+    assert "regression test" not in str(verdict)
+    with pytest.raises(faultline.Error, match="invalid: h1 store ended unexpectedly"):
+        project.cluster.check(run=verdict.run)
+
+
+def test_a_client_that_is_slow_to_reconnect_violates_availability(project):
+    def client(history, host):
+        store = connect(host)
+        for _ in history.values():
+            with history.read("x") as read:
+                try:
+                    read.value = store.get("x")
+                except redis.ConnectionError:
+                    poll(lambda: is_up(host))
+                    time.sleep(3)
+                    raise
+
+    verdict = chaos(project, "kill --for 2", clients=client, availability=0.5)
+    assert repr(verdict).startswith("invalid: h2 had no successful operation")
+    assert "availability=0.5," in str(verdict)
+    with pytest.raises(faultline.Error, match="invalid: h2 had no successful operation"):
+        project.cluster.check(run=verdict.run)

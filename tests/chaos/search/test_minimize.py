@@ -40,9 +40,8 @@ def needs_both(runs):
 def test_a_schedule_shrinks_to_the_faults_that_matter_without_long_pauses():
     minimizer, _ = minimize(needs_both)
     assert minimizer.smallest.scenario == Scenario.of([Step(1, GUILTY[0]), Step(5.5, GUILTY[1])])
-    assert minimizer.summary(12) == (
-        "Its 12 faults shrank to 2. The schedule below reproduced the bug in 5 of 5 replays."
-    )
+    assert minimizer.summary(12) == "Its 12 faults shrank to 2."
+    assert minimizer.replays == ["invalid"] * 5
 
 
 def test_overlapping_faults_keep_their_relative_timing():
@@ -61,7 +60,7 @@ def test_an_intermittent_failure_is_retried_and_its_rate_is_reported():
     luck = cycle([False, False, True])
     minimizer, _ = minimize(lambda runs: needs_both(runs) and next(luck))
     assert [step.run for step in minimizer.smallest.scenario.steps] == GUILTY
-    assert "reproduced the bug in 1 of 5 replays" in minimizer.summary(12)
+    assert sorted(minimizer.replays) == ["invalid", *["valid"] * 4]
 
 
 def test_shrinking_stays_within_its_time_and_says_if_it_did_not_finish():
@@ -85,7 +84,7 @@ def test_faults_are_made_longer_if_the_result_rarely_fails():
 
 def test_replays_with_an_unknown_verdict_are_not_reported_as_passes():
     minimizer, _ = minimize(lambda _: None, steps=STEPS[:1])
-    assert "reproduced the bug in 0 of 5 replays (5 unknown)" in minimizer.summary(1)
+    assert minimizer.replays == ["unknown"] * 5
 
 
 def test_an_error_while_shrinking_keeps_the_smallest_failure_so_far():
@@ -96,3 +95,24 @@ def test_an_error_while_shrinking_keeps_the_smallest_failure_so_far():
 
     minimizer, _ = minimize(fails)
     assert (len(minimizer.smallest.scenario.steps), minimizer.error) == (6, "Client h1 failed.")
+
+
+def test_a_schedule_that_fails_in_a_different_way_is_never_offered():
+    def play(scenario):
+        anomaly = "lost" if needs_both(step.run for step in scenario.steps) else "duplicated"
+        return Played(scenario, [], Verdict("invalid", "", anomalies=(anomaly,)), scenario.steps)
+
+    minimizer = Minimizer(play(Scenario.of(STEPS)), play, 2.5)
+    minimizer.run(100_000)
+    assert [step.run for step in minimizer.smallest.scenario.steps] == GUILTY
+
+
+def test_a_condition_lasts_only_as_long_as_the_faults_that_remain():
+    slow_links = Step(0, "partition --delay 50ms --for 500")
+
+    def play(scenario):
+        return outcome(scenario, {slow_links.run, GUILTY[1]} <= {s.run for s in scenario.steps})
+
+    minimizer = Minimizer(play(Scenario.of(STEPS, [slow_links])), play, 2.5)
+    minimizer.run(100_000)
+    assert minimizer.smallest.scenario == Scenario("none", 3, (slow_links, Step(1, GUILTY[1])))
