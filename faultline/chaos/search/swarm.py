@@ -40,7 +40,8 @@ class Swarm:
         self._restart, self._cut = self._favorite(RESTARTS), self._favorite(CUTS)
         # Between them, the three mixed runs in every ten use every kind of fault.
         few = [*self._kinds][seed % 10 % 3 :: 3] or [*self._kinds]
-        self._few = cycle(rng.sample(few, len(few)))
+        # The damage from a full disk only shows when the program reads its data again.
+        self._few = cycle(rng.sample(few, len(few)) + [self._restart] * ("fill-disk" in few))
         self._targets = rng.sample(["one", "minority", "majority", "all", "leader"], 2)
         self._pace = settings.interval * rng.choice((0.7, 1, 1.4))
         self._servers = candidates(settings.inventory)
