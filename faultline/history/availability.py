@@ -75,6 +75,7 @@ def judge_availability(
     progress = Progress(history, given)
     # A failed swap may only have lost a race.
     kinds = [*map(progress.served_before, sorted({one.kind for one in history} - {"swap"}))]
+    kinds = [{n: sorted(own, key=attrgetter("ended")) for n, own in one.items()} for one in kinds]
     selected = [
         _Client(name, own, _stalls(name, given), within, start, kinds)
         for name, own in _select(history, given, clients).items()
@@ -241,7 +242,7 @@ class _Client:
         found = [self._check(period)]
         healed = period._replace(began=period.healed, cutoff=period.ended)
         for kind in self.kinds if healed.began < healed.ended else ():
-            own = sorted(kind.get(self.name, ()), key=attrgetter("ended"))
+            own = kind.get(self.name, ())
             if any(one.result == OK and one.began < healed.began for one in own):
                 found.append(replace(self, operations=own, noun=f"`{own[0].kind}`")._check(healed))
         return next((one for one in found if one.verdict == INVALID), found[0])

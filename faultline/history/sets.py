@@ -99,19 +99,20 @@ class _Elements:
     def _known_before(self, read: Operation) -> set[str]:
         return {text for text, first in self.known.items() if first.ended < read.began}
 
-    def _whereabouts(self, lost: Sequence[str]) -> tuple[str, str]:
-        """Return the anomaly, and a phrase that says which final reads lack the lost elements."""
+    def _whereabouts(self, lost: Sequence[str]) -> tuple[tuple[str, ...], str]:
+        """Return the anomalies, main one first, and say which final reads lack the elements."""
         finals = self._finals
         kept = [text for text in lost if any(text in found for found in finals.values())]
         if not kept:
-            return "lost", f"missing from every final read: {format_clients(finals)}"
+            return ("lost",), f"missing from every final read: {format_clients(finals)}"
         behind = {client for client in finals if any(text not in finals[client] for text in kept)}
         where = "each missing on some replicas, but not on all"
         if others := finals.keys() - behind:
             where = f"missing on {format_clients(behind)}, but present on {format_clients(others)}"
         if gone := len(lost) - len(kept):
-            return "lost", f"{gone:,} missing from every final read, and {len(kept):,} {where}"
-        return "diverged", where
+            both = ("lost", "diverged") if gone >= len(kept) else ("diverged", "lost")
+            return both, f"{gone:,} missing from every final read, and {len(kept):,} {where}"
+        return ("diverged",), where
 
     def violations(self, name: str) -> Iterator[Verdict]:
         """Yield a verdict for each kind of violation, with the earliest one as its example."""
@@ -120,9 +121,9 @@ class _Elements:
             reason = f"{name!r} lost {len(lost):,} of {total}, including {shortened(lost[0])}"
             firsts = tuple(self.known[text] for text in lost)
             witness = firsts[0], self._lost[lost[0]]
-            anomaly, where = self._whereabouts(lost)
+            anomalies, where = self._whereabouts(lost)
             reason += f" ({where})" if len(self._finals) > 1 else ""
-            yield Verdict(INVALID, reason, witness, lost=firsts, anomalies=(anomaly,))
+            yield Verdict(INVALID, reason, witness, lost=firsts, anomalies=anomalies)
         if self._duplicated:
             text, read = next(iter(self._duplicated.items()))
             copies = [*map(canonical, read.value)].count(text)

@@ -209,7 +209,7 @@ class _Run:
         for host, programs in even_if_failed(self._cluster.wait_ready)["not_ready"].items():
             for program, why in () if NO_RECOVERY in self._plan.allow else programs.items():
                 reason = f"{program} on {host} did not recover: {format_not_ready(why)}"
-                self._failures.append((NO_RECOVERY, reason))
+                self._failures.append((NO_RECOVERY, reason.splitlines()[0].rstrip(":")))
         restarts = (
             min(healed, one.ended + step.until - step.at)
             for step, one in self._taken
