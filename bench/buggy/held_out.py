@@ -40,20 +40,20 @@ def _ledger(name: str, description: str, flag: str, *schedule: Step) -> Subject:
 
 BUGS = [
     _ledger(
-        "held-out-1",
+        "torn-record",
         "A full disk leaves a partial record, which makes the next one unreadable after a restart.",
         "--torn-record",
         (1, "fill-disk --host h1 --for 3"),
         (6, "kill --host h1"),
     ),
     _ledger(
-        "held-out-2",
+        "short-backlog",
         "A replica that falls behind the primary's backlog skips the records in between.",
         "--short-backlog",
         (1, "pause --host h2 --for 7"),
     ),
     Subject(
-        "held-out-3",
+        "redis-retry",
         "By default, the client repeats a command after a timeout, so the command can run twice.",
         f"redis-py {redis.__version__}",
         inventory(
@@ -69,6 +69,6 @@ BUGS = [
 ]
 
 CORRECT = [
-    _ledger("held-out-fixed-1", "The ledger without a bug.", ""),
-    replace(BUGS[2], name="held-out-fixed-2", description="No retries.", client=careful_client),
+    _ledger("ledger", "The ledger without a bug.", ""),
+    replace(BUGS[2], name="redis-no-retry", description="No retries.", client=careful_client),
 ]
