@@ -19,6 +19,7 @@ from provision import rosters, stored_results
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
+from provision.connect import data_link
 from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
@@ -258,6 +259,7 @@ def _destroy(
                     reporter.event(host.name, "changed", "forget this unreachable host")
         succeeded = reporter.successes(results)
     if not capabilities(inventory).has_namespace:
+        data_link.remove_if_unused(inventory)
         return
     done = [host for host in hosts if host.name in succeeded]
     # With all hosts removed, also remove the cluster's namespaces that no roster lists.

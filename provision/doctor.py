@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import pwd
 import secrets
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -128,7 +129,7 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     """Check that this machine can run local hosts."""
     has_namespace, data = capabilities(inventory).has_namespace, inventory.hosts[0].data
     yield from _root() if has_namespace else _plain_processes(inventory)
-    yield from _any_machine(inventory, data, _run_here)
+    yield from _any_machine(inventory, inventory.cluster.linked_data or data, _run_here)
     yield from _cgroups()
     for host in inventory.hosts if inventory.redis.tls else ():
         for finding in _certificates(inventory.folder(host), _run_here):
@@ -283,8 +284,8 @@ def _compiled_kernel() -> Iterator[Finding]:
 
 def _free_space(folder: str, run: Run) -> Iterator[Finding]:
     """Check the free disk space at `folder`, which does not have to exist yet."""
-    nearest_existing = f"p={folder}; until [ -e $p ]; do p=$(dirname $p); done"
-    free = int(run(f"{nearest_existing}; df --output=avail -B1 $p | tail -n 1")[1])
+    nearest_existing = f'p={shlex.quote(folder)}; until [ -e "$p" ]; do p=$(dirname "$p"); done'
+    free = int(run(f'{nearest_existing}; df --output=avail -B1 "$p" | tail -n 1')[1])
     text = f"{free / (1 << 30):.1f} GiB free in {folder}"
     fix = "Free up some space for Redis checkpoints and logs."
     yield _finding(free >= FREE_BYTES, "disk", text, text, fix, WARNING)
@@ -373,13 +374,15 @@ def _find_leftovers(inventory: Inventory) -> Iterator[_Leftover]:
                 owner, f"namespace {name}", namespaces.pids([name]), f"ip netns del {name}"
             )
     data = inventory.hosts[0].data if capabilities(inventory).is_local else DEFAULT_DATA
+    data = inventory.cluster.linked_data or data
     # Provisioning marks each <data>/<cluster>/<host> directory as its own.
     for folder in sorted(mark.parent for mark in Path(data).glob(f"*/*/{placement.MARK}")):
         owner = folder.parent.name
         if owner != inventory.cluster.name or folder.name not in hosts:
             pids = [pid for pid, _, cwd in processes if f"{cwd}/".startswith(f"{folder}/")]
             unmount = f"umount {folder}/disk; " if os.path.ismount(folder / "disk") else ""
-            yield _Leftover(owner, f"data directory {folder}", pids, f"{unmount}rm -r {folder}")
+            command = f"{unmount}rm -r {shlex.quote(str(folder))}"
+            yield _Leftover(owner, f"data directory {folder}", pids, command)
     comment = user_comment("")
     # Single-user clusters create no system users and cannot see other users' processes.
     for user in pwd.getpwall() if inventory.redis_user != "root" else ():

@@ -18,7 +18,7 @@ from provision import mode_change, rollout, rosters
 from provision.agent.inspection import Inspect
 from provision.agent.programs.isolation import WARNING
 from provision.build import bytecode
-from provision.connect import placement
+from provision.connect import data_link, placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connectivity import check_ports
@@ -78,10 +78,12 @@ def provision(
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
         excluded: dict[str, Facts] = {}
         phases = _Provisioning(cluster, options, reporter)
-        if note := placement.note(inventory):
+        for note in filter(None, (placement.note(inventory), placement.data_note(inventory))):
             reporter.note(note)
         for note in unused_settings(inventory):
             reporter.note(note)
+        if not options.check:
+            data_link.create(inventory)
         if capabilities(inventory).is_local:
             phases.prepare_machine(hosts[0])
         if capabilities(inventory).has_namespace:

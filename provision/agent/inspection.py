@@ -49,7 +49,12 @@ class Inspect(Request[Inspection]):
                 programs = supervisord.programs(folder)
                 states = {supervisord.full_name(one): one["statename"] for one in programs}
         not_ready = list(AwaitReady(checks=self.checks).run(folder))
-        found = [(port, *one) for port in self.ports for one in listeners(self.address, port)]
+        real = os.path.realpath(folder)  # the kernel reports directories with symlinks resolved
+        found = [
+            (port, address, process, directory.replace(real, folder, 1))
+            for port in self.ports
+            for address, process, directory in listeners(self.address, port)
+        ]
         faults = ListFaults().run(folder) + ended_by_reboot(folder)
         return Inspection(programs=states, faults=faults, not_ready=not_ready, listeners=found)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NoReturn, TypedDict
 
 from cgroups import dispositions, processes, scopes
+from cgroups.common import file_locks
 from provision.agent.protocol import Request
 
 
@@ -61,7 +62,20 @@ def _supervisord(folder: str) -> int:
     return 0
 
 
+def _keep_link(folder: str) -> None:
+    """Protect the link from provision/connect/data_link.py for as long as this process runs.
+
+    systemd-tmpfiles does not clean a directory that is locked.
+    """
+    for link in Path(folder).parents:
+        if link.match("/var/tmp/faultline-*/link"):  # noqa: S108
+            descriptor = os.open(link.parent, os.O_RDONLY)
+            os.set_inheritable(descriptor, True)
+            file_locks.lock(descriptor, shared=True)
+
+
 def main(folder: str) -> NoReturn:
+    _keep_link(folder)
     leave_login(folder, "supervisord")
     dispositions.reset()
     program = f"{folder}/env/bin/supervisord"

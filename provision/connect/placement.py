@@ -20,6 +20,7 @@ from pathlib import Path
 from zlib import crc32
 
 from provision import own_namespaces, system_programs
+from provision.connect import data_link
 from provision.connect.factory import capabilities
 from provision.inventory.schema import DEFAULT_DATA, SOCKET_PATH_BYTES, Inventory
 from provision.reporting.exit_codes import UsageError
@@ -63,7 +64,10 @@ def placed(inventory: Inventory) -> Inventory:
     inventory = replace(inventory, cluster=replace(inventory.cluster, connection=kind))
     if capabilities(inventory).has_namespace:
         return inventory
-    return _on_loopback(inventory, data or _new_folder(inventory), fallback)
+    inventory = _on_loopback(inventory, data or _new_folder(inventory), fallback)
+    if data:
+        data_link.create(inventory)
+    return inventory
 
 
 def namespace_problem() -> str:
@@ -96,6 +100,20 @@ def note(inventory: Inventory) -> str:
     return f"{text}."
 
 
+def data_note(inventory: Inventory) -> str:
+    """Return a notice for the user if the hosts' paths are in /var/tmp, or "" otherwise."""
+    data = inventory.hosts[0].data
+    if linked := inventory.cluster.linked_data:
+        return f"Data is stored in {linked}, which the hosts reach through a link as {data}."
+    if data != _temporary_folder():
+        return ""
+    return (
+        f"Data is stored in {data}, which some systems clean. New clusters use"
+        f" {own_namespaces.folder()} if you can write to it. Set XDG_DATA_HOME to choose another"
+        " directory."
+    )
+
+
 def remapped_address_error(inventory: Inventory, text: str) -> str:
     """Check `text` for host addresses that have been remapped to loopback addresses.
 
@@ -117,8 +135,12 @@ def _folders() -> list[str]:
     """Return candidate data directories for plain-process hosts, in order of preference."""
     if os.geteuid() == 0 and os.access(os.path.dirname(DEFAULT_DATA), os.W_OK):
         return [DEFAULT_DATA]
-    shared = f"{os.path.realpath('/var/tmp')}/faultline-{os.geteuid()}"  # noqa: S108
-    return [os.path.realpath(own_namespaces.folder() / "hosts"), shared]
+    own = os.path.realpath(own_namespaces.folder())
+    return [os.path.realpath(f"{own}/hosts"), f"{own}/{data_link.LINKED}", _temporary_folder()]
+
+
+def _temporary_folder() -> str:
+    return f"{os.path.realpath('/var/tmp')}/faultline-{os.geteuid()}"  # noqa: S108
 
 
 def _existing(name: str) -> tuple[str, str]:
@@ -138,20 +160,20 @@ def _existing(name: str) -> tuple[str, str]:
 def _new_folder(inventory: Inventory) -> str:
     """Choose a writable data directory.
 
-    Its path must be short enough for Unix sockets and safe to embed in config files.
+    Unless it is reached through a link, its path must be short enough for Unix sockets and safe to
+    embed in config files.
     """
     longest = max(len(host.name) for host in inventory.hosts)
     for data in _folders():
         socket = f"{data}/{inventory.cluster.name}/{'h' * longest}/run/supervisor.sock"
         there = next(filter(os.path.exists, (Path(data), *Path(data).parents)))
-        is_plain = re.fullmatch(r"[\w./-]+", data, re.ASCII)
-        is_usable = is_plain and len(socket) <= SOCKET_PATH_BYTES and os.access(there, os.W_OK)
+        is_plain = re.fullmatch(r"[\w./-]+", data, re.ASCII) and len(socket) <= SOCKET_PATH_BYTES
+        is_usable = (is_plain or Path(data).name == data_link.LINKED) and os.access(there, os.W_OK)
         if data == DEFAULT_DATA or (is_usable and _is_ours(data)):
             return data
     raise UsageError(
         f"Cannot find a usable data directory (tried {', '.join(_folders())}). Set XDG_DATA_HOME"
-        " to a directory that you own. Its path must be short, with no spaces or special"
-        " characters."
+        " to a directory that you own."
     )
 
 
@@ -165,6 +187,9 @@ def _is_ours(data: str) -> bool:
 
 
 def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
+    linked = ""
+    if Path(data).name == data_link.LINKED:
+        linked, data = data, data_link.short_path(data, inventory.cluster.name)
     written = subnet = inventory.cluster.subnet
     if not written.is_loopback:
         size = min(max(256, written.num_addresses), 1 << 22)
@@ -182,6 +207,7 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
         or own_namespaces.is_only_user()
         or bool(missing_capabilities(FOR_USERS)),
         fallback=fallback,
+        linked_data=linked,
         written=tuple(host.address for host in inventory.hosts if subnet != written),
     )
     hosts = zip(inventory.hosts, moved, strict=True)

@@ -56,6 +56,7 @@ class ClusterSettings:
     - `one_user`: whether all processes must run as the current user.
     - `fallback`: the reason why namespaces are unavailable.
     - `written`: the original host addresses, if they were remapped to loopback addresses.
+    - `linked_data`: the real data directory, if the hosts reach it through a link.
     """
 
     #: The cluster's name, which appears in the names of its directories, users and namespaces.
@@ -84,6 +85,7 @@ class ClusterSettings:
     one_user: bool = False
     fallback: str = ""
     written: tuple[str, ...] = ()
+    linked_data: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)

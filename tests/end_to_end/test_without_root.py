@@ -259,6 +259,24 @@ def test_hosts_run_as_plain_processes_if_namespaces_are_blocked(student):
     assert not list(student.home.glob(".local/share/faultline/*/hosts"))
 
 
+def test_plain_processes_keep_their_data_in_a_directory_with_any_name(student):
+    data = student.home / ("José O'Neil " * 10)
+    inventory = SMALL_CLUSTER.replace("hosts = 2", 'hosts = 1\nconnection = "loopback"')
+    (student.home / CLONE / "linked.toml").write_text(inventory)
+    fab = f'XDG_DATA_HOME="{data}" FAULTLINE_INVENTORY=linked.toml .venv/bin/fab'
+    try:
+        student.run(f"{fab} provision start-job --input README.md --name kept")
+        assert list(data.glob("**/small/h1/jobs/kept"))
+        (private,) = Path("/var/tmp").glob(f"faultline-{pwd.getpwnam(student.name).pw_uid}-*")
+        student.run(f"flock --nonblock {private} true", code=1)  # keeps systemd-tmpfiles away
+        assert "changed=0" in student.run(f"{fab} provision verify")
+    finally:
+        student.run(f"{fab} destroy --yes")
+    poll(lambda: not student.has_processes())
+    assert not private.exists()
+    assert not list(data.glob("faultline/*/*"))
+
+
 @pytest.mark.needs("postgresql")
 def test_the_postgres_example_finds_stale_reads_without_root(student):
     """This is a hard case: the client uses a C library, and PostgreSQL refuses to run as root."""

@@ -108,7 +108,7 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
 def _works_inside(pid: int, folder: str) -> bool:
     """Return True if a process's working directory is in `folder`, even via a symlink or chroot."""
     directory = os.readlink(f"/proc/{pid}/cwd").removesuffix(" (deleted)")
-    if f"{directory}/".startswith(f"{folder}/"):
+    if f"{directory}/".startswith((f"{folder}/", f"{os.path.realpath(folder)}/")):
         return True
     # Programs start at most two levels below the host's directory.
     with suppress(OSError):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sysconfig
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,7 +14,7 @@ import toml
 
 from faultline.chaos import scenario
 from faultline.faults.network.partition_options import PartitionOptions, parse_partition
-from provision.connect import placement
+from provision.connect import data_link, placement
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import UsageError
@@ -71,6 +72,62 @@ def test_an_existing_cluster_keeps_plain_processes_when_namespaces_become_availa
     assert place("new").cluster.connection == "netns"
     with pytest.raises(UsageError, match="cluster old already uses plain processes"):
         place("old", "netns")
+
+
+@pytest.fixture(params=["José O'Neil (50%)", "long" * 30], ids=["special", "long"])
+def home(request: pytest.FixtureRequest, data: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The home of a user without root. It contains an inventory for plain processes."""
+    home = data / request.param
+    home.mkdir()
+    (home / "inventory.toml").write_text('[cluster]\nname = "linked"\nconnection = "loopback"')
+    monkeypatch.setenv("XDG_DATA_HOME", str(home))
+    monkeypatch.setattr(placement, "DEFAULT_DATA", f"{data}/missing/faultline")
+    return home
+
+
+def test_data_stays_in_a_directory_whose_path_does_not_suit_sockets(home: Path) -> None:
+    inventory = placement.placed(load(home / "inventory.toml"))
+    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
+    data_link.create(inventory)
+    assert folder.resolve().is_relative_to(home)
+    assert str(home) in placement.data_note(inventory)
+    folder.mkdir(parents=True)
+    (folder / placement.MARK).write_text("loopback\n")
+
+    shutil.rmtree(private := folder.parents[2])  # the system cleans /var/tmp
+    assert placement.placed(load(inventory.path)) == inventory
+    folder.parents[1].unlink()
+    folder.mkdir(parents=True)  # this time, a running program recreates its directory
+    placement.placed(load(inventory.path))
+    data_link.remove_if_unused(inventory)
+    assert (folder / placement.MARK).exists()
+
+    private.chmod(0o777)
+    with pytest.raises(UsageError, match=f"{private}.* other users"):
+        placement.placed(load(inventory.path))
+
+    shutil.rmtree(folder)
+    data_link.remove_if_unused(inventory)
+    assert not private.exists()
+
+
+def test_a_data_directory_whose_path_is_not_utf8_is_refused(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", f"{home}/jos\udce9")
+    with pytest.raises(UsageError, match=r"UTF-8.* XDG_DATA_HOME"):
+        data_link.create(placement.placed(load(home / "inventory.toml")))
+
+
+def test_a_cluster_in_the_temporary_directory_stays_there_with_a_notice(
+    home: Path, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(placement, "_temporary_folder", lambda: str(data))
+    (data / "linked").mkdir()
+    (data / "linked" / placement.MARK).write_text("loopback\n")
+    inventory = placement.placed(load(home / "inventory.toml"))
+    assert inventory.hosts[0].data == str(data)
+    assert f"{data}, which some systems clean" in placement.data_note(inventory)
 
 
 @pytest.mark.parametrize(
