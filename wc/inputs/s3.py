@@ -19,8 +19,6 @@ from urllib.parse import quote, unquote_plus, urlencode
 from wc.inputs.storage import S3, is_anonymous, translate_errors
 
 TIMEOUT_SECONDS = 30
-#: obstore uses a multipart upload for files that are larger than this.
-CHUNK_BYTES = 5 << 20
 
 
 def require_credentials(url: str) -> None:
@@ -68,11 +66,26 @@ def abort_uploads(prefix: str) -> None:
         return
     bucket, _, start = prefix.partition("://")[2].partition("/")
     with suppress(OSError), translate_errors(prefix):
-        page = _request("GET", bucket, "", {"uploads": "", "prefix": start.lstrip("/")})
-        for upload in page.iterfind("{*}Upload"):
+        for upload in _uploads(bucket, start.lstrip("/")):
             key, query = upload.findtext("{*}Key"), {"uploadId": upload.findtext("{*}UploadId")}
             with suppress(OSError):
                 _request("DELETE", bucket, key, query)
+
+
+def _uploads(bucket: str, prefix: str) -> Iterator[Any]:
+    """Yield the XML element of each unfinished upload."""
+    query = {"uploads": "", "prefix": prefix}
+    while True:
+        page = _request("GET", bucket, "", query)
+        yield from page.iterfind("{*}Upload")
+        following = query | {
+            "key-marker": page.findtext("{*}NextKeyMarker", ""),
+            "upload-id-marker": page.findtext("{*}NextUploadIdMarker", ""),
+        }
+        # A store that ignores the markers would repeat the same page forever.
+        if page.findtext("{*}IsTruncated") != "true" or following == query:
+            return
+        query = following
 
 
 def _signed_url(bucket: str, method: str = "GET", **options: Any) -> str:

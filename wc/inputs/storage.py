@@ -36,6 +36,12 @@ PROBE = "_WRITE_TEST"
 WRONG_CHECKSUM = {"Content-MD5": "AAAAAAAAAAAAAAAAAAAAAA=="}
 #: Any usable link can send this many bytes before the request would count as stalled.
 SMALL_BYTES = 16 << 10
+#: obstore uploads a larger file in chunks of this size. S3 and Google accept at most MAX_CHUNKS.
+CHUNK_BYTES, MAX_CHUNKS = 5 << 20, 10_000
+#: The largest file that can be uploaded to an object store. Its chunks are 524 MiB each.
+MAX_OBJECT_BYTES = 5 << 40
+#: Larger chunks are sent concurrently only as long as they fit in this much memory.
+UPLOAD_MEMORY_BYTES = 64 << 20
 
 #: obstore limits a whole request to 30 s by default, which is too short for a few megabytes on a
 #: slow link. A request may take REQUEST_TIMEOUT instead, unless its response stalls.
@@ -187,10 +193,29 @@ def upload(content: Path | bytes, url: str) -> None:
     system, path = filesystem(url, large_uploads=size > SMALL_BYTES)
     with translate_errors(url, "write to"):
         system.makedirs(path.rpartition("/")[0], exist_ok=True)
-        if isinstance(content, Path):
+        if size > CHUNK_BYTES * MAX_CHUNKS and str(system.protocol) in OBJECT_STORES:
+            # Unlike a blocking call to obstore, this can be interrupted.
+            sync = import_module("fsspec.asyn").sync
+            sync(system.loop, _upload_large, content, size, system.protocol, path)
+        elif isinstance(content, Path):
             system.put_file(str(content), path)
         else:
             system.pipe_file(path, content)
+
+
+async def _upload_large(content: Path | bytes, size: int, scheme: str, path: str) -> None:
+    """Upload a file that needs larger chunks, which cannot be requested through fsspec."""
+    if size > MAX_OBJECT_BYTES:
+        raise OSError(
+            f"The file has {size:,} bytes, but the limit for an object store is "
+            f"{MAX_OBJECT_BYTES >> 40} TiB. Increase --reduces, or write to a file system."
+        )
+    bucket, _, key = path.partition("/")
+    options = client_options(scheme, large_uploads=True)
+    store = import_module("obstore.store").from_url(f"{scheme}://{bucket}", client_options=options)
+    chunk_bytes = -(-size // MAX_CHUNKS)
+    concurrency = max(1, UPLOAD_MEMORY_BYTES // chunk_bytes)
+    await store.put_async(key, content, chunk_size=chunk_bytes, max_concurrency=concurrency)
 
 
 def require_writable(directory: str) -> None:

@@ -21,7 +21,7 @@ from moto.s3.models import s3_backends
 from werkzeug import Request, Response
 from werkzeug.serving import make_server
 
-from wc.inputs import storage
+from wc.inputs import s3, storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
 from wc.jobs.job_options import Reading
@@ -35,7 +35,8 @@ DENIED = 403, "AccessDenied"
 class Bucket:
     name: str
     #: A hook that can reject a request by returning a status and an error code. None allows it.
-    refuse: Callable[[Request], tuple[int, str] | None] = lambda _: None
+    #: It can also return a whole response.
+    refuse: Callable[[Request], tuple[int, str] | Response | None] = lambda _: None
 
     def url(self, key: str) -> str:
         return f"s3://{self.name}/{key}"
@@ -64,6 +65,8 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
         if not (refusal := bucket.refuse(request)):
             return moto
         request.get_data()
+        if isinstance(refusal, Response):
+            return refusal
         return Response(f"<Error><Code>{refusal[1]}</Code></Error>", refusal[0])
 
     server = make_server("127.0.0.1", 0, app, threaded=True)
@@ -189,6 +192,43 @@ def test_publishing_aborts_the_unfinished_uploads_of_an_earlier_attempt(
     publish(parts, bucket.url("my out"))
     uploads = client.list_multipart_uploads(Bucket=bucket.name)["Uploads"]
     assert [upload["Key"] for upload in uploads] == ["other/part-00002"]
+
+
+@pytest.mark.parametrize("honors_markers", [True, False])
+def test_unfinished_uploads_are_aborted_on_every_page(bucket: Bucket, honors_markers: bool) -> None:
+    """The mock never divides this listing into pages, so the test serves them itself."""
+    uploads, aborted = [("out/a b", "1"), ("out/a b", "2"), ("out/c", "3")], set()
+
+    def respond(request: Request) -> tuple[int, str] | Response:
+        if request.method == "DELETE":
+            aborted.add(request.args["uploadId"])
+            return DENIED
+        marker = request.args.get("key-marker", ""), request.args.get("upload-id-marker", "")
+        (key, number), *rest = (one for one in uploads if one > marker or not honors_markers)
+        return Response(
+            f"<Result><Upload><Key>{key}</Key><UploadId>{number}</UploadId></Upload>"
+            f"<NextKeyMarker>{key}</NextKeyMarker><NextUploadIdMarker>{number}</NextUploadIdMarker>"
+            f"<IsTruncated>{'true' if rest else 'false'}</IsTruncated></Result>"
+        )
+
+    bucket.refuse = respond
+    s3.abort_uploads(bucket.url("out/"))
+    assert aborted == ({"1", "2", "3"} if honors_markers else {"1"})
+
+
+def test_a_large_file_is_uploaded_in_no_more_chunks_than_the_store_accepts(
+    bucket: Bucket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(storage, "MAX_CHUNKS", 2)
+    bucket.refuse = lambda request: DENIED if request.args.get("partNumber") == "3" else None
+    (tmp_path / "large").write_bytes(content := os.urandom((10 << 20) + 1))
+    storage.upload(tmp_path / "large", bucket.url("my out/é%20"))
+    assert storage.open_file(bucket.url("my out/é%20")).read() == content
+
+    monkeypatch.setattr(storage, "MAX_OBJECT_BYTES", 10 << 20)
+    bucket.refuse = lambda _: DENIED
+    with pytest.raises(OSError, match=r"large: .* 10,485,761 bytes.* --reduces"):
+        storage.upload(tmp_path / "large", bucket.url("large"))
 
 
 def test_the_stall_timeout_applies_to_downloads_but_not_uploads(

@@ -106,7 +106,7 @@ def _upload(folder: Path, url: str) -> None:
         try:
             storage.upload(part, f"{url}/{name}")
         finally:  # Even if this attempt succeeds, an earlier one may have been killed.
-            if part.stat().st_size > s3.CHUNK_BYTES:
+            if part.stat().st_size > storage.CHUNK_BYTES:
                 s3.abort_uploads(f"{url}/{name}")
     for name in records:
         storage.upload((folder / name).read_bytes(), f"{url}/{name}")
