@@ -25,21 +25,20 @@ def first(items):
     ("body", "expected"),
     [
         ("yield sum(v) / sum(1 for _ in v)", "3.0"),
-        ("yield sum(v) / len(v), helper.mean(v), statistics.mean(v), next(v)", "3.0 3.0 3 1"),
+        ("yield sum(v) / len(v), helper.mean(v), statistics.mean(v)", "3.0 3.0 3"),
         ("yield from heapq.nlargest(2, v)\n yield sum(v)", "6 2 9"),
-        ("yield int(any(x > 1 for x in v)), int(2 in v), sum(v)", "1 1 9"),
-        ("for a in v:\n  yield sum(b > a for b in v)", "2 1 0"),
         ("for a in v:\n  if a < 0: return\n yield sum(v)", "9"),
         ("yield from itertools.islice(sorted(v), 1)\n yield sum(v)", "1 9"),
         ("yield helper.mean(v)", "3.0"),
         ("for _ in 'ab':\n  yield sum(v)", "9 9"),
         ("yield tuple(sum(v) for _ in 'ab')", "9 9"),
         ("yield next(v)\n yield statistics.fmean(v)", "1 4.0"),
-        ("while batch := list(itertools.islice(v, 2)):\n  yield sum(batch)", "3 6"),
-        ("from itertools import islice as take\n yield sum(take(v, 5)), sum(take(v, 5))", "9 0"),
-        ("yield sum(itertools.takewhile(bool, v))\n yield sum(v)", "9 0"),
-        ("yield from zip(v, v)", "1 2"),
         ("for a in v:\n  yield a, next(v, 0)", "1 2 6 0"),
+        ("yield tuple(next(v, 0) for _ in range(5))", "1 2 6 0 0"),
+        ("yield *map(sum, itertools.tee(v)), sum(itertools.chain(v, v))", "9 9 18"),
+        ("yield nlargest(v)\ndef nlargest(v): return max(v), sum(v)", "6 9"),
+        ("v = list(v)\n yield *itertools.islice(v, 1), sum(v)", "1 9"),
+        ("v = iter(v)\n while b := list(itertools.islice(v, 2)):\n  yield sum(b)", "3 6"),
         ("v = iter(v)\n for a in v: break\n yield sum(v)", "8"),
     ],
 )
@@ -64,6 +63,39 @@ def test_a_job_warns_if_the_app_loops_over_values_that_it_has_partly_read(tmp_pa
     """The loop continues after the last value read, although the app may expect a fresh start."""
     write(tmp_path, {"helper.py": HELPER})
     assert run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=[where]) == "8\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("yield int(any(x > 1 for x in v)), int(2 in v), sum(v)", "1 1 9"),
+        ("for a in v:\n  yield sum(b > a for b in v)", "2 1 0"),
+        ("while batch := list(itertools.islice(v, 2)):\n  yield sum(batch)", "3 6"),
+        ("from itertools import islice as take\n yield sum(take(v, 5)), sum(take(v, 5))", "9 0"),
+        ("yield sum(itertools.takewhile(bool, v))\n yield sum(v)", "9 0"),
+        ("yield from zip(v, v)", "1 2"),
+        ("yield sum(v), next(v)", "9 1"),
+        ("yield from itertools.islice(reversed(sorted(v)), 1)\n yield sum(v)", "6 0"),
+        ("yield from itertools.islice(sorted(v)[::-1], 1)\n yield next(v, 0)", "6 0"),
+        ("yield from zip(v, itertools.islice(v, 1, None))", "1 6"),
+        ("yield from itertools.zip_longest(v, v)", "1 1 2 2 6 6"),
+        ("take = itertools.islice\n yield sum(take(v, 1)), sum(v)", "1 9"),
+        ("rest = (x for x in v)\n next(rest)\n yield sum(v)", "9"),
+        ("while next(v, 0): pass\n yield sum(v)", "0"),
+        ("for a in v:\n  yield a, *(next(v, 0) for _ in range(4))", "1 2 6 0 1"),
+    ],
+)
+def test_a_job_warns_whenever_it_guesses_where_a_pass_begins(tmp_path, body, expected):
+    """Even a wrong guess must stay the same, because a job can be resumed after an upgrade."""
+    write(tmp_path, {"helper.py": HELPER})
+    output = run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=["app.py, line"])
+    assert output.split() == expected.split()
+
+
+def test_a_job_warns_about_a_guess_in_its_combine_function(tmp_path):
+    write(tmp_path, {"helper.py": HELPER})
+    combine = "def combine(key, v):\n yield sum(itertools.islice(v, 1)) + sum(v)"
+    run(tmp_path, f"{START} yield sum(v)\n{combine}", text="6\n1\n2\n", warns=["app.py, line 6"])
 
 
 def test_values_can_be_read_twice_even_if_they_do_not_fit_in_memory(tmp_path, monkeypatch):

@@ -90,10 +90,10 @@ class App:
     @property
     def warnings(self) -> set[str]:
         return self.noticed | {
-            f"{self.locations.format(*loop)}: The app read only some of a key's values here, or "
-            "may have meant to, so the next pass continued from where this one stopped. To start "
-            "again each time, use `values = list(values)`. To continue, use "
-            "`values = iter(values)`."
+            f"{self.locations.format(*loop)}: The app reads a key's values more than once, and it "
+            "is unclear whether it means to start again or to continue, so the output may be "
+            "wrong. Begin the function with `values = list(values)` to start again each time, or "
+            "with `values = iter(values)` to continue."
             for loop in (self.loops.unclear if self.loops else ())
         }
 

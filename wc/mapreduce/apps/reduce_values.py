@@ -8,8 +8,9 @@ Others treat them as an iterator, and expect each loop to continue from the prev
 
     while batch := list(islice(values, 100)):
 
-Both make the same calls, so we look at the line of source that began the previous loop.
-If that does not settle what the author meant, the loop continues and the job prints a warning.
+Both make the same calls, so we guess from the line of source that began the previous loop.
+The guess can be wrong, so the job warns about every further loop, with two exceptions: a loop that
+starts again after a complete pass, and one that reads what is left after calls to next().
 """
 
 from __future__ import annotations
@@ -53,18 +54,25 @@ class Values:
         self._line = 0  # where the latest loop began, or -1 if the app has only called next()
 
     def __iter__(self) -> Iterator[Any]:
-        if not self._line or self._starts_again():
-            self._cursor, self._is_continued = _read(self._items), False
-        elif self._cursor.gi_suspended or not self._cursor.gi_frame:
-            self._is_continued = True
-            if self._code and self._previous() is not Loop.STEP:
-                self._loops.unclear.add((self._code.co_filename, self._line))
         caller = sys._getframe(1)
+        if not self._line or self._starts_again():
+            if self._line and self._cursor.gi_frame:  # The previous loop has not finished.
+                self._warn()
+            self._cursor, self._is_continued = _read(self._items), False
+        else:
+            has_ended = not self._cursor.gi_frame
+            self._is_continued = has_ended or self._cursor.gi_suspended
+            if self._code:
+                self._warn()
+            elif has_ended:
+                self._loops.unclear.add((caller.f_code.co_filename, caller.f_lineno))
         self._code, self._line = caller.f_code, caller.f_lineno
         return self._cursor  # type: ignore[no-any-return]
 
     def __next__(self) -> Any:
-        if not self._line or (self._has_ended() and self._starts_again()):
+        if follows_loop := self._line > 0 and self._has_ended():
+            self._warn()
+        if not self._line or (follows_loop and self._starts_again()):
             self._cursor, self._is_continued = _read(self._items), False
             self._code, self._line = None, -1
         return next(self._cursor)
@@ -80,11 +88,13 @@ class Values:
     def _has_ended(self) -> bool:
         return not self._cursor.gi_frame
 
-    def _previous(self) -> Loop:
-        return self._loops.at(self._code.co_filename, self._line) if self._code else Loop.STEP
+    def _warn(self) -> None:
+        """Report the latest loop, if there is one."""
+        if self._code:
+            self._loops.unclear.add((self._code.co_filename, self._line))
 
     def _starts_again(self) -> bool:
-        loop = self._previous()
+        loop = self._loops.at(self._code.co_filename, self._line) if self._code else Loop.STEP
         is_whole = loop is Loop.WHOLE or (loop is Loop.MAY_STOP and self._has_ended())
         return is_whole and not self._is_continued
 
@@ -129,15 +139,14 @@ class Loop(Enum):
 
     WHOLE = auto()  # The next loop starts again.
     MAY_STOP = auto()  # The next loop starts again if this one reached the end.
-    UNCLEAR = auto()  # The next loop continues, with a warning.
     STEP = auto()  # The next loop continues.
 
 
 #: The functions that do not read to the end of their argument.
 CALLS = {
     "iter": Loop.MAY_STOP,
-    "next": Loop.UNCLEAR,
-    "zip": Loop.UNCLEAR,
+    "next": Loop.STEP,
+    "zip": Loop.STEP,
     "islice": Loop.STEP,
     "takewhile": Loop.STEP,
 }
@@ -186,7 +195,7 @@ def _classify(tree: ast.Module) -> Iterator[tuple[int, Loop]]:
             case ast.For():
                 for inner in ast.walk(node):
                     if isinstance(inner, ast.Break | ast.Return | ast.Raise):
-                        kind = Loop.UNCLEAR if isinstance(inner, ast.Break) else Loop.MAY_STOP
+                        kind = Loop.STEP if isinstance(inner, ast.Break) else Loop.MAY_STOP
                         found.append((kind, node.lineno, node.iter.end_lineno))
     for kind, begin, end in sorted(found, key=lambda item: item[0].value):
         for line in range(begin, (end or begin) + 1):
@@ -203,6 +212,9 @@ def reads_once(function: object, path: str, tree: ast.Module) -> bool:
     """Return True if an app's function clearly makes a single pass, so values need not be kept."""
     if not isinstance(function, FunctionType) or function.__code__.co_filename != path:
         return False
+    for name in set(SINGLE_PASS).intersection(function.__code__.co_names, function.__globals__):
+        if getattr(function.__globals__[name], "__module__", "") not in ("heapq", "itertools"):
+            return False  # The app has its own function with this name.
     for node in tree.body:
         match node:
             case ast.FunctionDef(args=ast.arguments([], [_, values]), decorator_list=[]) if (
