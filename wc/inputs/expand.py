@@ -10,9 +10,10 @@ import os
 import pwd
 import shlex
 import stat
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
+from functools import partial
 from operator import itemgetter
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from wc.core.files.redaction import is_link, printable, without_secret
 from wc.core.files.user_paths import FILE, escape, is_literal, unescape
 from wc.inputs import beginning, globs, listing, s3, storage
 from wc.inputs.encodings import HEAD_BYTES
+from wc.inputs.parallel_check import check_all
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
@@ -31,7 +33,7 @@ from wc.jobs.manifests.manifest import InputFile
 MAX_LISTED = 5
 #: Maximum number of files in a job.
 MAX_FILES = 10_000_000
-#: Report progress after this many files, as well as for each directory.
+#: Files are checked in batches of this size. Progress is reported for each batch and directory.
 PROGRESS_FILES = 256
 #: O_NONBLOCK prevents a hang if the file has been replaced by a pipe.
 OPEN_FLAGS = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY
@@ -54,7 +56,7 @@ def expand(
     """Return the regular files that match ``pattern``, sorted by path. ``**`` is recursive.
 
     Anything worth reporting is added to ``findings``. Set ``none_ok`` to accept a pattern with no
-    matches. ``progress`` is called periodically with the number of files seen so far. Raises
+    matches. ``progress`` is called periodically with the number of files checked so far. Raises
     InputError, or ValueError for an unknown tokenizer.
     """
     if pattern.startswith(f"{FILE}/"):
@@ -74,22 +76,30 @@ def expand(
     name = unescape(pattern) if is_literal(pattern) and not os.path.isfile(pattern) else pattern
     if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
+    paths = _list(pattern, name, lambda: progress(0))
+    batches = [paths[at : at + PROGRESS_FILES] for at in range(0, len(paths), PROGRESS_FILES)]
     files, problems = [], []
-    walk = globs.Walk(pattern, lambda: progress(len(files)))
-    # Try the literal name first, because file names can contain brackets.
-    paths: Iterable[tuple[str, bool]] = [(name, False)] if os.path.isfile(name) else walk
-    try:
-        for path, is_regular in paths:
-            try:
-                if (file := inspect(path, reading, is_regular, findings)) is not None:
-                    files.append(file)
-            except OSError as error:
-                problems.append(failure_reason(path, error))
-            except InputError as error:
-                problems.append(str(error))
-            if len(files) % PROGRESS_FILES == 0:
+    with closing(check_all(partial(_inspect_batch, reading), batches, findings)) as results:
+        for valid, invalid in results:
+            files += map(InputFile._make, valid)
+            problems += invalid
+            if len(batches) > 1:
                 progress(len(files))
-            if len(files) > MAX_FILES:
+    _require_good(pattern, files, problems, none_ok=none_ok)
+    return files
+
+
+def _list(pattern: str, name: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
+    """Return (path, is_regular) for the file called ``name``, or else for each match, in order."""
+    if os.path.isfile(name):  # File names can contain brackets.
+        return [(name, False)]
+    paths, walk = [], globs.Walk(pattern, progress)
+    try:
+        for match in walk:
+            paths.append(match)
+            if len(paths) % PROGRESS_FILES == 0:
+                progress()
+            if len(paths) > MAX_FILES:
                 raise InputError(
                     f"{pattern} matches more than {MAX_FILES:,} files. Use a narrower glob."
                 )
@@ -102,9 +112,24 @@ def expand(
             "Choose other files, or grant access with "
             f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.denied[0]))}`."
         )
-    _require_good(pattern, files, problems, none_ok=none_ok)
-    files.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
-    return files
+    paths.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
+    return paths
+
+
+def _inspect_batch(
+    reading: Reading, paths: list[tuple[str, bool]], findings: Findings | None
+) -> tuple[list[tuple[Any, ...]], list[str]]:
+    """Return the valid files, and an error message for each invalid file."""
+    files, problems = [], []
+    for path, is_regular in paths:
+        try:
+            if (file := inspect(path, reading, is_regular, findings)) is not None:
+                files.append(tuple(file))  # A plain tuple is much faster to pickle.
+        except OSError as error:
+            problems.append(failure_reason(path, error))
+        except InputError as error:
+            problems.append(str(error))
+    return files, problems
 
 
 def _require_good(

@@ -44,6 +44,8 @@ MAPS, MIN_TASK_BYTES, MAX_TASK_BYTES = 16, 4 << 20, 128 << 20
 MAX_MAPS = 100_000
 #: The assumed compression ratio, and how much text can be counted while a remote file is opened.
 EXPANSION, REMOTE_FILE_BYTES = 4, 1 << 20
+#: However small a local file is, it takes about as long to count as this much text.
+MIN_FILE_BYTES = 8 << 10
 #: The maximum number of small files in a split.
 FILES_PER_SPLIT = 256
 #: How many bytes of deltas a reduce task adds up at once.
@@ -169,14 +171,19 @@ def map_tasks(
 
     Raises CannotRunJob if there would be too many tasks.
     """
-    total = sum(_cost(file, file.size) for file in files)
+    total = sum(max(_cost(file, file.size), MIN_FILE_BYTES) for file in files)
     task_bytes = task_bytes or min(max(total // MAPS + 1, MIN_TASK_BYTES), MAX_TASK_BYTES)
     per_split = 1 if reading.is_csv else FILES_PER_SPLIT
     manifest = Manifest(task_bytes, group_small_files(files, per_split, task_bytes))
+    # A small --split-size must not give every tiny file a task of its own.
+    per_file = min(MIN_FILE_BYTES, task_bytes // FILES_PER_SPLIT)
     batches: list[list[Split]] = []
     room = -1
     for _, split in manifest.splits(1, manifest.total):
-        cost = _cost(split, split.length) if isinstance(split, FileSplit) else split.length
+        if isinstance(split, FileSplit):
+            cost = max(_cost(split, split.length), per_file)
+        else:
+            cost = max(split.length, per_file * len(split.files))
         if cost > room:
             batches.append([])
             room = task_bytes

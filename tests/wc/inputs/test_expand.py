@@ -100,10 +100,7 @@ def test_a_glob_is_rejected_if_it_matches_too_many_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(expand, "MAX_FILES", 3)
-    monkeypatch.setattr(expand, "PROGRESS_FILES", 1)
-    seen: list[int] = []
     for number in range(4):
         (tmp_path / str(number)).touch()
     with pytest.raises(InputError, match="more than 3 files"):
-        expand.expand(f"{tmp_path}/*", Reading(), progress=seen.append)
-    assert seen[-1] == 4
+        expand.expand(f"{tmp_path}/*", Reading())

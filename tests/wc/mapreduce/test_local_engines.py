@@ -5,6 +5,7 @@ import pytest
 from tests.netns import poll
 from tests.wc.mapreduce import shipped_app
 from tests.wc.mapreduce.workers import BackgroundJob, has_exited, run_app
+from wc.mapreduce.standalone import standalone_command
 
 
 def test_local_dask_writes_the_same_output_as_other_engines(tmp_path):
@@ -25,6 +26,18 @@ def test_a_crashed_task_is_detected_even_if_its_forked_child_is_still_running(tm
 
 def test_empty_input_gives_empty_output(tmp_path):
     assert run_app(tmp_path, "word", "", "--engine=processes") == ""
+
+
+def test_map_tasks_take_more_small_files_if_there_would_be_too_many_tasks(tmp_path, monkeypatch):
+    monkeypatch.setattr(standalone_command, "MAX_MAPS", 2)
+    for number in range(200):
+        (tmp_path / f"{number}.txt").write_text("word")
+    app = tmp_path / "app.py"
+    app.write_text("def map(_, line): yield line, 1\ndef reduce(_, ones): yield sum(ones)\n")
+    options, lines = [f"--app={app}", f"--input={tmp_path}/*.txt", f"--output={tmp_path}/out"], []
+    assert standalone_command.main([*options, "--engine=processes"], lines.append) == 0
+    assert "(2 map tasks" in lines[0]
+    assert (tmp_path / "out/part-00000").read_text() == "word\t200\n"
 
 
 @pytest.mark.cluster

@@ -50,11 +50,19 @@ def test_a_reduce_task_reruns_only_the_map_task_whose_output_is_damaged(
         (100, 10**7, "gzip", 34, 16),
         (1000, 10**9, "none", 8000, 253),
         (40, 127 << 20, "none", 40, 19),
+        (500, 50, "none", 1, 1),
+        (30_000, 50, "none", 17, 1),
+        (30_000, 50, "gzip", 16, 1),
     ],
 )
 def test_the_numbers_of_tasks_follow_the_amount_of_text(files, size, compression, maps, reduces):
     inputs = [InputFile(f"/{n}", size, 0, compression, compression == "gzip") for n in range(files)]
     assert (len(map_tasks(inputs, READING)), reduce_tasks(inputs)) == (maps, reduces)
+
+
+def test_tiny_files_still_share_their_tasks_if_the_split_size_is_small():
+    inputs = [InputFile(f"/{n}", 10, 0, "gzip", True) for n in range(1000)]
+    assert len(map_tasks(inputs, READING, 4000)) == 10
 
 
 def test_small_remote_files_share_their_tasks():

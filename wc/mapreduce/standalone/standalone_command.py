@@ -61,7 +61,7 @@ PLACEHOLDERS = {"skip_bad_records": "N", "keep": "DIR", "folder": "FOLDER"}
 
 #: Without --maps, use one map task per SPLIT_BYTES of input, up to MAX_MAPS tasks.
 SPLIT_BYTES, MAX_MAPS = 16 << 20, 1000
-#: Maximum number of small files in a map task.
+#: Maximum number of small files in a map task, unless that would make more than MAX_MAPS tasks.
 FILES_PER_TASK = 64
 
 
@@ -224,8 +224,9 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
     files = expand_all(chaining.resolve(globs), Reading(errors=errors, encoding=encoding))
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
+    per_task = max(FILES_PER_TASK, -(-len(files) // MAX_MAPS))
     # The limit on bad records is per task, so grouping files would allow fewer of them in total.
-    splits = _splits(files, options.maps, 1 if job.most_bad else FILES_PER_TASK)
+    splits = _splits(files, options.maps, 1 if job.most_bad else per_task)
     return _Plan(
         replace(job, reader=reader, splits=splits),
         combiner_check.sample(files, reader) if combines else {},
