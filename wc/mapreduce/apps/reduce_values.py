@@ -205,6 +205,8 @@ def _classify(tree: ast.Module) -> Iterator[tuple[int, Loop]]:
 def _is_copy(node: ast.expr) -> bool:
     """Return True if an expression reads all of its input at once."""
     function = getattr(getattr(node, "func", None), "id", "")
+    if isinstance(node, ast.Call) and function == "reversed":
+        return all(map(_is_copy, node.args))
     return function in ("sorted", "list", "tuple", "set") or isinstance(node, ast.ListComp)
 
 
