@@ -1,4 +1,4 @@
-"""Build the C extension. All other settings are in pyproject.toml."""
+"""Build the C extensions. All other settings are in pyproject.toml."""
 
 import sysconfig
 from glob import glob
@@ -12,7 +12,7 @@ WHEEL = {} if sysconfig.get_config_var("Py_GIL_DISABLED") else {"py_limited_api"
 
 
 class BuildForAllPythons(build_ext):
-    """Give the C extension a file name that every Python version can import.
+    """Give each C extension a file name that every Python version can import.
 
     By default, Python 3.15 adds the platform to the name.
     """
@@ -21,20 +21,29 @@ class BuildForAllPythons(build_ext):
         return f"{fullname.replace('.', '/')}.abi3.so"
 
 
+def extension(name: str, source: str, **options: list[str]) -> Extension:
+    return Extension(
+        name,
+        [source],
+        # A single build works on Python 3.11 and later.
+        py_limited_api=True,
+        define_macros=[("Py_LIMITED_API", "0x030B0000")],
+        extra_compile_args=["-std=c11", "-O3", "-fvisibility=hidden"],
+        optional=True,
+        **options,
+    )
+
+
 setup(
     cmdclass={"build_ext": BuildForAllPythons},
     options={"bdist_wheel": WHEEL},
     ext_modules=[
-        Extension(
+        extension(
             "wc.counts._kernel",
-            [f"{NATIVE}/_kernel.c"],
+            f"{NATIVE}/_kernel.c",
             include_dirs=[NATIVE],
             depends=glob(f"{NATIVE}/**/*.h", recursive=True),
-            # A single build works on Python 3.11 and later.
-            py_limited_api=True,
-            define_macros=[("Py_LIMITED_API", "0x030B0000")],
-            extra_compile_args=["-std=c11", "-O3", "-fvisibility=hidden"],
-            optional=True,
-        )
+        ),
+        extension("wc.verify._counter", "wc/verify/_counter.c"),
     ],
 )

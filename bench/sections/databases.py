@@ -1,7 +1,6 @@
 """Compare faultline with DuckDB and ClickHouse on CSV, JSON Lines, text and exporting the result.
 
-Sampling memory takes some CPU time, and verification is slow, so only the first run of each case
-includes them.
+Sampling memory takes some CPU time, so only the first run of each case includes it.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from functools import partial
 
 from bench.sections.exports import export_cases
 from bench.suite import systems
-from bench.suite.cases import OURS, Case, Goal, Table, first_then
+from bench.suite.cases import OURS, Case, Goal, Table, first_then, verify_goal
 from bench.suite.corpora import JSON_TWEETS, REAL, TWEETS, Corpus
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan
@@ -52,6 +51,7 @@ def databases(plan: Plan) -> list[Table]:
             measure("export to TSV", export_cases(plan, text), CLICKHOUSE, EXPORT_GOAL)
         title = f"{name}, {text.size / MB:,.0f} MB"
         table = measure(title, _count_cases(plan, clusters, text), rival, target)
+        plan.goals.append(verify_goal(table, OURS))
         if kind == REAL:
             ours, theirs = table.megabytes(OURS), table.megabytes(rival)
             plan.goals.append(
@@ -62,12 +62,12 @@ def databases(plan: Plan) -> list[Table]:
 
 def _count_cases(plan: Plan, clusters: dict[str, Jobs], text: Corpus) -> list[Case]:
     peers = list(plan.peers.values())
-    if text.kind == JSON_TWEETS:  # Older checkouts cannot read JSON Lines.
-        clusters, peers = {"": clusters[""]}, [peer for peer in peers if peer.title == DUCKDB]
+    if text.kind == JSON_TWEETS:
+        peers = [peer for peer in peers if peer.title == DUCKDB]
     calls = {
         f"{prefix}{OURS}": first_then(
             partial(cluster.count_until_idle, text, verify=True, save_now=True),
-            partial(cluster.count_only, text),
+            partial(cluster.count_and_verify, text),
         )
         for prefix, cluster in clusters.items()
     }

@@ -16,9 +16,9 @@ from bench.console import WrongResult
 from bench.harness import REPOSITORY, Bench, folder
 from bench.sections.exports import read_rows, summary
 from bench.suite import systems
-from bench.suite.cases import BEFORE, OURS, Case, Goal, Table, first_then
+from bench.suite.cases import BEFORE, OURS, Case, Goal, Table, first_then, verify_goal
 from bench.suite.corpora import GROWING, Corpus
-from bench.suite.jobs import Jobs
+from bench.suite.jobs import Jobs, time_verify
 from bench.suite.plan import MB, Plan
 from bench.suite.systems import ALL, Peer, RunResult
 
@@ -69,6 +69,7 @@ def _all_engines(plan: Plan, text: Corpus) -> Table:
         titles = [ALL[name].title for name in names]
         fastest = min(filter(table.row, titles), key=table.seconds, default=titles[0])
         add_goal(engine, fastest, target)
+        plan.goals.append(verify_goal(table, _label(engine)))
     return table
 
 
@@ -127,6 +128,7 @@ def _engine(engine: str, text: Corpus, output: Path, first: bool) -> RunResult:
     if not result.error:
         printed = json.loads(out)
         result.answer = {"distinct": printed["distinct"], "total": printed["tokens"]}
+    time_verify(result, f"--output={output}", cwd=REPOSITORY)
     return result
 
 

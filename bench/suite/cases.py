@@ -138,6 +138,13 @@ class Section:
     goals: list[Goal] = field(default_factory=list)
 
 
+def verify_goal(table: Table, system: str) -> Goal:
+    """Return the goal that `fab verify` takes at most three times as long as a system's job."""
+    seconds = statistics.median(row.more[VERIFY]) if (row := table.row(system)) else 0.0
+    title = f"{table.title}{system.removeprefix(OURS)}: `verify`"
+    return Goal(title, seconds, "the job", table.seconds(system), 3, is_limit=True)
+
+
 def first_then(
     first: Callable[[], RunResult], later: Callable[[], RunResult]
 ) -> Callable[[], RunResult]:

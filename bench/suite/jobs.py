@@ -92,6 +92,16 @@ class Jobs:
         """Time `fab start-job`, checking only its exit code."""
         return self._run(_start_job(corpus), lambda *_: None, memory=memory)
 
+    def count_and_verify(self, corpus: Corpus) -> RunResult:
+        """Time `fab start-job`, and then `fab verify` once the cluster is idle."""
+
+        def verify(result: RunResult, out: str) -> None:
+            if name := COMPLETE.search(out):
+                self._python(WAITER, name[1], str(LIMIT_SECONDS), "save")
+                time_verify(result, **self._bench.popen_options)
+
+        return self._run(_start_job(corpus), verify)
+
     def export(self, corpus: Corpus, output: Path, *, memory: bool) -> RunResult:
         """Time `fab top --output` on a job that has just finished, and measure its extra memory."""
         setup = [_start_job(corpus), ["checkpoint"]]
@@ -124,13 +134,9 @@ class Jobs:
             name = COMPLETE.search(out)
             more = self._await_idle(result, name[1], save_now) if name else {}
             self._collect(result, out)
-            if verify and not result.error:
-                began = time.perf_counter()
-                answer = json.loads(self._bench.fab("verify", "--json", check=False) or "{}")
-                more[VERIFY] = time.perf_counter() - began
-                errors = {"valid": "", "invalid": INVALID}
-                result.error = errors.get(answer.get("verdict"), f"fab verify: {answer}"[:SHOWN])
             result.more = more
+            if verify:
+                time_verify(result, **self._bench.popen_options)
 
         return self._run(_start_job(corpus), collect, memory=True)
 
@@ -239,6 +245,15 @@ class Jobs:
         folders = [self._inventory.folder(host) for host in self._inventory.hosts]
         supervisors = processes_matching(*(f"/supervisord -c {folder}/etc/" for folder in folders))
         return lambda: [process for top in supervisors for process in tree(top.pid)]
+
+
+def time_verify(result: RunResult, *words: str, **popen_options: Any) -> None:
+    """Run `fab verify` after a successful job, and add its time and any error to ``result``."""
+    if not result.error:
+        verified, out = time_command(Bench.command("verify", "--json", *words), **popen_options)
+        result.more[VERIFY] = verified.seconds
+        is_invalid = json.loads(out or "{}").get("verdict") == "invalid"
+        result.error = INVALID if is_invalid else verified.error
 
 
 def _start_job(corpus: Corpus) -> list[str]:

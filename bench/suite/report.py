@@ -19,9 +19,9 @@ DEFAULT_INTRODUCTION = (
 INTRODUCTION = {
     "databases": f"{DEFAULT_INTRODUCTION} faultline has three replicas. Times are medians, and a "
     "ratio above 1 means that faultline is faster. CPU time covers the whole machine except the "
-    "benchmark script. The first run also measures memory (the peak combined PSS), continues until "
-    "every replica has compacted and saved its data, and is verified. For faultline's export, "
-    "memory is what the command adds to the running cluster.",
+    "benchmark script. The first run also measures memory (the peak combined PSS), and continues "
+    "until every replica has compacted and saved its data. Each job is verified once the cluster "
+    "is idle. For faultline's export, memory is what the command adds to the running cluster.",
     "engines": "Each command is timed from start to finish, including starting Dask or Spark, and "
     "writes all the counts to TSV files. The other systems use two threads. Times are medians, and "
     "a ratio above 1 means that the faultline engine above that row is faster. The first run also "
@@ -58,7 +58,7 @@ TIMINGS = {
 #: The sections that are shown as a single table, and the last columns of that table.
 WORKLOAD_COLUMNS = {
     "databases": ["CPU until idle (s)", "memory (MB)", "verify (s)"],
-    "engines": ["memory (MB)", "largest process (MB)"],
+    "engines": ["memory (MB)", "largest process (MB)", "verify (s)"],
 }
 
 

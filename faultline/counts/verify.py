@@ -23,6 +23,8 @@ import msgspec
 
 from cgroups.common.waiting import attempts
 from cgroups.common.wording import plural, sentence
+from faultline.counts import uncounted_files
+from faultline.counts.uncounted_files import UncountedFiles
 from faultline.history import verdict as verdicts
 from faultline.jobs import revise_job, sample_job
 from faultline.jobs.job_lookup import JobError, all_origins, require
@@ -63,7 +65,7 @@ class Verdict(TypedDict, total=False):
     verdict: Required[str]
     #: The name of the job. Empty with `output`.
     job: Required[str]
-    #: What could not be compared and why, or an empty string.
+    #: What could not be compared and why, or which files were missed. Otherwise, an empty string.
     reason: Required[str]
     #: The first differences, each as `[replica, source, word, expected, found]`. The source is
     #: `merged` (the sum of the splits' counts), `published` (the sorted set) or `extent` (the
@@ -90,6 +92,9 @@ class Verdict(TypedDict, total=False):
     output: str
     #: The number of output files.
     parts: int
+    #: The files that match the input but were not counted, or None if the hosts or the output are
+    #: too old to tell. Present if the counts match, except for streams and solutions.
+    uncounted: UncountedFiles | None
 
 
 class _Recount(NamedTuple):
@@ -119,7 +124,19 @@ def verify(
     run_recording.save_verdict(inventory, answer["job"], answer, listener)
     seconds = time.monotonic() - started
     lines = [_output_line(answer)] if "parts" in answer else verdict_lines(answer, seconds)
-    return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines)
+    return result_of(answer, lines)
+
+
+def result_of(answer: Verdict, lines: list[str]) -> Result[Verdict]:
+    """Return the command's result, adding any notes about uncounted files to its ``lines``."""
+    notes = uncounted_files.lines(answer["uncounted"]) if "uncounted" in answer else []
+    return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines + notes)
+
+
+def with_uncounted(answer: Verdict, files: UncountedFiles | None) -> Verdict:
+    """Return the verdict for a job whose counts match, given the files that it did not count."""
+    verdict, reason = uncounted_files.judge(files) if files else (verdicts.VALID, "")
+    return answer | {"verdict": verdict, "reason": reason, "uncounted": files}
 
 
 def verify_job(
@@ -164,6 +181,7 @@ def verify_job(
         return answer | {"reason": reason}
     if spec.tasks:
         answer = cast(Verdict, {**version, **job_output.verify(cluster, spec, report)})
+        answer = _require_all_files(cluster, spec, answer, hosts, report)
         return _require_saved(cluster, answer, hosts, report)
     progress = _recount_reporter(outcomes, spec.origins, report)
     # After a change of mode, a host can have input files but no replica.
@@ -195,7 +213,28 @@ def verify_job(
         wrong, failures = [], [reason]
     verdict = verdicts.Verdict.of(wrong, failures).verdict
     answer |= {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+    answer = _require_all_files(cluster, spec, answer, readers, report)
     return _require_saved(cluster, answer, hosts, report)
+
+
+def _require_all_files(
+    cluster: JobHosts,
+    spec: JobSpec,
+    answer: Verdict,
+    hosts: Sequence[Host],
+    report: Callable[[str], None],
+) -> Verdict:
+    """Check that a valid job has not missed any files. A stream need not send them all."""
+    if answer["verdict"] != verdicts.VALID or spec.stream:
+        return answer
+    report("looking for files that were not counted")
+    try:
+        return with_uncounted(answer, uncounted_files.ask(cluster, spec, hosts))
+    except HostError as error:
+        if error.is_outdated:
+            return with_uncounted(answer, None)
+        reason = f"The counts match, but the input could not be listed again. {error}"
+        return answer | {"verdict": verdicts.UNKNOWN, "reason": reason}
 
 
 def _require_saved(
@@ -356,7 +395,7 @@ def _compare_table(
     outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
     if earlier := [host for host in hosts if host.name in outdated]:
         content = table if isinstance(table, bytes) else table.get()
-        expected = count_table.add(Counter(), content.splitlines())
+        expected = count_table.to_counter(count_table.columns(content.splitlines()))
         compared |= _run_compare(cluster, spec, json.dumps(expected).encode(), limit, earlier)
     return compared
 
@@ -453,6 +492,8 @@ def verdict_lines(answer: Verdict, seconds: float) -> list[str]:
             f"Checked {checked}.",
             *skipped,
         ]
+    if "uncounted" in answer:
+        return [f"invalid: {job} is incomplete. {answer['reason']}", *skipped]
     if answer["reason"]:
         skipped.append(f"Some replicas could not be compared. {answer['reason']}")
     return mismatch_lines(answer) + skipped
@@ -475,7 +516,8 @@ def mismatch_lines(answer: Verdict) -> list[str]:
 def _output_line(answer: Verdict) -> str:
     """Format the verdict for a map-reduce job."""
     if answer["reason"]:
-        return f"{answer['verdict']}: {answer['job']} could not be verified. {answer['reason']}"
+        problem = "is incomplete" if answer["verdict"] == "invalid" else "could not be verified"
+        return f"{answer['verdict']}: {answer['job']} {problem}. {answer['reason']}"
     verdict = f"{answer['verdict']}: {answer['job']}: {answer['output']}"
     if answer["verdict"] == "valid":
         return f"{verdict} matches a single-process run ({plural(answer['parts'], 'part')})"

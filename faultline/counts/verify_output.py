@@ -6,7 +6,8 @@ import os
 import time
 
 from cgroups.common.wording import plural, sentence
-from faultline.counts.verify import Verdict
+from faultline.counts.uncounted_files import UncountedFiles, grouped
+from faultline.counts.verify import Verdict, result_of, with_uncounted
 from faultline.history import verdict as verdicts
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_duration, format_size, quote_word
@@ -16,7 +17,7 @@ from wc.core.files.user_paths import absolute
 from wc.inputs import listing, storage
 from wc.mapreduce.formats.counted_input import INPUT_RECORD, CountedInput
 from wc.mapreduce.formats.output_directory import SUCCESS
-from wc.verify import all_cores
+from wc.verify import all_cores, uncounted
 from wc.verify.compare_output import MalformedOutput, compare_output
 
 
@@ -41,6 +42,8 @@ def verify_output(typed: str, limit: int, listener: Listener) -> Result[Verdict]
                 limit,
                 lambda read: report(f"recounting the input: {format_size(read)} of {total} read"),
             )
+            report("looking for files that were not counted")
+            others = _uncounted(counted, output)
     except MalformedOutput as error:
         answer |= {"verdict": verdicts.INVALID, "reason": str(error)}
         lines = [f"invalid: {error}"]
@@ -56,14 +59,22 @@ def verify_output(typed: str, limit: int, listener: Listener) -> Result[Verdict]
             lines = [f"invalid: {name} does not match an independent recount ({number})"]
             for word, expected, actual in found.differences:
                 lines.append(f"  expected {expected:,} for {quote_word(word)}, found {actual:,}")
+        elif (answer := with_uncounted(answer, others))["reason"]:
+            lines = [f"{answer['verdict']}: {name}: {answer['reason']}"]
         else:
-            answer["verdict"] = verdicts.VALID
             lines = [
                 f"valid: {name} matches an independent recount",
                 f"Compared {plural(found.words, 'distinct word')} ({found.tokens:,} total) in "
                 f"{format_duration(time.monotonic() - started)}.",
             ]
-    return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines)
+    return result_of(answer, lines)
+
+
+def _uncounted(counted: CountedInput, output: str) -> UncountedFiles | None:
+    if not counted.patterns:
+        return None
+    files = uncounted.find(counted.patterns, (file.path for file in counted.files), counted.listed)
+    return grouped({path: files[path] for path in files if not path.startswith(f"{output}/")})
 
 
 def _parts(output: str) -> list[str]:

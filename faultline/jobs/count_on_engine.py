@@ -110,7 +110,7 @@ def _run(
     request: JobRequest, target: Target, reduces: int, top: int, listener: Listener
 ) -> JobResult:
     """Plan a job, run it and publish its output."""
-    began, findings, reading = time.monotonic(), Findings(), request.reading
+    began, findings, reading = time.monotonic(), Findings(listed=time.time()), request.reading
     target.check()
     with listener.activity() as show:
         files = expand_all(
@@ -119,6 +119,7 @@ def _run(
             findings,
             progress=lambda seen: show(f"checking the input: {plural(seen, 'file')}"),
         )
+    input_notes.require_field(reading, findings)
     size, task_bytes = sum(file.size for file in files), request["split_size"]
     batches = map_tasks(files, reading, 0 if task_bytes == "auto" else task_bytes)
     job = WordCountJob(batches, reduces or reduce_tasks(files), target.new_folder(), reading, top)
@@ -131,8 +132,9 @@ def _run(
     with ExitStack() as cleanup:
         with running(job, target, cleanup) as (engine, job):
             counted = _run_tasks(engine, job, size, listener)
+        input_notes.require_field(reading, findings, _record_notes(counted))
         contents.record(job.output, escapes=False, quoted=True)
-        CountedInput(files, reading).save(job.output)
+        CountedInput(files, reading, request.input, findings.listed).save(job.output)
         publish(job, output := absolute(target.output))
     notes |= input_notes.report_records(reading, _record_notes(counted), listener)
     words = _prefixed(counted, WORD_PREFIX).items()

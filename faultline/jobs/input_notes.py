@@ -8,28 +8,33 @@ from typing import Any, TypedDict
 import msgspec
 
 from cgroups.common.wording import plural
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener
 from wc.core.files.redaction import printable, without_secret
 from wc.jobs.findings import Findings, RecordNotes, SkippedRows
 from wc.jobs.job_options import Reading
 
-#: How many files to list by name.
-MAX_LISTED = 5
+#: How many files and fields to list by name.
+MAX_LISTED, MAX_FIELDS = 5, 50
 #: The warning about an odd quote, by the --quoting that would probably suit the file.
 ODD_QUOTES = {
     "none": "seems to have a stray quote, which can merge fields or rows. If the file's "
     "fields are not quoted, count it with --quoting none.",
     "backslash": "seems to escape a quote with a backslash, which can garble words or merge rows. "
-    "If so, count the file with --quoting backslash.",
+    "If so, count the file with --quoting backslash, or with --quoting spark if Spark wrote it.",
+    "escaped": r"seems to have a backslash escape such as \n, \t or \N, which was counted as text. "
+    "If the file is TSV from a database, count it with --quoting escaped. If it is CSV, export it "
+    "with empty fields for null.",
 }
 
 
 class OddQuote(TypedDict):
-    """The first stray or backslash-escaped quote in a CSV file."""
+    """The first stray quote or backslash escape in a CSV file."""
 
-    #: The number of the line that has the quote.
+    #: The number of the line that has the quote or escape.
     line: int
-    #: The value of `quoting` that probably suits the file: `none` or `backslash`.
+    #: The value of `quoting` that probably suits the file: `none`, `backslash` or `escaped`.
     quoting: str
 
 
@@ -38,6 +43,8 @@ class InputNotes(TypedDict, total=False):
 
     #: The title rows and empty rows that were ignored, by file.
     skipped_rows: dict[str, SkippedRows]
+    #: The working directories of Spark or Hadoop, such as `_temporary`, whose files were left out.
+    skipped_directories: list[str]
     #: The compressed files whose empty rows at the end, if any, are not in `skipped_rows`.
     unchecked_ends: list[str]
     #: For each file whose header is unclear, the number of the line that was used as the header,
@@ -50,7 +57,7 @@ class InputNotes(TypedDict, total=False):
     records: int | None
     #: How many of the `records` have no value in the chosen column, or None if that is unknown.
     missing_values: int | None
-    #: The first stray or backslash-escaped quote, by file.
+    #: The first stray quote or backslash escape, by file.
     odd_quotes: dict[str, OddQuote]
 
 
@@ -63,6 +70,14 @@ def report(findings: Findings, listener: Listener) -> InputNotes:
         listener.say(f"{printable(path)}: skipped {_describe(rows)}")
     if more := len(skipped[MAX_LISTED:]):
         listener.say(f"Title rows or empty rows were also skipped in {plural(more, 'other file')}.")
+    if directories := sorted(findings.uncommitted):
+        notes["skipped_directories"] = directories
+        more = len(directories) - 1
+        others = f" and {plural(more, 'similar directory', 'similar directories')}" if more else ""
+        listener.say(
+            f"Skipped the working files of Spark or Hadoop in {printable(directories[0])}{others}. "
+            "To count them, name the directory in --input."
+        )
     if unchecked := sorted(findings.unchecked):
         notes["unchecked_ends"] = [*map(without_secret, unchecked)]
         listener.say(
@@ -107,8 +122,31 @@ def report_records(reading: Reading, found: RecordNotes | None, listener: Listen
     for path, (line, quoting) in quotes[:MAX_LISTED]:
         listener.warn(f"warning: {path}: Line {line} {ODD_QUOTES[quoting]}")
     if more := len(quotes[MAX_LISTED:]):
-        listener.warn(f"warning: There are also such quotes in {plural(more, 'other file')}.")
+        listener.warn(
+            f"warning: There are also such quotes or escapes in {plural(more, 'other file')}."
+        )
     return notes
+
+
+def require_field(reading: Reading, findings: Findings, counted: RecordNotes | None = None) -> None:
+    """Raise UsageError if no record has the chosen field.
+
+    Planning only searches part of a large input, so call this again once it has been ``counted``.
+    """
+    if not findings.keys or findings.has_field or findings.has_column:
+        return
+    is_absent = 0 < counted.missing == counted.records if counted else not findings.may_have_field
+    if is_absent:
+        raise UsageError(
+            f"No record has a value for {reading.column!r}. Choose the field to count with "
+            f"--column. {_fields(findings)}"
+        )
+
+
+def _fields(findings: Findings) -> str:
+    names = list(dict.fromkeys(repr(name) for keys in findings.keys.values() for name in keys))
+    more = [f"{len(names) - MAX_FIELDS:,} more"] if len(names) > MAX_FIELDS else []
+    return f"The first records have {format_list(names[:MAX_FIELDS] + more or ['no fields'])}."
 
 
 def record_notes(outcomes: Iterable[Mapping[str, Any]]) -> RecordNotes | None:
@@ -135,10 +173,9 @@ def _hint(findings: Findings) -> str:
             "text. To count only one of its columns, use --column NAME."
         )
     if findings.keys and not findings.has_field:
-        path, keys = min(findings.keys.items())
         return (
-            f"The first records of {printable(path)} have no value for the chosen field. Check "
-            f"--column. The keys of the first record are {keys!r:.200}."
+            f"The first records of {printable(min(findings.keys))} have no value for the chosen "
+            f"field. Check --column. {_fields(findings)}"
         )
     return ""
 

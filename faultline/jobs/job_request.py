@@ -68,6 +68,7 @@ class JobRequest:
     - ``tasks`` and ``rows``: the tasks and inputs of a map-reduce job.
     - ``is_new``: True if the name is known to be unused.
     - ``utf16``: True if planning found UTF-16 or UTF-32 files.
+    - ``listed``: when the ``rows`` were listed (wc/jobs/findings.py).
     - ``usual_quorum`` and ``all_workers``: what --write-quorum and --workers are if not given.
     """
 
@@ -83,6 +84,7 @@ class JobRequest:
     utf16: bool = False
     usual_quorum: int = 0
     all_workers: int = 0
+    listed: float = 0
 
     @property
     def options(self) -> dict[str, Any]:

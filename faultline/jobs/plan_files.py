@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from zlib import crc32
 
 from cgroups.common.wording import plural, sentence
-from faultline.jobs import input_patterns
+from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest
 from faultline.wc_client.job_hosts import HostError, JobHosts
@@ -90,6 +90,7 @@ def files_by_origin(
         records=request.records,
         report=report,
     )
+    input_notes.require_field(request.reading, findings)
     if request.shared:
         rows = [row for listing in listings.values() for row in listing]
         if request.stream:  # divide by file count, because all origins send at the same rate
@@ -167,7 +168,7 @@ def _urls_once(listings: dict[str, list[Row]]) -> dict[str, list[Row]]:
     """Keep each URL in only one host's list, and choose the same host again in an update."""
     seen_by: dict[str, list[str]] = {}
     for name in sorted(listings):
-        for url in filter(_is_remote, {row[0] for row in listings[name]}):
+        for url in filter(is_remote, {row[0] for row in listings[name]}):
             seen_by.setdefault(url, []).append(name)
     owner = {url: names[crc32(os.fsencode(url)) % len(names)] for url, names in seen_by.items()}
     return {
@@ -242,7 +243,7 @@ def files_per_split(rows: Sequence[Row], reading: Reading, tasks: Tasks | None =
     return FILES_PER_MAP if shares else 1
 
 
-def _is_remote(path: str) -> bool:
+def is_remote(path: str) -> bool:
     """Return True if a path or glob is a URL that means the same on every host."""
     if is_link(path):
         return urlsplit(path).hostname not in ("localhost", "127.0.0.1", "::1")
@@ -253,7 +254,7 @@ def _unlisted(inventory: Inventory, listed: Sequence[Host], globs: str) -> list[
     """Return the hosts that may have matching files which the ``listed`` hosts cannot see."""
     own = f"{inventory.folder(listed[0])}/"  # where the sample job's text is
     if capabilities(inventory).is_local or all(
-        _is_remote(glob) or glob.startswith(own) for glob in globs.split("\n")
+        is_remote(glob) or glob.startswith(own) for glob in globs.split("\n")
     ):
         return []
     return [host for host in inventory.hosts if host not in listed]
@@ -288,7 +289,7 @@ def _require_copies(
     sizes = {path: size for path, size, *_ in rows}
     copies = {}
     for name, listing in answered.items():
-        theirs = {path: size for path, size, *_ in listing if not _is_remote(path)}
+        theirs = {path: size for path, size, *_ in listing if not is_remote(path)}
         for path, size in theirs.items():
             if size != sizes.get(path):
                 raise refuse(

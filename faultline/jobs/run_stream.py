@@ -112,9 +112,13 @@ def stream(
             return Result(cast(StreamResult, {"job": spec.name, **notes}))
         to_end = partial(_follow, cluster, spec, listener)
         progress, found = final_words(cluster, spec.name, to_end, top, listener)
+        findings = job.findings
         if spec.stream and spec.stream.watch:
-            notes = input_notes.report(_watched_findings(cluster, spec), listener)
+            findings = _watched_findings(cluster, spec)
+            notes = input_notes.report(findings, listener)
         noticed = input_notes.record_notes(progress.outcomes.values())
+        if progress.complete:
+            input_notes.require_field(spec.reading, findings, noticed)
         notes |= input_notes.report_records(spec.reading, noticed, listener)
         data = recorded.ask(cluster, spec.name, spec.created)
         figures = stream_results.figures(spec, progress, data)

@@ -48,9 +48,9 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     A solution's finished job or stream has `job`, `complete`, `stuck`, `words`, `run`, and the
     `files`, `seconds`, `rate`, `latency` and `recoveries` of a stream.
 
-    The notes about the input are `skipped_rows`, `unchecked_ends`, `unclear_headers` and `hint`,
-    and once the job has finished, `records`, `missing_values` and `odd_quotes`. Each is only
-    present if there is something to report.
+    The notes about the input are `skipped_rows`, `skipped_directories`, `unchecked_ends`,
+    `unclear_headers` and `hint`, and once the job has finished, `records`, `missing_values` and
+    `odd_quotes`. Each is only present if there is something to report.
     """
 
     #: The name of the job.
@@ -144,6 +144,9 @@ def start_job(
             ) from None
         from faultline.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - see above
 
+        noticed = input_notes.record_notes(progress.outcomes.values())
+        if progress.complete:
+            input_notes.require_field(job.spec.reading, job.findings, noticed)
         if job.attached and progress.had_ended and request.input:  # the user may expect a recount
             listener.say(
                 f"Job {job.name} had already finished, so nothing was counted. Add --replace to "

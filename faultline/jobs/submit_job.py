@@ -125,7 +125,7 @@ def submit(
     if names:
         request = replace(request, name=job_lookup.available_name(request.name, names))
     spec = specify(cluster.inventory, request, shares)
-    job = Submission(spec, shares)
+    job = Submission(spec, shares, request.listed or findings.listed)
     del shares  # free the memory, since there may be millions of files
     first, *others = spec.origins
     _prepare_unreachable(cluster, job, names)
@@ -253,6 +253,7 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
         and not (request.tasks or request.stream),
         utf16=request.utf16 or is_exposed,
         by_field=reading.by_field,
+        paths_or_escapes="." in reading.column or reading.quoting in ("spark", "escaped"),
     )
 
 
@@ -291,13 +292,15 @@ class Submission:
     A list of millions of files takes seconds to encode, so each host's list is encoded only once.
     """
 
-    def __init__(self, spec: JobSpec, shares: Mapping[str, list[Row]]) -> None:
+    def __init__(self, spec: JobSpec, shares: Mapping[str, list[Row]], listed: float = 0) -> None:
         self.spec = spec
         self._shares: dict[str, dict[str, str]] = {}
         for origin, rows in shares.items():
             share = {"files": rows, "share": files_per_split(rows, spec.reading, spec.tasks)}
             if spec.tasks:  # a map task starts a process, which takes as long as mapping 100 kB
                 share["shared_bytes"] = spec.split_bytes
+            if listed:
+                share["listed"] = listed
             self._shares[origin] = {key: json.dumps(value) for key, value in share.items()}
 
     def request(self, origin: str) -> str:

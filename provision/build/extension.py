@@ -1,9 +1,9 @@
-"""Build the C extension for word counting, if a compiler and the Python headers are available.
+"""Build the C extensions for word counting, if a compiler and the Python headers are available.
 
-The extension (wc/counts/_kernel.abi3.so) works with Python 3.11 and later, and is shipped to hosts
-that have the same architecture as this machine. Other hosts fall back to pure Python, which is
-slower but gives the same results. Run `python -m provision.build.extension` to build the extension
-in place for tests and benchmarks.
+The extensions work with Python 3.11 and later, and are shipped to hosts that have the same
+architecture as this machine. Other hosts fall back to pure Python, which is slower but gives the
+same results. Run `python -m provision.build.extension` to build them in place for tests and
+benchmarks.
 """
 
 from __future__ import annotations
@@ -22,11 +22,10 @@ from pathlib import Path
 from provision import system_programs
 from provision.build.cache import DATA, IN_CHECKOUT, PACKAGES, cache
 
-NAME = "_kernel.abi3.so"
-#: The package that contains the extension.
-PLACE = "wc/counts"
-#: Where this machine's Python imports the extension from.
-IN_PLACE = PACKAGES / PLACE / NAME
+#: The workers' kernel, and the counter that `verify` uses instead.
+LIBRARIES = ("wc/counts/_kernel.abi3.so", "wc/verify/_counter.abi3.so")
+#: Where this machine's Python imports the kernel from.
+IN_PLACE = PACKAGES / LIBRARIES[0]
 BUILD_SECONDS = 300
 
 
@@ -39,23 +38,24 @@ class CannotBuild(Exception):
     """The extension cannot be built on this machine."""
 
 
-def extension(machine: str) -> bytes | None:
-    """Return the extension binary for an architecture, or None if it cannot be built locally."""
+def extension(machine: str) -> dict[str, bytes] | None:
+    """Return the LIBRARIES for an architecture, or None if they cannot be built locally."""
     if (machine, "linux") != (platform.machine(), sys.platform):
         return None
     try:
-        return build().read_bytes()
+        built = build()
+        return {name: (built / name).read_bytes() for name in LIBRARIES}
     except CannotBuild:
         return None
 
 
 def build() -> Path:
-    """Build the extension and return its path.
+    """Build the LIBRARIES, and return the directory that contains them.
 
     The result is cached until the source or the compiler changes. Raises CannotBuild on failure.
     """
-    if not IN_CHECKOUT and IN_PLACE.exists():  # already built during installation
-        return IN_PLACE
+    if not IN_CHECKOUT and _has_libraries(PACKAGES):  # already built during installation
+        return PACKAGES
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         raise CannotBuild("No C compiler was found.")
@@ -65,16 +65,19 @@ def build() -> Path:
     key = hashlib.sha256(version)
     for source in kernel_sources():
         key.update(source.read_bytes())
-    target = cache() / "kernel" / key.hexdigest()[:16] / NAME
-    if not target.exists():
+    target = cache() / "kernel" / key.hexdigest()[:16]
+    if not _has_libraries(target):
         _compile(target)
     return target
 
 
 def kernel_sources() -> list[Path]:
-    """Return the extension's source files."""
-    native = PACKAGES / "wc" / "counts" / "native"
-    return [DATA / "setup.py", *sorted(native.rglob("*.[ch]"))]
+    """Return the extensions' source files."""
+    return [DATA / "setup.py", *sorted((PACKAGES / "wc").rglob("*.[ch]"))]
+
+
+def _has_libraries(folder: Path) -> bool:
+    return all((folder / name).exists() for name in LIBRARIES)
 
 
 def _compile(target: Path) -> None:
@@ -94,18 +97,20 @@ def _compile(target: Path) -> None:
             )
         except subprocess.TimeoutExpired:
             raise CannotBuild(f"The build timed out after {BUILD_SECONDS} s.") from None
-        libraries = sorted(Path(folder).rglob("*.so"))
-        if done.returncode != 0 or not libraries:
+        if done.returncode != 0 or not _has_libraries(Path(folder, "lib")):
             raise CannotBuild(f"Compilation failed: {(done.stderr or done.stdout).strip()[-600:]}")
-        libraries[0].replace(target)  # Safe even if a concurrent build finished first.
+        for name in LIBRARIES:  # Safe even if a concurrent build finished first.
+            (target / name).parent.mkdir(parents=True, exist_ok=True)
+            Path(folder, "lib", name).replace(target / name)
 
 
 def install() -> None:
-    """Bring the extension at IN_PLACE up to date. Raises CannotBuild or OSError."""
+    """Bring the extensions that this Python imports up to date. Raises CannotBuild or OSError."""
     built = build()
-    if not (IN_PLACE.exists() and filecmp.cmp(built, IN_PLACE)):
-        # Do not overwrite the old file, because processes may have it mapped.
-        Path(shutil.copy(built, f"{IN_PLACE}.{os.getpid()}")).replace(IN_PLACE)
+    for name in LIBRARIES:
+        if not ((path := PACKAGES / name).exists() and filecmp.cmp(built / name, path)):
+            # Do not overwrite the old file, because processes may have it mapped.
+            Path(shutil.copy(built / name, f"{path}.{os.getpid()}")).replace(path)
 
 
 def main() -> int:

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any
 
 from provision.build.cache import DATA, PACKAGES, cache
-from provision.build.extension import NAME, PLACE, extension, kernel_sources
+from provision.build.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
 HOST_PACKAGES = ("wc", "cgroups", "provision/agent")
@@ -107,15 +107,13 @@ def _sources() -> dict[str, bytes]:
     return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
 
 
-def project_wheel(project: dict[str, Any], compiled: bytes | None) -> tuple[str, bytes]:
+def project_wheel(project: dict[str, Any], compiled: dict[str, bytes] | None) -> tuple[str, bytes]:
     """Build the project's wheel and return its file name and contents.
 
-    ``compiled`` is the C extension to include, or None for a pure Python wheel.
+    ``compiled`` has the C extensions to include, by path, or is None for a pure Python wheel.
     """
     label = f"{project['name']}-{project['version']}"
-    members = _sources()
-    if compiled is not None:
-        members[f"{PLACE}/{NAME}"] = compiled
+    members = _sources() | (compiled or {})
     info = f"{label}.dist-info"
     members[f"{info}/METADATA"] = _metadata(project).encode()
     tag = "py3-none-any" if compiled is None else f"cp311-abi3-linux_{os.uname().machine}"

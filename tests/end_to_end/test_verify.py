@@ -1,11 +1,13 @@
 """`fab verify` detects altered counts, and gives the verdict "unknown" if it cannot check them."""
 
 import os
+import time
 from contextlib import contextmanager
 
 import pytest
 
 from faultline.counts import verify
+from faultline.jobs import plan_files
 from tests.end_to_end.support import (
     JOB_SECONDS,
     admin,
@@ -15,6 +17,7 @@ from tests.end_to_end.support import (
 )
 from wc.backends.redis.keys import JobKeys
 from wc.counts import delta
+from wc.verify import uncounted
 
 pytestmark = [pytest.mark.cluster, shares_cluster]
 
@@ -84,6 +87,22 @@ def test_verify_detects_a_wrong_count_in_one_split(cluster, h2):
     assert verdict["differences"] == [["h2", "merged", "dog", 1, 5]]
     different = {name: replica["different"] for name, replica in verdict["replicas"].items()}
     assert different == {"h1": 0, "h2": 1, "h3": 0}
+
+
+def test_verify_tells_a_missed_file_from_one_that_appeared_later(cluster, public, monkeypatch):
+    (folder := public / "missed").mkdir(mode=0o755)
+    files, assign = write_texts(folder, first="one", second="two"), plan_files.assign_files
+    time.sleep(2 * uncounted.TICK)
+    monkeypatch.setattr(plan_files, "assign_files", lambda rows, hosts: assign(rows[1:], hosts))
+    cluster.call("start-job", "--input", files, "--name", "missed")
+    write_texts(folder, third="three")
+
+    shown = cluster.fab("verify", "--job", "missed", code=1).stdout
+    assert f"missed 1 matching file ({folder}/first.txt)" in shown
+    assert f"1 matching file ({folder}/third.txt) that appeared" in shown
+    (folder / "first.txt").unlink()
+    assert cluster.call("verify", "--job", "missed")["verdict"] == "valid"
+    cluster.call("delete-job", "--job", "missed")
 
 
 def test_a_corrupt_split_makes_the_verdict_unknown(cluster, h2):

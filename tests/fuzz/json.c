@@ -121,15 +121,30 @@ value(Text *at, Text name, size_t size, uint8_t *scratch)
     return found;
 }
 
-/* Return the field's value in a valid record, or NULL if it is missing or null. */
-static Text
-look_up(Text record, Text name, uint8_t *scratch)
+/* Write each of the field's values in valid JSON, followed by a space, and return the end of the output. */
+static uint8_t *
+look_up(Text json, Text name, uint8_t *out, uint8_t *scratch)
 {
-    Text at = record, exact = value(&at, name, strlen(name), scratch), dot = strchr(name, '.');
-    if (exact && *exact != 'n' && *exact != 'N')
-        return exact;
-    Text outer = dot ? value(&record, name, (size_t)(dot - name), scratch) : NULL;
-    return outer ? look_up(outer, dot + 1, scratch) : NULL;
+    if (punctuation(&json, "[")) {
+        for (; *json != ']'; punctuation(&json, ",")) {
+            out = look_up(json, name, out, scratch);
+            value(&json, "", 0, scratch);
+        }
+        return out;
+    }
+    Text at = json, exact = value(&at, name, strlen(name), scratch);
+    if (exact && *exact != 'n' && *exact != 'N') {
+        out += string(&exact, out);
+        *out = ' ';
+        return out + 1;
+    }
+    uint8_t *end = out;
+    for (Text dot = strchr(name, '.'); dot && end == out; dot = strchr(dot + 1, '.')) {
+        at = json;
+        Text outer = value(&at, name, (size_t)(dot - name), scratch);
+        end = outer ? look_up(outer, dot + 1, out, scratch) : out;
+    }
+    return end;
 }
 
 /* Extract the field from complete lines, which must all be valid. */
@@ -148,9 +163,9 @@ extract(const uint8_t *data, size_t length, Text name, uint8_t *text)
         EXPECT(*record == '{');
         value(&at, "", 0, scratch);
         EXPECT(at + strspn(at, " \t\r") == end);
-        Text found = look_up(record, name, scratch);
-        done.missing += !found;
-        done.out += found ? string(&found, done.out) : 0;
+        uint8_t *after = look_up(record, name, done.out, scratch);
+        done.missing += after == done.out;
+        done.out = after - (after > done.out);
         *done.out++ = '\n';
         done.records++;
     }

@@ -81,6 +81,8 @@ def _json_lines() -> list[bytes]:
 
 {"a": "old", "b": [0, 1E9, true, false, [], {"\u0061": {}}], "a": NaN, "m.a": "exact", "m": 1}
 {"\u0061": "escaped"}
+{"m": [{"a": "one"}, 2, [{"a": null}, {"a": "two", "m": []}]], "b": 1}
+{"m.m": [{"a": "below a dotted key"}]}
 {"b": %b}
 {"a": "cut"""
     return [bytes([name]) + lines % (WORDS.encode(), b"[" * 40 + b"]" * 40) for name in range(4)]

@@ -11,6 +11,7 @@ from faultline.api import COMMANDS
 from faultline.jobs.count_on_engine import CLUSTER_OPTIONS
 from tests.wc.mapreduce import project
 from tests.wc.mapreduce.word_counts import count, counts_in, verify, write_books
+from wc.inputs import json_check
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce.formats.counted_input import CountedInput
@@ -89,6 +90,31 @@ def test_records_without_a_value_are_added_up_across_tasks(tmp_path):
     assert counts_in(tmp_path / "out") == {"red": 200, "fox": 200}
     assert (answer["records"], answer["missing_values"]) == (400, 200)
     assert verify(tmp_path / "out")["verdict"] == "valid"
+
+
+@pytest.mark.parametrize("tokenizer", ["whitespace", "tweets-csv"])
+@pytest.mark.parametrize("searched", [1 << 20, 10], ids=["before counting", "after counting"])
+def test_a_column_is_an_error_only_if_no_record_has_it(tmp_path, monkeypatch, searched, tokenizer):
+    monkeypatch.setattr(json_check, "SEARCHED_BYTES", searched)
+    chat = '{"id": 1, "note": null, "turns": [{"said": "hello"}]}\n'
+    (path := tmp_path / "a.jsonl").write_text(chat * 2000 + '{"rare": "tea"}')
+    message = count(path, tmp_path / "out", code=2, column="turns.text", tokenizer=tokenizer)
+
+    assert "'id', 'note' and 'turns.said'" in message
+    assert os.listdir(tmp_path) == ["a.jsonl"]
+    assert ["tea", 1] in count(path, tmp_path / "out", column="rare", tokenizer=tokenizer)["words"]
+    assert count(path, tmp_path / "empty", column="note")["missing_values"] == 2001
+
+
+def test_uncommitted_files_are_only_counted_if_their_directory_is_named(tmp_path):
+    (temporary := tmp_path / "in/_temporary").mkdir(parents=True)
+    for path in (temporary / "part-0", tmp_path / "in/part-0", tmp_path / "in/_index"):
+        path.write_text("kite")
+    answer = count(tmp_path / "in/**", tmp_path / "out")
+
+    assert (answer["words"], answer["skipped_directories"]) == ([["kite", 2]], [str(temporary)])
+    assert not any(verify(tmp_path / "out")["uncounted"].values())
+    assert count(temporary / "**", tmp_path / "named")["words"] == [["kite", 1]]
 
 
 def test_an_empty_file_gives_an_empty_output(tmp_path):
@@ -171,6 +197,24 @@ def test_verify_finds_wrong_missing_extra_repeated_and_cut_rows(counted, rows, d
     (counted / "part-00000").write_text(rows)
     answer = verify(counted, code=1)
     assert (answer["verdict"], answer["differences"]) == ("invalid", differences)
+
+
+def test_an_uncounted_file_is_invalid_only_if_it_is_older_than_the_job(counted):
+    (other := counted.parent / "c.txt").write_text("ox")
+    assert verify(counted)["uncounted"] == {"missed": [], "later": [str(other)], "unclear": []}
+
+    record = CountedInput.load(str(counted))
+    record._replace(listed=record.listed + 3600).save(counted)
+    answer = verify(counted, code=1)
+    assert answer["uncounted"]["missed"] == [str(other)]
+    assert "c.txt" in answer["reason"]
+
+
+def test_verify_says_so_if_an_older_output_has_no_patterns(counted):
+    record = json.loads((counted / ".input.json").read_text())
+    del record["patterns"], record["listed"]
+    (counted / ".input.json").write_text(json.dumps(record))
+    assert verify(counted)["uncounted"] is None
 
 
 def test_verify_notices_a_missing_part(counted):

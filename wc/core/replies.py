@@ -362,6 +362,10 @@ class RecountReply(TypedDict):
     tokens: NotRequired[int]
 
 
+#: Whether a file that was not counted existed when its job was planned (wc/verify/uncounted.py).
+Uncounted = Literal["missed", "later", "unclear"]
+
+
 class ComparisonReply(TypedDict):
     """How a replica's counts compare with the expected counts.
 

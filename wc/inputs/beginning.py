@@ -8,6 +8,7 @@ from __future__ import annotations
 import io
 import re
 import tarfile
+import zlib
 from contextlib import suppress
 
 from wc.inputs import csv_check, encodings, json_check, storage
@@ -18,7 +19,7 @@ from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import tokenizers
-from wc.text.charset import WIDE, extends_ascii
+from wc.text.charset import WIDE, extends_ascii, is_wide
 
 #: How much to decompress when checking a compressed file that is smaller than HEAD_BYTES.
 SMALL_BYTES = 1 << 20
@@ -34,6 +35,29 @@ def _convert(command: str) -> str:
 def _with_pandas(frame: str, modules: str = "pandas") -> str:
     return _convert(f'python -c "import sys, {modules}; {frame}.to_csv(sys.stdout, index=False)"')
 
+
+def _compressed(name: str, command: str) -> str:
+    return (
+        f"is compressed with {name}, which is not supported. Decompress it with "
+        f"`{command} > OUTPUT`, or write it again with gzip or zstd."
+    )
+
+
+def _decompress_with(module: str, function: str = "decompress", arguments: str = "") -> str:
+    call = f"{module}.{function}(sys.stdin.buffer.read(){arguments})"
+    return f'python -c "import sys, {module}; sys.stdout.buffer.write({call})" < FILE'
+
+
+_ZLIB = _compressed("Deflate", _decompress_with("zlib"))
+#: The messages for compressed files without a signature, by their extension.
+_EXTENSIONS = {
+    "deflate": _compressed("Deflate", _decompress_with("zlib", arguments=", -15")),
+    "snappy": _compressed("Snappy", _decompress_with("cramjam", "snappy.decompress_raw")),
+    "lz4": _compressed("LZ4", _decompress_with("lz4.block")),
+    "br": _compressed("Brotli", "brotli -dc FILE"),
+}
+#: The control characters that text does not have, apart from null.
+_CONTROL = re.compile(rb"[\x01-\x07\x0e-\x19]")
 
 #: Signatures of unsupported formats, with their error messages. The first match wins.
 _FORMATS = tuple(
@@ -82,8 +106,18 @@ _FORMATS = tuple(
         (rb"\x89HDF\r\n\x1a\n", f"is an HDF5 file. {_EXPORT}"),
         (rb"\x93NUMPY[\1-\3]\0", f"is a NumPy array. {_EXPORT}"),
         (rb"\x80[\4\5]\x95", f"is a Python pickle. {_EXPORT}"),
+        (rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18", _compressed("LZ4", "lz4 -dc FILE")),
         (
-            rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x04\x22\x4d\x18|\x1f\x9d",
+            rb"\xff\x06\0\0sNaPpY",
+            _compressed("Snappy", _decompress_with("cramjam", "snappy.decompress")),
+        ),
+        (rb"\]\0\0..(\xff{8}|.{5}\0{3})", _compressed("LZMA", "xz -dc FILE")),
+        (
+            rb"((?!\0{4})\0[\0-\4]..){2}[^\0]",  # a block's size before and after compression
+            _compressed("Hadoop's Snappy, LZ4 or LZO codec", "hadoop fs -text FILE"),
+        ),
+        (
+            rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x1f\x9d|\x82SNAPPY\0|LZ4Block|\x89LZO\0",
             "uses an unsupported compression format. Decompress it first.",
         ),
     )
@@ -107,13 +141,11 @@ def examine(
     kind: Compression = "none"
     content, codec, reason = head, "", ""
     try:
-        if reading.encoding or not _is_ascii_text(head):
+        if reading.encoding or not _is_ascii_text(head) or path.endswith(".snappy"):
             if (kind := compression(head)) in DECOMPRESSORS:
                 content = _decompressed_head(path, head, kind)
             codec, _ = codec_of(content, reading.encoding)
-            reason = _other_format(kind, content) or encodings.refusal(
-                path, content, reading, is_whole=len(content) < HEAD_BYTES
-            )
+            reason = _other_format(kind, content) or _not_text(path, content, reading)
             if findings and codec in WIDE:
                 findings.utf16 = True
         can_split = not codec or codec in WIDE or extends_ascii(codec)
@@ -142,7 +174,33 @@ def _other_format(kind: Compression, content: bytes) -> str:
         return f"is compressed twice. Run `{kind} -d` on it and count the resulting {inner} file."
     if 0 in content and _is_tar(content):
         return "is a tar archive. Extract it and count the files inside."
-    return ""
+    return _ZLIB if _is_zlib(content) else ""
+
+
+def _not_text(path: str, content: bytes, reading: Reading) -> str:
+    """Explain why a file without a known signature cannot be decoded, or return ""."""
+    reason = encodings.refusal(path, content, reading, is_whole=len(content) < HEAD_BYTES)
+    codec, mark = codec_of(content, reading.encoding)
+    by_name = _EXTENSIONS.get(path.rpartition(".")[2])
+    if not (reason or by_name) or mark or codec in WIDE or is_wide(content):
+        return reason
+    controls = len(_CONTROL.findall(content))
+    if by_name and controls:
+        return by_name
+    if controls > 1 + len(content) // 50:  # In random bytes, 7% are such characters.
+        return "is not a text file. If it is compressed, decompress it first."
+    return reason
+
+
+def _is_zlib(content: bytes) -> bool:
+    """Recognize zlib by decompressing it, because text can also start with its two-byte header."""
+    if not re.match(rb"x[\x01^\x9c\xda]", content):
+        return False
+    try:
+        (stream := zlib.decompressobj()).decompress(content)
+    except zlib.error:
+        return False
+    return stream.eof or bool(_CONTROL.search(content))
 
 
 def _is_tar(content: bytes) -> bool:

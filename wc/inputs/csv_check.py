@@ -14,7 +14,7 @@ from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import csv_quoting, csv_titles
 from wc.text.csv_empty_rows import count_empty_rows
-from wc.text.csv_header import COLUMN, SEPARATORS, BadRecord, Header, names_in
+from wc.text.csv_header import COLUMN, COMMENT, OTHER_LINES, SEPARATORS, BadRecord, Header, names_in
 from wc.text.json_field import is_json_lines
 from wc.text.tweets_csv import ColumnReader
 
@@ -57,6 +57,8 @@ def refusal(
             content = source.read(HEADER_BYTES)
         text, is_whole = _text(content, codec, reading.quoting), len(content) < HEADER_BYTES
         header = _header(text, reading.column, is_whole)
+    if "{" in text and _has_lines_above_json(_text(content, codec), header):
+        return f"has other lines above its first JSON object. {OTHER_LINES}"
     end = begin = text.encode(errors="surrogateescape")
     if not is_whole:
         end = b"" if kind in DECOMPRESSORS else _end(path, codec)
@@ -65,6 +67,7 @@ def refusal(
     if reason := _parsing_problem(begin, None if is_whole else end, reading):
         return reason
     if findings and header and skips_rows:
+        findings.has_column = True
         if rival := csv_titles.find_rival(text, header, reading.column):
             findings.unclear[path] = (header.line(text), rival.line(text))
         if not end and kind in DECOMPRESSORS:
@@ -75,6 +78,16 @@ def refusal(
         if any(rows.values()):
             findings.skipped[path] = rows
     return ""
+
+
+def _has_lines_above_json(text: str, header: Header | None) -> bool:
+    """Return True if JSON Lines follows some comments, or titles that do not name the column."""
+    record = re.search(r'[\r\n][ \t]*\{ *"[^\r\n]*(\} *[\r\n]|\Z)', text)
+    if not record or is_json_lines(text):
+        return False
+    above = [*filter(None, map(str.strip, text[: record.start()].splitlines()))]
+    # A comment or a record that mentions the column can pass for a header.
+    return all(map(COMMENT.match, above)) or (not header and len(above) <= csv_titles.MOST_TITLES)
 
 
 def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
@@ -88,7 +101,7 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
     """
     text = begin.decode(errors="surrogateescape").removeprefix("\ufeff")
     rules = max(2, reading.csv_rules)
-    reader = ColumnReader(rules, reading.column)
+    reader = ColumnReader(rules, reading.column, quoting=reading.quoting)
     try:
         reader.feed(text.encode(errors="surrogateescape"))
         if end is None:

@@ -158,7 +158,7 @@ class RecordReader(SplitReader):
         if self._split.compression != "records":
             # Only files in UTF-8 or a single-byte encoding are divided into splits.
             found.first = min(size, header.size if codec else mark + length)
-            found.end = _end_of_content(read_at, size, header.layout)
+            found.end = _end_of_content(read_at, size, header.layout.filler)
             # The tokenizer never sees the header, so check its encoding here.
             begin = encodings.to_utf8(self.path, [read_at(0, found.first)], codec, reading.errors)
             list(decode_stream(begin, reading.errors))
@@ -174,11 +174,20 @@ class RecordReader(SplitReader):
             codec = found.codec or "utf-8"
             return *encodings.line_range(read_at, split.size, split.offset, end, codec), False
 
-        def masked_at(offset: int, length: int) -> bytes:
-            # The search only examines quotes on lines that it reads from their start.
-            return csv_quoting.mask(read_at(offset, length), self._reading.quoting)
+        quoting, layout = self._reading.quoting, found.header.layout
 
-        boundaries = Boundaries(masked_at, found.first, found.header.layout, found.quotes)
+        def masked_at(offset: int, length: int) -> bytes:
+            # The search only examines quotes on lines that it reads from their start, but it can
+            # begin just before an escaped line break.
+            odd = (
+                (offset - _end_of_content(read_at, offset, b"\\")) % 2
+                if quoting == "escaped"
+                else 0
+            )
+            return csv_quoting.mask(read_at(offset - odd, length + odd), quoting)[odd:]
+
+        has_quotes = quoting not in ("none", "escaped")
+        boundaries = Boundaries(masked_at, found.first, layout, found.quotes, has_quotes)
         start = boundaries.find(split.offset, end)
         if start < end:
             # If the last record is cut off at this limit, the tokenizer rejects it as too long.
@@ -194,6 +203,7 @@ class Boundaries:
     first: int
     layout: Layout
     known: Known
+    has_quotes: bool = True
 
     def find(self, offset: int, limit: int) -> int:
         """Return the first offset from ``offset`` onwards at which a record or blank line starts.
@@ -203,7 +213,7 @@ class Boundaries:
         if offset <= self.first or offset >= limit:
             return min(max(offset, self.first), limit)
         line = self._next_line(offset, limit)
-        if line == limit or not self._is_quoted(line):
+        if line == limit or not (self.has_quotes and self._is_quoted(line)):
             return line
         record, length = re.compile(self.layout.record.pattern.encode()), FIRST_READ
         while not (rest := record.match(b'"' + self.read_at(line, min(length, limit - line)))):
@@ -272,12 +282,12 @@ def _blocks(read_at: ReadAt, start: int, end: int) -> Iterator[bytes]:
         start, length = start + length, min(4 * length, LARGEST_READ)
 
 
-def _end_of_content(read_at: ReadAt, size: int, layout: Layout) -> int:
-    """Return the offset after which a file contains only separators and whitespace."""
+def _end_of_content(read_at: ReadAt, size: int, filler: bytes) -> int:
+    """Return the length of a file's first ``size`` bytes without any ``filler`` at their end."""
     end, length = size, FIRST_READ
     while end:
         start = max(0, end - length)
-        if content := read_at(start, end - start).rstrip(layout.filler):
+        if content := read_at(start, end - start).rstrip(filler):
             return start + len(content)
         end, length = start, min(4 * length, LARGEST_READ)
     return 0
@@ -321,7 +331,7 @@ def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> Iterator[i
         if reading.quoting != "standard":
             data = csv_quoting.mask(data[:], reading.quoting)
         header, position = read_header(_blocks(read_at, 0, size), rules, reading.column)
-        end = _end_of_content(read_at, size, header.layout) if rules >= 4 else size
+        end = _end_of_content(read_at, size, header.layout.filler) if rules >= 4 else size
         next_record = re.compile(header.layout.record.pattern.encode())
     yield position
     while position < end:

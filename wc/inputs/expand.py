@@ -67,7 +67,7 @@ def expand(
         ]
     if storage.is_url(pattern):
         files, problems = _expand_url(pattern, reading, findings)
-        _require_good(pattern, files, problems, none_ok=none_ok)
+        _require_good(pattern, files, problems, findings, none_ok=none_ok)
         return files
     if not os.path.isabs(pattern):
         raise InputError(
@@ -77,6 +77,7 @@ def expand(
     if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     paths = _list(pattern, name, lambda: progress(0))
+    paths = [match for match in paths if _is_committed(match[0], pattern, findings)]
     batches = [paths[at : at + PROGRESS_FILES] for at in range(0, len(paths), PROGRESS_FILES)]
     files, problems = [], []
     with closing(check_all(partial(_inspect_batch, reading), batches, findings)) as results:
@@ -85,7 +86,7 @@ def expand(
             problems += invalid
             if len(batches) > 1:
                 progress(len(files))
-    _require_good(pattern, files, problems, none_ok=none_ok)
+    _require_good(pattern, files, problems, findings, none_ok=none_ok)
     return files
 
 
@@ -116,6 +117,13 @@ def _list(pattern: str, name: str, progress: Callable[[], None]) -> list[tuple[s
     return paths
 
 
+def _is_committed(path: str, pattern: str, findings: Findings | None) -> bool:
+    """Return False for a working file of Spark or Hadoop, and note that it is skipped."""
+    if (directory := globs.working_directory(path, pattern)) and findings:
+        findings.uncommitted.add(directory)
+    return not directory
+
+
 def _inspect_batch(
     reading: Reading, paths: list[tuple[str, bool]], findings: Findings | None
 ) -> tuple[list[tuple[Any, ...]], list[str]]:
@@ -133,7 +141,12 @@ def _inspect_batch(
 
 
 def _require_good(
-    pattern: str, files: list[InputFile], problems: list[str], *, none_ok: bool
+    pattern: str,
+    files: list[InputFile],
+    problems: list[str],
+    findings: Findings | None,
+    *,
+    none_ok: bool,
 ) -> None:
     if problems:
         lines = "\n  ".join(_abridged(problems))
@@ -141,6 +154,8 @@ def _require_good(
         raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
     if not files and not none_ok:
         reason = "" if storage.is_url(pattern) else _no_match_reason(pattern)
+        if findings and findings.uncommitted:
+            reason += f" The working files in {printable(min(findings.uncommitted))} were skipped."
         raise InputError(f"No files match {pattern}.{reason}")
 
 
@@ -288,12 +303,12 @@ def _expand_url(
     def examine(path: str) -> InputFile | str | None:
         """Return a file's metadata, or an error message if the file cannot be counted.
 
-        Returns None for a directory.
+        Returns None for a directory or a skipped file.
         """
         # fsspec's paths include a bucket, but not a server.
         server = location.partition("/")[0] if path.startswith("/") and scheme != "memory" else ""
         url = path if is_link(path) else f"{scheme}://{server}{path}"
-        if matches[path]["type"] != "file":
+        if matches[path]["type"] != "file" or not _is_committed(url, pattern, findings):
             return None
         if is_glob and listing.is_unsupported(system, path):
             return _rejection(url)

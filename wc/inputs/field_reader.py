@@ -116,19 +116,28 @@ class FieldReader(Iterator[bytes]):
         fast = None if self._reading.is_csv else self._extract
         for values in json_field.read_field(chunks, self._reading.column, fast):
             encoded = [(value or "").encode() for value in values]
-            yield self._as_lines(encoded, values.count(None)) if fast else _as_records(encoded)
+            self._notes.add(RecordNotes(records=len(values), missing=values.count(None)))
+            yield self._as_lines(encoded) if fast else _as_records(encoded)
 
     def _from_csv(self, chunks: Iterator[bytes], part: Part) -> Iterator[bytes]:
         reading = self._reading
         fast = None if reading.is_csv else self._extract
         column = ColumnReader(
-            reading.csv_rules, reading.column, part, fast, verbatim=reading.by_field
+            reading.csv_rules,
+            reading.column,
+            part,
+            fast,
+            verbatim=reading.by_field,
+            quoting=reading.quoting,
         )
         for values in column.read(csv_quoting.masked(chunks, reading.quoting)):
             if reading.is_csv:
-                yield csv_quoting.unmask(_as_records(values), b'""')
+                text, _ = csv_quoting.without_nulls(_as_records(values))
+                yield csv_quoting.unmask(text, b'""')
             else:
-                yield csv_quoting.unmask(self._as_lines(values, values.count(b"")))
+                text, nulls = csv_quoting.without_nulls(self._as_lines(values))
+                self._notes.add(RecordNotes(records=len(values), missing=values.count(b"") + nulls))
+                yield csv_quoting.unmask(text)
 
     def _extract(self, data: bytes, field: Header | str) -> Consumed:
         """Let the kernel read as many records as it can, and keep their text for `_as_lines`."""
@@ -137,9 +146,8 @@ class FieldReader(Iterator[bytes]):
         self._notes.add(RecordNotes(records=consumed[1], missing=missing))
         return consumed
 
-    def _as_lines(self, values: list[bytes], missing: int) -> bytes:
+    def _as_lines(self, values: list[bytes]) -> bytes:
         """Return the text that the kernel has extracted, followed by the values that it left."""
-        self._notes.add(RecordNotes(records=len(values), missing=missing))
         texts, self._extracted = self._extracted, []
         return b"".join([*texts, b"\n".join(values), b"\n"] if values else texts)
 

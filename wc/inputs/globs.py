@@ -17,6 +17,8 @@ from wc.core.files.user_paths import MAGIC, is_literal, unescape
 
 #: Matches any number of non-hidden directories.
 FOLDERS = r"(?:[^./][^/]*/)*"
+#: These hold the output of uncommitted tasks, which may be partial or repeated, and commit logs.
+WORKING_DIRECTORIES = ("/_temporary/", "/_spark_metadata/")
 #: Errors that mean a path is not a directory or no longer exists.
 NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
@@ -35,6 +37,14 @@ def matcher(*patterns: str) -> Callable[[str], bool]:
     names = {without_secret(name) for pattern in patterns for name in (pattern, unescape(pattern))}
     regexes = [_path_regex(pattern) for pattern in patterns if is_glob(pattern)]
     return lambda path: without_secret(path) in names or any(r.fullmatch(path) for r in regexes)
+
+
+def working_directory(path: str, pattern: str) -> str:
+    """Return the working directory of Spark or Hadoop that a wildcard led into, or ""."""
+    for name in WORKING_DIRECTORIES:
+        if name in path and name not in pattern:
+            return path.partition(name)[0] + name[:-1]
+    return ""
 
 
 def is_glob(pattern: str) -> bool:

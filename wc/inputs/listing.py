@@ -23,11 +23,16 @@ def is_unsupported(system: Any, path: str) -> bool:
 
 def names(url: str) -> set[str]:
     """Return the names in a directory, if it exists. Raises StorageError if the listing fails."""
+    return {name for name, _ in list_directory(url)}
+
+
+def list_directory(url: str) -> list[tuple[str, dict[str, Any]]]:
+    """Like `names`, but return each name with fsspec's ``info`` dictionary."""
     s3.require_credentials(url)
     system, path = filesystem(url)
     path = re.sub("^([^/]+)//", r"\1/", path)  # obstore reads and writes "bucket//a" as "bucket/a"
     with translate_errors(url, "list"):
-        return {info["name"].rpartition("/")[2] for info in _entries(system, f"{path}/")}
+        return [(info["name"].rpartition("/")[2], info) for info in _entries(system, f"{path}/")]
 
 
 def _entries(system: Any, directory: str) -> list[dict[str, Any]]:

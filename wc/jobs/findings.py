@@ -30,9 +30,14 @@ class Findings(msgspec.Struct):
     - ``unchecked``: compressed CSV files that were too large to search for empty rows at the end.
     - ``unpacked``: how many bytes have been decompressed in search of such rows.
     - ``json``: a JSON file that is being counted as plain text, or "".
-    - ``has_field``: whether any record at the start of a JSON Lines file has the chosen field.
-    - ``keys``: until such a record is found, the keys of the first record in each of those files.
+    - ``has_field``: whether a record with the chosen field was found in a JSON Lines file.
+    - ``keys``: until such a record is found, the fields at the start of a few of those files.
     - ``other_table``: like ``table``, but for a CSV file without a `text` column.
+    - ``json_bytes``: how many bytes of JSON Lines have been searched for the field.
+    - ``may_have_field``: whether some JSON Lines files were not searched to the end.
+    - ``has_column``: whether any file is CSV, and therefore has the chosen column.
+    - ``uncommitted``: the directories of Spark or Hadoop whose files were left out.
+    - ``listed``: when the hosts started to list the files, as a Unix time, or 0 if it is unknown.
     """
 
     skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
@@ -46,6 +51,11 @@ class Findings(msgspec.Struct):
     has_field: bool = False
     keys: dict[str, list[str]] = msgspec.field(default_factory=dict)
     other_table: str = ""
+    json_bytes: int = 0
+    may_have_field: bool = False
+    has_column: bool = False
+    uncommitted: set[str] = msgspec.field(default_factory=set)
+    listed: float = 0
 
     def about(self, paths: set[str]) -> Findings:
         """Return the findings that concern the given files."""
@@ -58,6 +68,7 @@ class Findings(msgspec.Struct):
             unchecked=self.unchecked & paths,
             json=self.json if self.json in paths else "",
             other_table=self.other_table if self.other_table in paths else "",
+            uncommitted=self.uncommitted,
         )
 
     def merge(self, sent: object) -> None:
@@ -72,15 +83,21 @@ class Findings(msgspec.Struct):
         self.has_field |= other.has_field
         self.keys |= other.keys
         self.other_table = self.other_table or other.other_table
+        self.json_bytes += other.json_bytes
+        # Older hosts only search the start of each file, and do not report `json_bytes`.
+        self.may_have_field |= other.may_have_field or bool(other.keys and not other.json_bytes)
+        self.has_column |= other.has_column
+        self.uncommitted |= other.uncommitted
+        self.listed = min(self.listed, other.listed) or self.listed or other.listed
 
 
 @decodable
 class RecordNotes(msgspec.Struct, omit_defaults=True):
     """What was noticed while counting the records of one or more splits.
 
-    - ``records``, ``missing``: the number of records, and how many of them have no value. Both are
-      0 for tweets-csv, which counts a missing value as a word.
-    - ``quotes``: for each CSV file with a stray or backslash-escaped quote, the line of the first
+    - ``records``, ``missing``: the number of records, and how many of them have no value. With
+      tweets-csv, which counts a missing value as a word, they only cover JSON Lines.
+    - ``quotes``: for each CSV file with a stray quote or a backslash escape, the line of the first
       one and the --quoting that would probably suit the file.
     """
 

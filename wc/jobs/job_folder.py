@@ -37,7 +37,7 @@ FULL_BYTES = 64 << 10
 _WAIT = "wait."
 #: The names of files in a job directory.
 _ACTIVE, _PENDING, _LOCK, _ENDING = "spec.json", "spec.pending", "lock", "ending"
-_OUTCOME, _EARLIER = "outcome.json", "outcome.earlier.json"
+_OUTCOME, _EARLIER, _LISTED = "outcome.json", "outcome.earlier.json", "listed"
 
 
 @dataclass(frozen=True)
@@ -84,6 +84,13 @@ class JobFolder:
             return None
         return first_manifest(peers[origin], spec, origin)
 
+    def listed(self) -> float:
+        """Return when planning started to list the files, as a Unix time, or 0 if it is unknown."""
+        try:
+            return float((self.path / _LISTED).read_text())
+        except (FileNotFoundError, ValueError):
+            return 0
+
     def outcome(self) -> dict[str, Any] | None:
         """Return the job's outcome on this host, or None if the current revision is unfinished."""
         try:
@@ -115,6 +122,7 @@ class JobFolder:
         peers: str = "{}",
         *,
         activate: bool = False,
+        listed: float = 0,
     ) -> None:
         """Store the job durably, and start it if ``activate`` is true.
 
@@ -135,6 +143,7 @@ class JobFolder:
             if self.spec() is not None:
                 raise _started_by_another(spec.name)
             (self.path / _PENDING).unlink(missing_ok=True)  # it belongs to the old manifest
+            (self.path / _LISTED).write_text(str(listed))  # The job can do without it, so no fsync.
             manifest_file.write(self.manifest_path, manifest)
             atomic_file.write(self.path / "peers.json", peers)
             atomic_file.write(self.path / (_ACTIVE if activate else _PENDING), spec.to_json())

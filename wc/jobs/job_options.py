@@ -27,6 +27,8 @@ File = str | os.PathLike[str] | None
 #: Ways to commit a split's counts (docs/how-to/experiments.md). All but "delta" add them to the
 #: published sorted set directly.
 COMMITS = ("delta", "fcall", "pipeline", "per-word")
+#: See wc/text/csv_quoting.py.
+QUOTING_STYLES = ("standard", "none", "backslash", "spark", "escaped")
 #: The default limit on the number of published words. Writing millions of words to a sorted set
 #: takes longer than counting them.
 DEFAULT_PUBLISHED_WORDS = 100_000
@@ -84,9 +86,10 @@ class CountingOptions(DecodingOptions, total=False):
     ]
     quoting: Annotated[
         Text,
-        Option("standard", ("standard", "none", "backslash"), placeholder="STYLE", field="quoting"),
+        Option("standard", QUOTING_STYLES, placeholder="STYLE", field="quoting"),
         "How CSV and TSV files use quotes: 'standard' (default), 'none' if quotes are ordinary"
-        " text, or 'backslash' if they are escaped with a backslash.",
+        " text, 'backslash' if they are escaped with a backslash, 'spark' for Spark's CSV, or"
+        " 'escaped' for TSV from PostgreSQL, MySQL or ClickHouse.",
     ]
     repair: Annotated[
         Text,

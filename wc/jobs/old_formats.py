@@ -3,9 +3,9 @@
 Specifications are stored in the oldest format that can express them, because every version rejects
 a specification that has a field it does not know. Leaving out the fields that have their defaults
 lets hosts that have not been upgraded run the jobs that they understand, and makes them reject the
-others. `JobSpec.encodings` and `JobSpec.utf16` exist only for that purpose. For the same reason,
-several globs are stored in one string. A version that supports only one glob then matches nothing,
-which is safer than silently counting part of the input.
+others. The fields `encodings`, `utf16` and `paths_or_escapes` exist only for that purpose. For the
+same reason, several globs are stored in one string. A version that supports only one glob then
+matches nothing, which is safer than silently counting part of the input.
 
 Old specifications need no conversion when they are read, because the defaults describe them. Rules
 that affect a job's results are never converted, because a job must keep the ones that it started

@@ -78,6 +78,7 @@ class JobSpec:
     - ``compressed``: whether workers compress their deltas.
     - ``encoding``, ``column``, ``by_field``, ``quoting``: see `Reading`.
     - ``utf16``: whether the job started with UTF-16 or UTF-32 files (wc/jobs/old_formats.py).
+    - ``paths_or_escapes``: whether the column has dots, or the quoting is "spark" or "escaped".
     - ``extra_options``: the other options that the user changed. Read them with `options`.
     """
 
@@ -107,6 +108,7 @@ class JobSpec:
     extra_options: dict[str, Any] = field(default_factory=dict, hash=False)
     by_field: bool = False
     quoting: str = "standard"
+    paths_or_escapes: bool = False
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):

@@ -7,6 +7,7 @@ seconds to parse, so the host stores "peers" without parsing it. A share has the
 - "files": a list of [path, size, mtime in ns, compression, whole].
 - "share": the maximum number of small files per split.
 - "shared_bytes": the maximum size of such a split (default: SHARED_BYTES).
+- "listed": when planning started to list the files, as a Unix time (optional).
 
 Every host builds the same manifest from a given share. The controller encodes the request in
 faultline/jobs/submit_job.py.

@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
 
@@ -68,7 +69,7 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
         reading = Reading(
             self.tokenizer, self.errors, codec, column, bool(self.field), self.quoting
         )
-        findings = Findings()
+        findings = Findings(listed=time.time())
         with plan_progress.writing(host.config.jobs) as progress:
             files = expand.expand_all(
                 globs, reading, findings, none_ok=self.none_ok, progress=progress

@@ -36,7 +36,8 @@ class PrepareJob(WordCountRequest[PrepareReply], command="prepare", many_files=T
 
         spec, share, peers = submission.read(self.submission)
         files = first_manifest(share, spec, host.name)
-        host.folder(spec.name).prepare(spec, files, peers, activate=self.activate)
+        listed = share.get("listed", 0)
+        host.folder(spec.name).prepare(spec, files, peers, activate=self.activate, listed=listed)
         return {"job": spec.name, "splits": files.total, "bytes": files.total_bytes}
 
 

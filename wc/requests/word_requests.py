@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, TypedDict
 
-from wc.core.replies import ComparisonReply, RecountReply, TopWords, Words
+from wc.core.replies import ComparisonReply, RecountReply, TopWords, Uncounted, Words
 from wc.requests.replica_requests import ReadRepair
 from wc.requests.word_count_request import JobOrLatest, R, Stdin, WordCountRequest
 
@@ -152,6 +152,39 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
             return compare.recount_table(map(inputs, self.sum), spec, Path(self.out), host.report)
         manifest, dropped = inputs(self.origin or host.name)
         return compare.recount(manifest, spec, Path(self.out), host.report, dropped)
+
+
+class UncountedReply(TypedDict):
+    files: dict[str, Uncounted]
+
+
+class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeout=None):
+    """List the files that match a job's input, but that no manifest on this host includes."""
+
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> UncountedReply:
+        from wc.inputs.storage import is_url
+        from wc.jobs.manifests import manifest_file
+        from wc.jobs.manifests.manifest import files_of
+        from wc.verify import uncounted
+
+        store, spec = host.job(self.job)
+        folder, known = host.folder(spec.name), list[str]()
+        for origin in spec.origins:
+            if origin == host.name and folder.manifest_path.exists():
+                manifest = folder.manifest()
+            elif copy := store.manifest_copy(origin):
+                manifest = manifest_file.unpack(copy[1])
+            else:
+                continue
+            # This includes the retracted files, which the user has left out on purpose.
+            paths = (file.path for entry in manifest.entries for file in files_of(entry))
+            known += paths if spec.shared or origin == host.name else filter(is_url, paths)
+        files = uncounted.find(spec.input, known, folder.listed() or spec.created)
+        if not folder.listed():  # A file may have arrived while the job was being planned.
+            files |= {path: "unclear" for path, kind in files.items() if kind == "missed"}
+        return {"files": files}
 
 
 class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeout=None):

@@ -30,6 +30,13 @@ _LINE_ENDS = {
     "": (r"(?:\r*+\n|\r++(?=[^\n]))", r"[^{0}\r\n]*+"),
 }
 
+#: The start of a comment, and the remedy for JSON Lines that has comments or titles.
+COMMENT = re.compile(r"#|//|/\*|--")
+OTHER_LINES = (
+    "JSON Lines cannot have comments or titles. Remove them with "
+    r"`grep '^\s*{' FILE > FILE.jsonl`."
+)
+
 
 class BadRecord(ValueError):
     """The file cannot be parsed as CSV or JSON Lines. The message gives the line and the problem.
@@ -113,7 +120,7 @@ class Header(NamedTuple):
         return len(_lines(text[: self.size].rstrip("\r\n")))
 
 
-_layout = cache(Layout)
+layout_for = cache(Layout)
 _SEPARATOR_LINE = re.compile(r'"?sep=([,;\t|])"?(?:\r*+\n|\r)')
 
 
@@ -136,7 +143,7 @@ def find_plain_header(text: str, column: str = COLUMN) -> Header | None:
 
     The file must use commas and LF line endings, and the column's name must match exactly.
     """
-    plain = _layout(",", "\n")
+    plain = layout_for(",", "\n")
     if not (line := plain.record.match(text)):
         return None
     names = plain.fields(line[1])
@@ -182,7 +189,7 @@ def only_reading(text: str, found: list[Header], column: str) -> Header:
 
 def _read_line(text: str, start: int, separator: str, padded: bool = False) -> Header | None:
     """Parse the first line as a CSV header. Return None if the line is incomplete."""
-    any_end = _layout(separator, "", padded)
+    any_end = layout_for(separator, "", padded)
     line = any_end.record.match(text, start)
     if line is None:
         return None
@@ -192,7 +199,7 @@ def _read_line(text: str, start: int, separator: str, padded: bool = False) -> H
         return _read_line(text, start, separator, padded=True)
     end = line[1][len(content) :]
     line_end = "\r" if "\n" not in end else end[-2:]
-    return Header(_layout(separator, line_end, padded), names, 0, line.end())
+    return Header(layout_for(separator, line_end, padded), names, 0, line.end())
 
 
 def no_column(text: str, start: int, column: str, note: str = "") -> str:
@@ -207,13 +214,13 @@ def no_column(text: str, start: int, column: str, note: str = "") -> str:
         )
     return (
         f"Line {number} ({shown(line)}) has no column named {column!r}. Choose the column to "
-        f"count with --column.{note}"
+        f"count with --column, or add a header if the file has none.{note}"
     )
 
 
 def shown(line: str) -> str:
     """Quote a line for an error message, as it is written in the file."""
-    return repr(unmask_text(line, escape="\\"))[:200]
+    return repr(unmask_text(line, as_written=True))[:200]
 
 
 def _lines(text: str) -> list[str]:

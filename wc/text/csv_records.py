@@ -4,7 +4,8 @@ import re
 from collections.abc import Callable
 
 from wc.text.csv_header import BadRecord, Header
-from wc.text.odd_quotes import find_odd_quote, has_escaped_quote, needs_quotes
+from wc.text.csv_quoting import QUOTED_ESCAPE
+from wc.text.odd_quotes import find_escape, find_odd_quote, has_escaped_quote, needs_quotes
 from wc.text.word_limit import LONGEST_WORD
 
 #: The values that pandas reads as missing by default. This must match the C kernel.
@@ -24,7 +25,10 @@ Extracted = tuple[bytes, int, Consumed]
 #: The maximum length of a record or header in bytes, including its line ending.
 LONGEST_RECORD = 4 * LONGEST_WORD
 #: The remedy for errors that quotes can cause.
-OTHER_QUOTING = "If the file has stray or backslash-escaped quotes, choose another --quoting."
+OTHER_QUOTING = (
+    "If the file has stray quotes or backslash escapes, choose another --quoting, such as "
+    "'escaped' for TSV from a database, or 'spark'."
+)
 
 
 def bad_record(number: int, line: int, problem: str) -> BadRecord:
@@ -59,7 +63,10 @@ class Records:
         Values that the fast path has taken are left out. Raises BadRecord if a record has too
         many fields or a word is too long.
         """
-        if self._fast:
+        if self._quotes == [] and (escape := find_escape(data, self.header)):
+            self._note(data, *escape)
+        depends_on_quotes = QUOTED_ESCAPE in data
+        if self._fast and not depends_on_quotes:
             size, records, lines, suspects = self._fast(data, self.header)
             # The fast path stops at all other odd quotes.
             if self._quotes == [] and (
@@ -71,19 +78,18 @@ class Records:
             data = data[size:]
         found = self._values.findall(data)
         end = len(data) - len(found.pop()[2] if found and found[-1][2] else b"")
+        if depends_on_quotes:
+            found = [
+                (within, behind if within else behind.replace(QUOTED_ESCAPE, b"\\"), rest)
+                for within, behind, rest in found
+            ]
         values = [within.replace(b'""', b'"') + behind for within, behind, _ in found]
         if end > LONGEST_WORD and not self._verbatim:
             self._check_words(data, values)
         self._check_quotes(data[:end])
         rest = self._advance(data, end, len(values))
         if record := self._record.match(rest):
-            fields = len(self.header.layout.fields(record[1].decode(errors="replace")))
-            problem = f"has {fields} fields, but the header has {len(self.header.names)}."
-            if len(self.header.names) == 1:
-                problem += (
-                    " For a TSV file with one column, add `sep=` and a tab as its first line."
-                )
-            raise self.error(f"{problem} {OTHER_QUOTING}" if b'"' in record[1] else problem)
+            raise self.error(self._too_many_fields(record[1]))
         if self._verbatim:
             return values, rest
         return [b"nan" if value in MISSING else value for value in values], rest
@@ -92,9 +98,33 @@ class Records:
         """Build the error for a problem with the next record."""
         return bad_record(self._number, self._line, problem)
 
+    def _too_many_fields(self, record: bytes) -> str:
+        layout, width = self.header.layout, len(self.header.names)
+        fields = layout.fields(record.decode(errors="replace"))
+        advice = [f"has {len(fields)} fields, but the header has {width}."]
+        may_be_quoting = b'"' in record
+        if width == 1:
+            advice.append("For a TSV file with one column, add `sep=` and a tab as its first line.")
+        if self._number == 2 and len(fields) == width + 1:
+            sign = layout.separator.replace("\t", r"\t")
+            advice.append(
+                "If every row starts with a row name or an index, as in files from R, add a name "
+                f"for that column to the header with `sed -i '1s/^/row{sign}/' FILE`."
+            )
+            if not fields[-1].strip():
+                advice.append(
+                    "If every row ends with a separator instead, add one to the header with "
+                    rf"`sed -i '1s/\r*$/{sign}&/' FILE`."
+                )
+            may_be_quoting = bool(find_odd_quote(record, self.header._replace(names=fields)))
+        return " ".join([*advice, OTHER_QUOTING] if may_be_quoting or b"\\" in record else advice)
+
     def _check_quotes(self, records: bytes) -> None:
         if self._quotes == [] and (odd := find_odd_quote(records, self.header)):
-            offset, quoting = odd
+            self._note(records, *odd)
+
+    def _note(self, records: bytes, offset: int, quoting: str) -> None:
+        if self._quotes is not None:
             self._quotes.append((self._line + records.count(self._newline, 0, offset), quoting))
 
     def _check_words(self, data: bytes, values: list[bytes]) -> None:

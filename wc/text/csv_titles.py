@@ -87,6 +87,8 @@ def _candidates(
     """Yield the index and the readings of each row that names the column, from row ``first`` on."""
     _, separators = csv_header.separator_hint(text)
     for index, row in islice(enumerate(rows), first, MOST_TITLES + 1):
+        if column.isalnum() and column.casefold() not in row[1].replace('"', "").casefold():
+            continue  # Parsing every row would make checking small files four times as slow.
         # Include the next character, which distinguishes CR from CRLF.
         end = row.end() + row[1].endswith("\r")
         if found := csv_header.readings(text[:end], row.start(1), separators, column):

@@ -1,7 +1,9 @@
 """Read one field from JSON Lines, in which each line is an object or is blank.
 
 - A name such as `meta.title` selects the key with that exact name. If there is no such key, or it
-  is null, the name selects `title` inside `meta`.
+  is null, the name selects `title` inside `meta`. If that has no value either, a longer name is
+  divided at its next dot, and so on.
+- Inside a list, the rest of the name is looked up in every item.
 - Numbers and booleans are read as they are written. A list is read as its items, separated by
   spaces. An object is an error, because the user has to choose one of its keys.
 - NaN, which Python writes for pandas' missing values, is the same as null.
@@ -9,7 +11,7 @@
 
 msgspec reads the lines in which the field is a string or is missing, and skips the other fields
 without building them. If it rejects a line, the json module reads that chunk and has the final say.
-The C kernel has a fast path for the same kind of lines (wc/counts/native/json_line.h), because
+The C kernel has a fast path that also looks inside lists (wc/counts/native/json_line.h), because
 msgspec takes as long to extract a field as the kernel takes to count its words.
 """
 
@@ -17,6 +19,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from io import BytesIO
@@ -26,7 +29,7 @@ from typing import Any
 
 import msgspec
 
-from wc.text.csv_header import BadRecord
+from wc.text.csv_header import COMMENT, OTHER_LINES, BadRecord
 from wc.text.csv_records import Consumed
 
 #: The maximum length of a line in bytes.
@@ -36,10 +39,10 @@ BLANK = "\ufeff \t\r\n\v\f"
 
 _START = re.compile(r'\ufeff?\s*+\{\s*+["}]', re.ASCII)
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
-_NOT_A_LINE = "If the file is one JSON document, convert it with `jq -c . FILE`."
-_decode = json.JSONDecoder(
+_CONVERT = "`jq -c . FILE > FILE.jsonl`"
+_JSON = json.JSONDecoder(
     parse_int=str, parse_float=str, parse_constant=lambda name: None if name == "NaN" else name
-).decode
+)
 
 
 def is_json_lines(begin: str) -> bool:
@@ -59,6 +62,7 @@ def read_field(
     size, number = 0, 1
     for piece in pieces:
         if (size := size + (piece.find(b"\n") + 1 or len(piece))) > LONGEST_LINE:
+            require_one_record(b"".join(begun).decode(errors="replace"), number)
             raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
         begun.append(piece)
         if end := piece.rfind(b"\n") + 1:
@@ -72,9 +76,30 @@ def read_field(
         yield _read_all([b"".join(begun)], name, number)
 
 
-def keys_of(line: str) -> list[str]:
-    """Return the keys of the object on a valid line."""
-    return list(_decode(line.strip(BLANK)))
+def fields_of(line: str) -> Iterator[str]:
+    """Yield the name of every value on a valid line, as --column takes it."""
+    pending = deque(_JSON.decode(line.lstrip(BLANK) or "{}").items())
+    while pending:
+        name, value = pending.popleft()
+        if isinstance(value, dict):
+            pending += ((f"{name}.{key}", inner) for key, inner in value.items())
+        elif isinstance(value, list) and value:
+            pending += ((name, item) for item in value)
+        else:
+            yield name
+
+
+def require_one_record(line: str, number: int) -> None:
+    """Raise BadRecord if a second object starts on a line, which may be incomplete."""
+    try:
+        _, end = _JSON.raw_decode(line := line.lstrip(BLANK))
+    except (ValueError, RecursionError):
+        return
+    if gap := re.compile(r"\s*\{").match(line, end):
+        problem = "is followed by another object on the same line"
+        if "\r" in gap[0]:
+            problem = "ends with a carriage return (CR) instead of a newline"
+        raise _bad_line(number, f"{problem}. Put each object on its own line with {_CONVERT}.")
 
 
 def _read_all(lines: list[bytes], name: str, first: int) -> list[str | None]:
@@ -96,8 +121,11 @@ def _decoder(name: str) -> msgspec.json.Decoder[Any]:
 def _record_type(name: str) -> Any:
     outer, dot, inner = name.partition(".")
     nested = [("nested", _record_type(inner) | None, None)] if dot else []
-    fields = [("value", str | None, None), *nested]
-    return msgspec.defstruct("Record", fields, rename={"value": name, "nested": outer}, gc=False)
+    # Only null is accepted for the keys that end at later dots, so the json module reads the rest.
+    longer = {f"longer{len(key)}": key for key, _ in _divisions(name)[1:]}
+    fields = [("value", str | None, None), *nested, *((field, None, None) for field in longer)]
+    keys = {"value": name, "nested": outer, **longer}
+    return msgspec.defstruct("Record", fields, rename=keys, gc=False)
 
 
 def _nested_value(record: Any) -> Any:
@@ -112,24 +140,43 @@ def _read_each(lines: list[bytes], name: str, first: int) -> Iterator[str | None
         if not (text := whole.lstrip(BLANK)):
             continue
         try:
-            if not isinstance(record := _decode(text), dict):
+            if not isinstance(record := _JSON.decode(text), dict):
                 raise _bad_line(number, "is not a JSON object. Fix or delete the line.")
             value = _find(record, name)
             yield None if value is None else _SURROGATE.sub("\ufffd", _text(value, name, number))
         except json.JSONDecodeError as error:
+            require_one_record(text, number)
             column = len(whole) - len(text) + error.colno
             reason = f"{error.msg.removesuffix(' at')} at column {column}"
-            remedy = _NOT_A_LINE if text.rstrip() == "{" else "Fix or delete the line."
-            raise _bad_line(number, f"is not valid JSON ({reason}). {remedy}") from None
+            raise _bad_line(number, f"is not valid JSON ({reason}). {_remedy(text)}") from None
         except RecursionError:
             raise _bad_line(number, "is nested too deeply. Fix or delete the line.") from None
 
 
+def _remedy(line: str) -> str:
+    if COMMENT.match(line):
+        return OTHER_LINES
+    if re.search(r"[{\[,]\s*$", line):
+        return f"If the file's objects span several lines, convert it with {_CONVERT}."
+    return "Fix the line, or delete it if you do not need its text."
+
+
+@cache
+def _divisions(name: str) -> list[tuple[str, str]]:
+    """Return the parts of a name before and after each of its dots."""
+    return [(name[:at], name[at + 1 :]) for at, sign in enumerate(name) if sign == "."]
+
+
 def _find(record: object, name: str) -> object:
+    if isinstance(record, list):
+        return [value for item in record if (value := _find(item, name)) is not None] or None
     if not isinstance(record, dict):
         return None
-    outer, dot, inner = name.partition(".")
-    return _find(record.get(outer), inner) if dot and record.get(name) is None else record.get(name)
+    value = record.get(name)
+    for outer, inner in _divisions(name):
+        if value is None:
+            value = _find(record.get(outer), inner)
+    return value
 
 
 def _text(value: object, name: str, number: int) -> str:
@@ -139,8 +186,8 @@ def _text(value: object, name: str, number: int) -> str:
         raise _bad_line(
             number,
             f"has an object in {name!r}, with the keys {[*value]!r:.200}. Choose a field that "
-            "holds text with --column. Use dots for nested fields, as in meta.title. Objects "
-            "inside a list cannot be selected, so flatten them first, for example with `jq`.",
+            f"holds text with --column, in the form {name}.KEY. That skips the values that are "
+            "not objects, so if the file has both kinds, flatten it with `jq` instead.",
         )
     return value if isinstance(value, str) else json.dumps(value)
 

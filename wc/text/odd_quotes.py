@@ -1,4 +1,4 @@
-"""Notice stray and backslash-escaped quotes in a CSV file, so that the user can choose --quoting.
+"""Notice stray quotes and backslash escapes in a CSV file, so that the user can choose --quoting.
 
 Two stray quotes can form a valid quoted field, which hides the separators between them. That is
 suspected if the record then has too few fields, or if its lines look like records themselves.
@@ -30,6 +30,23 @@ def has_escaped_quote(data: bytes) -> bool:
         if data.startswith(b'"', at + 1):
             return True
     return False
+
+
+def find_escape(records: bytes, header: Header) -> tuple[int, str] | None:
+    r"""Find the first of the escapes that databases write, and return it like `find_odd_quote`.
+
+    Escapes are ignored if a database would not have written the other backslashes, as in C:\Users.
+    CSV with commas often holds source code, so there, the only sign is a field that is just \N.
+    """
+    if b"\\" not in records:
+        return None
+    separator = header.layout.separator.encode()
+    if separator in b"\t|" or len(header.names) == 1:
+        escapes = records.replace(b"\\\\", b"\\n")
+        if not re.search(rb"\\[^0abfnrtvN'|\t\r\n]", escapes) and b"\\" in escapes[:-1]:
+            return escapes.index(b"\\"), "escaped"
+    null = re.search(rb"\\N(?<![^%b\r\n]..)[%b\r\n]" % (separator, separator), records)
+    return null and (null.start(), "escaped")
 
 
 def find_odd_quote(records: bytes, header: Header) -> tuple[int, str] | None:

@@ -66,10 +66,11 @@ class ColumnReader:
         fast: FastPath | None = None,
         *,
         verbatim: bool = False,
+        quoting: str = "standard",
     ) -> None:
         self._rules, self._column, self._fast = rules, column, fast
         self._quotes, self._verbatim = part.quotes if part else None, verbatim
-        self._buffer = Buffer(rules)
+        self._buffer, self._quoting = Buffer(rules), quoting
         self._records: Records | None = None
         self._empty_rows: EmptyRows | None = None
         self.header: Header | None = None
@@ -123,6 +124,8 @@ class ColumnReader:
         return values
 
     def _begin(self, header: Header, line: int, *, last: bool) -> None:
+        if self._quoting == "escaped" and len(header.names) == 1:  # Its commas are not escaped.
+            header = header._replace(layout=csv_header.layout_for("\t", header.layout.line_end))
         self.header = header
         self._records = Records(header, line, self._fast, self._quotes, self._verbatim)
         if self._rules >= 4 and last:

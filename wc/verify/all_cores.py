@@ -15,7 +15,6 @@ import os
 import shutil
 import subprocess
 import sys
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -33,21 +32,39 @@ from wc.jobs.job_options import Reading
 from wc.verify import count_table, serial_count
 from wc.verify.file_text import Part
 from wc.verify.serial_count import Progress
+from wc.verify.word_table import Table, summed
 
 #: The minimum amount of input per process. Larger files are divided into parts of this size.
 PART_BYTES = 4 << 20
+#: This many empty files take about as long to count as one part.
+PART_FILES = 4000
 
 
 def count(
     files: Sequence[tuple[Part, int]], tokenizer: str, errors: str, folder: Path, progress: Progress
-) -> Counter[str]:
+) -> Table:
     """Count the words in ``files``, which is a list of (file, size) pairs.
 
     Temporary files are written to ``folder``.
 
     Raises OSError if a file cannot be read or written, or ValueError if the input is malformed.
     """
-    own, *others = _shares(files, tokenizer)
+    try:
+        return _in_parallel(
+            _shares(files, tokenizer, PART_BYTES), tokenizer, errors, folder, progress
+        )
+    except ValueError:
+        is_csv = Reading(tokenizer).is_csv
+        if not any(size > PART_BYTES and (is_csv or file.by_field) for file, size in files):
+            raise
+    # A file may have been cut inside a record. If it is malformed, this finds the right line.
+    return _in_parallel(_shares(files, tokenizer, sys.maxsize), tokenizer, errors, folder, progress)
+
+
+def _in_parallel(
+    shares: list[list[Part]], tokenizer: str, errors: str, folder: Path, progress: Progress
+) -> Table:
+    own, *others = shares
     done, lock = [0] * (1 + len(others)), Lock()
 
     def report(share: int, read: int) -> None:
@@ -60,11 +77,12 @@ def count(
         for number, share in enumerate(others, start=1):
             helper, table = stack.enter_context(_helper(share, tokenizer, errors, folder))
             helpers.append((threads.submit(_follow, helper, partial(report, number)), table))
-        counts = _count(own, tokenizer, errors, str(folder), partial(report, 0))
+        counts = summed(_count(own, tokenizer, errors, str(folder), partial(report, 0)))
         for ended, table in helpers:
             ended.result()
             table.seek(0)
-            count_table.add(counts, table)
+            for some in count_table.columns(table):
+                counts.add(*some)
     return counts
 
 
@@ -79,23 +97,25 @@ def reason(error: Exception) -> str:
     return " ".join(map(sentence, [error, *getattr(error, "__notes__", [])]))
 
 
-def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part]]:
+def _shares(files: Sequence[tuple[Part, int]], tokenizer: str, limit: int) -> list[list[Part]]:
     """Divide the files evenly among processes.
 
-    Large local files are cut into parts where possible. Each file or part goes to the process with
-    the fewest bytes so far.
+    Local files of more than ``limit`` bytes are cut into parts where possible. Each file or part
+    goes to the process with the fewest bytes so far.
     """
-    processes = min(len(os.sched_getaffinity(0)), sum(size for _, size in files) // PART_BYTES)
+    file_bytes = PART_BYTES // PART_FILES  # the cost of opening a file
+    total = sum(size + file_bytes for _, size in files)
+    processes = min(len(os.sched_getaffinity(0)), total // PART_BYTES)
     if processes < 2:
         return [[file for file, _ in files]]
     shares: list[list[Part]] = [[] for _ in range(processes)]
     loads = [0] * processes
     for file, size in files:
-        stays_whole = size <= PART_BYTES or storage.is_url(file.path)
-        for part in [file] if stays_whole else serial_count.cut(file, tokenizer, PART_BYTES):
+        stays_whole = size <= limit or storage.is_url(file.path)
+        for part in [file] if stays_whole else serial_count.cut(file, tokenizer, limit):
             least = loads.index(min(loads))
             shares[least].append(part)
-            loads[least] += (part.end or size) - part.start
+            loads[least] += (part.end or size) - part.start + file_bytes
     return [share for share in shares if share]
 
 
@@ -135,7 +155,7 @@ def _follow(helper: subprocess.Popen[bytes], progress: Progress) -> None:
 
 def _count(
     share: list[Part], tokenizer: str, errors: str, folder: str, progress: Progress
-) -> Counter[str]:
+) -> Iterator[count_table.Columns]:
     # Paths appear in error messages, so redact any secrets first.
     named = [part._replace(path=without_secret(part.path)) for part in share]
     paths = {name.path: part.path for name, part in zip(named, share, strict=True)}
@@ -163,9 +183,7 @@ def _helper_main() -> None:
         counts = _count([Part(*row) for row in rows], tokenizer, errors, folder, progress)
     except (OSError, ValueError) as error:
         sys.exit(reason(error))
-    sys.stdout.buffer.writelines(count_table.lines(counts))
-    sys.stdout.flush()
-    os._exit(0)  # freeing millions of words would take half a second
+    sys.stdout.buffer.writelines(map(count_table.line, counts))
 
 
 if __name__ == "__main__":

@@ -34,6 +34,7 @@ from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv
 from wc.verify.file_text import Part, codec_of
 from wc.verify.serial_count import Progress
+from wc.verify.word_table import Table, drain
 
 
 class NotVerifiable(WordCountError):
@@ -48,9 +49,10 @@ def recount(
     ``dropped`` is a bitmap of the splits that a stream dropped. Raises NotVerifiable if an input
     file has changed or cannot be read.
     """
-    counts, answer = _recount([(manifest, dropped)], spec, out.parent, progress)
+    table, answer = _recount([(manifest, dropped)], spec, out.parent, progress)
+    counts = count_table.to_counter(drain(table))
     out.write_bytes(msgspec.json.encode(counts))
-    return answer
+    return answer | {"words": len(counts)}
 
 
 def recount_table(
@@ -62,14 +64,17 @@ def recount_table(
     wc/verify/count_table.py for the output format.
     """
     counts, answer = _recount(origins, spec, out.parent, progress)
+    distinct = tokens = 0
     with out.open("wb") as table:
-        table.writelines(count_table.lines(counts))
-    return answer | {"tokens": counts.total()}
+        for words, numbers in drain(counts):
+            table.write(count_table.line((words, numbers)))
+            distinct, tokens = distinct + len(words), tokens + sum(numbers)
+    return answer | {"words": distinct, "tokens": tokens}
 
 
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
-) -> tuple[Counter[str], RecountReply]:
+) -> tuple[Table, RecountReply]:
     # Count each file once, then multiply by the number of times it was sent.
     inputs: Counter[Any] = Counter()
     files: list[Any] = []
@@ -89,20 +94,19 @@ def _recount(
         else:
             whole = all_cores.whole_file(file.path, file.compression, spec.reading)
             groups.setdefault(times, []).append((whole, file.size))
-    counts: Counter[str] = Counter()
     try:
+        counts = all_cores.count(groups.pop(1, []), spec.rule, spec.errors, folder, progress)
         for times, group in groups.items():
             once = all_cores.count(group, spec.rule, spec.errors, folder, progress)
-            if times == 1 and not counts:
-                counts = once  # a copy would double the memory
-            else:
-                counts.update({word: times * n for word, n in once.items()})
+            for words, numbers in drain(once):
+                counts.add(words, [times * number for number in numbers])
         for path, batches in records.items():
-            counts.update(_count_batches(path, batches, spec))
+            tweets = _count_batches(path, batches, spec)
+            counts.add([*tweets], [*tweets.values()])
     except (OSError, ValueError) as error:
         raise NotVerifiable(all_cores.reason(error)) from None
     total = sum(file.size for file in files)
-    return counts, {"files": len(files), "bytes": total, "words": len(counts)}
+    return counts, {"files": len(files), "bytes": total, "words": 0}
 
 
 def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec) -> Counter[str]:
@@ -179,7 +183,7 @@ def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> 
         if answer := _without_differences(store, spec, count_table.columns(table)):
             return answer
         table.seek(0)
-        return compare(store, spec, count_table.add(Counter(), table), limit)
+        return compare(store, spec, count_table.to_counter(count_table.columns(table)), limit)
 
 
 def _without_differences(

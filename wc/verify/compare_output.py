@@ -1,6 +1,6 @@
 """Recount the input of `fab start-job --engine`, and compare the result with every output row.
 
-The vocabulary may not fit in memory, so the recount and the rows are both spread over temporary
+If the vocabulary may not fit in memory, the recount and the rows are both spread over temporary
 files by word, and one pair of files is compared at a time. The kernel's hash is not involved.
 """
 
@@ -9,15 +9,12 @@ from __future__ import annotations
 import csv
 import heapq
 import io
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import chain, islice
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
-from typing import IO, NamedTuple
-
-import msgspec
+from typing import NamedTuple
 
 from wc.core.files.redaction import is_link, printable
 from wc.inputs import storage
@@ -26,14 +23,15 @@ from wc.mapreduce.formats.counted_input import CountedInput
 from wc.mapreduce.word_count_job import text_bytes
 from wc.text.word_limit import LONGEST_WORD
 from wc.verify import all_cores, count_table
+from wc.verify.count_table import LINE_WORDS, Columns
 from wc.verify.file_text import Part
+from wc.verify.word_table import Table, drain, summed
 
-#: How much text to recount at once, unless a single file is larger.
-BATCH_BYTES = 128 << 20
+#: How much text to recount at once, unless a single file is larger. It is eight times as much if
+#: the output is small enough for one pair of temporary files.
+BATCH_BYTES = 256 << 20
 #: How many bytes of output go into one pair of temporary files, and the maximum number of pairs.
-BUCKET_BYTES, MAX_BUCKETS = 32 << 20, 400
-#: How many rows to hold in memory while spreading them.
-ROWS = 200_000
+BUCKET_BYTES, MAX_BUCKETS = 256 << 20, 400
 
 #: A word, its count in the input and its count in the output.
 Difference = tuple[str, int, int]
@@ -66,20 +64,23 @@ def compare_output(
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="faultline-verify-")))
         # The input's size matters too, because most of the output may be missing.
         text = sum(text_bytes(file, file.size) for file in counted.files)
-        buckets = range(min(max(size // BUCKET_BYTES, text // BATCH_BYTES) + 1, MAX_BUCKETS))
-        expected = [stack.enter_context(TemporaryFile(dir=folder)) for _ in buckets]
-        found = [stack.enter_context(TemporaryFile(dir=folder)) for _ in buckets]
-        _spread(chain.from_iterable(map(_rows, parts)), found)
-        _spread(_recount(counted, folder, progress), expected)
-        _require_unchanged(counted.files)
+        batch = BATCH_BYTES * (8 if size < BUCKET_BYTES else 1)
+        buckets = min(max(size // BUCKET_BYTES, text // batch) + 1, MAX_BUCKETS)
+        recounts = _recount(counted, batch, folder, progress)
+        found: list[Iterator[Columns]] = [chain.from_iterable(map(_rows, parts))]
+        if buckets > 1:
+            found = _spread(found[0], buckets, folder, stack)
+            rows = chain.from_iterable(map(drain, recounts))
+            recounts = map(summed, _spread(rows, buckets, folder, stack))
         words = tokens = different = 0
         first: list[Difference] = []
-        for right, actual in zip(expected, found, strict=True):
-            counts = count_table.add(Counter(), right)
-            words, tokens = words + len(counts), tokens + counts.total()
-            differences = _differences(counts, actual)
-            different += len(differences)
-            first = heapq.nsmallest(limit, first + differences)
+        for names, right, actual in chain.from_iterable(map(_side_by_side, recounts, found)):
+            words, tokens = words + len(right) - right.count(0), tokens + sum(right)
+            if right != actual:
+                wrong = [row for row in zip(names, right, actual, strict=True) if row[1] != row[2]]
+                different += len(wrong)
+                first = heapq.nsmallest(limit, first + wrong)
+        _require_unchanged(counted.files)
     return Comparison(words, tokens, different, first)
 
 
@@ -98,35 +99,44 @@ def _require_unchanged(files: Iterable[InputFile]) -> None:
 
 
 def _recount(
-    counted: CountedInput, folder: Path, progress: Callable[[int], None]
-) -> Iterator[tuple[str, int]]:
+    counted: CountedInput, batch_bytes: int, folder: Path, progress: Callable[[int], None]
+) -> Iterator[Table]:
     """Yield the counts of one batch of files after another."""
-    reading, batches, start = counted.reading, dict[int, list[tuple[Part, int]]](), 0
+    reading, start = counted.reading, 0
+    batches: dict[int, list[tuple[Part, int]]] = {0: []}
     for file in counted.files:
         part = all_cores.whole_file(file.path, file.compression, reading)
-        batches.setdefault(start // BATCH_BYTES, []).append((part, file.size))
+        batches.setdefault(start // batch_bytes, []).append((part, file.size))
         start += text_bytes(file, file.size)
     done = 0
     for batch in batches.values():
-        yield from all_cores.count(
+        yield all_cores.count(
             batch,
             reading.tokenizer,
             reading.errors,
             folder,
             lambda read: progress(done + read),  # noqa: B023
-        ).items()
+        )
         done += sum(size for _, size in batch)
 
 
-def _rows(part: str) -> Iterator[tuple[str, int]]:
+def _rows(part: str) -> Iterator[Columns]:
     csv.field_size_limit(max(csv.field_size_limit(), 4 * LONGEST_WORD))
     with io.TextIOWrapper(storage.buffered(storage.open_file(part)), "utf-8", newline="") as text:
         rows = csv.reader(text, delimiter="\t", strict=True)
         try:
-            for word, count in rows:
-                if not (count.isascii() and count.isdigit() and 0 < int(count) < 1 << 64):
-                    raise ValueError(count)
-                yield word, int(count)
+            while True:
+                words, counts = [], []
+                for word, count in islice(rows, LINE_WORDS):
+                    if not (
+                        count.isascii() and count.isdigit() and 0 < (n := int(count)) < 1 << 64
+                    ):
+                        raise ValueError(count)
+                    words.append(word)
+                    counts.append(n)
+                if not words:
+                    return
+                yield words, counts
         except (ValueError, csv.Error):
             raise MalformedOutput(
                 f"{printable(part)} is corrupt near line {rows.line_num:,}. Each row must have a "
@@ -134,27 +144,29 @@ def _rows(part: str) -> Iterator[tuple[str, int]]:
             ) from None
 
 
-def _spread(rows: Iterator[tuple[str, int]], buckets: Sequence[IO[bytes]]) -> None:
-    """Write each row to its word's bucket, as in count_table.py, and rewind the buckets."""
-    number = len(buckets)
-    while some := list(islice(rows, ROWS)):
-        columns: list[count_table.Columns] = [([], []) for _ in buckets]
-        for word, count in some:
+def _spread(
+    rows: Iterable[Columns], number: int, folder: Path, stack: ExitStack
+) -> list[Iterator[Columns]]:
+    """Divide the rows by word among a ``number`` of temporary files, and return their readers."""
+    buckets = [stack.enter_context(TemporaryFile(dir=folder)) for _ in range(number)]  # noqa: SIM115
+    for some in rows:
+        columns: list[Columns] = [([], []) for _ in buckets]
+        for word, count in zip(*some, strict=True):
             words, counts = columns[hash(word) % number]
             words.append(word)
             counts.append(count)
         for bucket, line in zip(buckets, columns, strict=True):
-            bucket.write(msgspec.json.encode(line) + b"\n")
+            bucket.write(count_table.line(line))
     for bucket in buckets:
         bucket.seek(0)
+    return [count_table.columns(bucket) for bucket in buckets]
 
 
-def _differences(expected: Counter[str], table: Iterable[bytes]) -> list[Difference]:
-    """Compare the rows in ``table`` with ``expected``. A word's second row is expected to be 0."""
-    differences = [
-        (word, right, count)
-        for words, counts in count_table.columns(table)
-        for word, count in zip(words, counts, strict=True)
-        if (right := expected.pop(word, 0)) != count
-    ]
-    return differences + [(word, right, 0) for word, right in expected.items()]
+def _side_by_side(
+    expected: Table, rows: Iterable[Columns]
+) -> Iterator[tuple[list[str], list[int], list[int]]]:
+    """Yield words with their expected and actual counts. A repeated word is expected to be 0."""
+    for words, counts in rows:
+        yield words, expected.pop(words), counts
+    for words, counts in drain(expected):
+        yield words, counts, [0] * len(words)

@@ -22,7 +22,11 @@ Columns = tuple[list[str], list[int]]
 def lines(counts: Mapping[str, int]) -> Iterator[bytes]:
     words, numbers = iter(counts), iter(counts.values())
     while some := list(islice(words, LINE_WORDS)):
-        yield msgspec.json.encode([some, list(islice(numbers, LINE_WORDS))]) + b"\n"
+        yield line((some, list(islice(numbers, LINE_WORDS))))
+
+
+def line(some: Columns) -> bytes:
+    return msgspec.json.encode(some) + b"\n"
 
 
 def columns(table: Iterable[bytes]) -> Iterator[Columns]:
@@ -30,9 +34,10 @@ def columns(table: Iterable[bytes]) -> Iterator[Columns]:
     return map(msgspec.json.Decoder(Columns).decode, table)
 
 
-def add(counts: Counter[str], table: Iterable[bytes]) -> Counter[str]:
-    """Add the word counts in ``table`` to ``counts`` in place, and return ``counts``."""
-    for words, numbers in columns(table):
+def to_counter(rows: Iterable[Columns]) -> Counter[str]:
+    """Add up some counts in a dictionary."""
+    counts: Counter[str] = Counter()
+    for words, numbers in rows:
         for word, number in zip(words, numbers, strict=True):
             counts[word] = counts.get(word, 0) + number
     return counts

@@ -34,7 +34,8 @@ class Part(NamedTuple):
     """All or part of a file, and how to read it.
 
     `marked` is True if there is a byte order mark to skip. Files without one are in `encoding`,
-    which defaults to UTF-8. See `Reading` in wc/jobs/job_options.py for the last three fields.
+    which defaults to UTF-8. See `Reading` in wc/jobs/job_options.py for the next three fields. The
+    file's first `header` bytes are read before the part.
     """
 
     path: str
@@ -45,14 +46,15 @@ class Part(NamedTuple):
     column: str = "text"
     by_field: bool = False
     quoting: str = "standard"
+    header: int = 0
 
 
 def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:
     """Return a reader for the text of all or part of a file, decompressing it if necessary."""
     kind = "" if part.start else compression(disk)
+    first = disk.read(part.header)
     disk.seek(part.start)
     chunks = _streams(disk, kind) if kind else _until(disk, part.end or sys.maxsize)
-    first = b""
     while len(first) < len(codecs.BOM_UTF32) and (chunk := next(chunks, None)) is not None:
         first += chunk
     codec = codec_of(first if part.marked or kind else b"", part.encoding)

@@ -2,8 +2,8 @@
 
 It is written to be obviously correct and independent of the workers. The package's docstring lists
 the little code that it shares with them. Where possible, it also uses a different algorithm. It
-counts all files with `str.split` and a single `Counter`, and then applies the tokenizer's rules to
-each distinct word.
+splits all files at whitespace and counts the pieces, and then applies the tokenizer's rules to each
+distinct word.
 """
 
 import re
@@ -12,12 +12,14 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
 from io import BufferedReader
-from itertools import chain, filterfalse, groupby
+from itertools import filterfalse, groupby
 from unicodedata import category, is_normalized, normalize
 
 from wc.text.unicode_14 import later_character
 from wc.verify import serial_csv
+from wc.verify.count_table import Columns
 from wc.verify.file_text import CHUNK, Part, codec_of, compression, text_of
+from wc.verify.word_table import count_words
 
 Progress = Callable[[int], None]
 """Called periodically with the total number of bytes read from disk so far."""
@@ -31,8 +33,8 @@ def count_parts(
     errors: str,
     progress: Progress | None = None,
     open_file: Callable[[str], AbstractContextManager[BufferedReader]] | None = None,
-) -> Counter[str]:
-    """Return the combined word counts for several files or parts of files.
+) -> Iterator[Columns]:
+    """Count several files or parts of files. A word's count may be spread over several items.
 
     Compression is detected automatically. `errors` is "strict" or "replace". Raises OSError if a
     file cannot be read, or ValueError (including UnicodeDecodeError) for invalid content or an
@@ -40,44 +42,58 @@ def count_parts(
     """
     if tokenizer not in _COUNTERS:
         raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_COUNTERS)}.")
-    add, apply_rules = _COUNTERS[tokenizer]
-    counts: Counter[str] = Counter()
+    csv_rules, apply_rules = _COUNTERS[tokenizer]
     done = 0  # bytes in the completed parts
     unreported = 0  # characters
 
-    def read(size: int) -> str:
-        nonlocal unreported
-        block = text.read(size)
-        unreported += len(block)
-        if progress and unreported >= REPORT_CHARACTERS:
-            progress(done + disk.tell() - part.start)
-            unreported = 0
-        return block
+    def blocks(disk: BufferedReader, part: Part) -> Iterator[str]:
+        nonlocal done, unreported
+        text = text_of(disk, part, errors)
+        while block := text.read(CHUNK):
+            unreported += len(block)
+            if progress and unreported >= REPORT_CHARACTERS:
+                progress(done + disk.tell() - part.start)
+                unreported = 0
+            yield block
+        done += disk.tell() - part.start
 
-    for part in parts:
-        with open_file(part.path) if open_file else open(part.path, "rb") as disk:
-            try:
-                text = text_of(disk, part, errors)
-                (_add_field if part.by_field else add)(counts, read, part)
-            except ValueError as error:
-                error.add_note(f"The error occurred while counting {part.path!r}.")
-                raise
-            done += disk.tell() - part.start
+    def texts() -> Iterator[str]:
+        for part in parts:
+            with open_file(part.path) if open_file else open(part.path, "rb") as disk:
+                try:
+                    yield from _texts(blocks(disk, part), part, csv_rules)
+                except ValueError as error:
+                    error.add_note(f"The error occurred while counting {part.path!r}.")
+                    raise
+
+    counts = count_words(texts(), " " if csv_rules else None)
     if progress:
         progress(done)
-    return apply_rules(counts)
+
+    def adjusted(some: Columns) -> Columns:
+        if not tokenizer.startswith("letters"):  # The other rules change very few words.
+            wide = " ".join(filterfalse(str.isascii, some[0]))
+            if "\ufeff" not in wide and is_normalized("NFC", wide):
+                return some
+        words = apply_rules(Counter(dict(zip(*some, strict=True))))
+        return [*words], [*words.values()]
+
+    return map(adjusted, counts)
 
 
 def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
     """Divide a file into parts of roughly `size` bytes.
 
     Each part is extended to the next ASCII whitespace, so words and characters are never split.
-    Compressed files, files of records and files that are not in UTF-8 stay whole.
+    See `serial_csv.cut` for files of records. Compressed files and files that are not in UTF-8 stay
+    whole.
     """
     with open(whole.path, "rb") as disk:
-        is_utf8 = codec_of(disk.peek(), whole.encoding) == "utf-8"
-        if compression(disk) or not is_utf8 or whole.by_field or tokenizer.startswith("tweets"):
+        if compression(disk) or codec_of(disk.peek(), whole.encoding) != "utf-8":
             yield whole
+            return
+        if rules := 4 if whole.by_field else _COUNTERS.get(tokenizer, (0,))[0]:
+            yield from serial_csv.cut(disk, whole, rules, size)
             return
         part = whole
         while True:
@@ -91,27 +107,26 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
             part = Part(whole.path, start=position + space.end())
 
 
-def _add_spaced(counts: Counter[str], read: Callable[[int], str], _: Part) -> None:
-    """Add the whitespace-separated words in the text that `read` returns to `counts`."""
+def _texts(blocks: Iterator[str], part: Part, csv_rules: int) -> Iterator[str]:
+    """Return the text to count in a part, as pieces that do not divide any word."""
+    if part.by_field:
+        return map(" ".join, serial_csv.values(blocks, 4, part.column, part.quoting, by_field=True))
+    if csv_rules:
+        return map(
+            serial_csv.tweets, serial_csv.values(blocks, csv_rules, part.column, part.quoting)
+        )
+    return _whole_words(blocks)
+
+
+def _whole_words(blocks: Iterator[str]) -> Iterator[str]:
     rest = ""  # a word that may continue in the next block
-    while block := read(max(CHUNK, len(rest))):
-        words = (rest + block).split()
-        rest = "" if block[-1].isspace() else words.pop()
-        counts.update(words)
-    counts.update(rest.split())
-
-
-def _add_field(counts: Counter[str], read: Callable[[int], str], part: Part) -> None:
-    blocks = iter(partial(read, CHUNK), "")
-    values = serial_csv.values(blocks, 4, part.column, part.quoting, by_field=True)
-    counts.update(chain.from_iterable(map(str.split, values)))
-
-
-def _add_tweets(
-    counts: Counter[str], read: Callable[[int], str], part: Part, rules: int = 2
-) -> None:
-    blocks = iter(partial(read, CHUNK), "")
-    counts.update(serial_csv.count(blocks, rules, part.column, part.quoting))
+    for block in blocks:
+        begun = "" if block[-1].isspace() else block.rsplit(maxsplit=1)[-1]
+        if len(begun) < len(block):
+            yield rest + block.removesuffix(begun)
+            rest = ""
+        rest += begun
+    yield rest
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:
@@ -171,26 +186,27 @@ def _known_and_later(word: str) -> list[str]:
 
 
 def composed(counts: Counter[str], rules: int = 2) -> Counter[str]:
-    """Normalize words to NFC, merging the counts of words that become identical."""
-    sums: Counter[str] = Counter()
-    for word, number in counts.items():
+    """Normalize words to NFC in place, merging the counts of words that become identical."""
+    wide = filterfalse(str.isascii, counts)
+    for word in [word for word in wide if not is_normalized("NFC", word)]:
         parts = [word] if rules == 2 else _known_and_later(word)
         parts[::2] = [normalize("NFC", part) for part in parts[::2]]
-        sums["".join(parts)] += number
-    return sums
+        number = counts.pop(word)
+        counts["".join(parts)] += number
+    return counts
 
 
-#: Each tokenizer has two functions: one counts a file, and the other post-processes the totals.
-_COUNTERS: dict[str, tuple[Callable[..., None], Callable[[Counter[str]], Counter[str]]]] = {
-    "whitespace": (_add_spaced, _unchanged),
-    "letters": (_add_spaced, _letters),
-    "tweets-csv": (partial(_add_tweets, rules=1), _unchanged),
+#: For each tokenizer, the version of its CSV rules (or 0), and a function that adjusts the totals.
+_COUNTERS: dict[str, tuple[int, Callable[[Counter[str]], Counter[str]]]] = {
+    "whitespace": (0, _unchanged),
+    "letters": (0, _letters),
+    "tweets-csv": (1, _unchanged),
     # Later versions of the tokenizer rules (wc/text/tokenizers.py).
-    "whitespace-2": (_add_spaced, _whitespace_2),
-    "letters-2": (_add_spaced, _letters_2),
-    "tweets-csv-2": (_add_tweets, composed),
-    "whitespace-3": (_add_spaced, partial(_whitespace_2, rules=3)),
-    "letters-3": (_add_spaced, partial(_letters_2, rules=3)),
-    "tweets-csv-3": (_add_tweets, partial(composed, rules=3)),
-    "tweets-csv-4": (partial(_add_tweets, rules=4), partial(composed, rules=4)),
+    "whitespace-2": (0, _whitespace_2),
+    "letters-2": (0, _letters_2),
+    "tweets-csv-2": (2, composed),
+    "whitespace-3": (0, partial(_whitespace_2, rules=3)),
+    "letters-3": (0, partial(_letters_2, rules=3)),
+    "tweets-csv-3": (2, partial(composed, rules=3)),
+    "tweets-csv-4": (4, partial(composed, rules=4)),
 }

@@ -1,8 +1,7 @@
 """Recount one column of a CSV file or one field of JSON Lines, for `verify`.
 
 This shares no code with the workers' parser or their searches for the header and for record
-boundaries. It reads every file from beginning to end with Python's csv module, however the job
-divided it.
+boundaries. It does not depend on how the job divided the file either.
 """
 
 import codecs
@@ -11,10 +10,12 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from io import BufferedReader
 from itertools import accumulate, chain, pairwise
 from typing import NamedTuple
 
 from wc.verify import serial_json
+from wc.verify.file_text import CHUNK, Part
 
 _MISSING = """|#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA|NULL|NaN|None
 |n/a|nan|null"""
@@ -26,7 +27,15 @@ HEADER_CHARACTERS = 1_000_000
 _CR, _LF, _SPACE = "\ud800", "\ud801", "\ud802"
 # The same goes for the quotes and backslashes that --quoting makes ordinary text.
 _QUOTE, _ESCAPE = "\ud803", "\ud804"
-_MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"', _ESCAPE: ""}
+# With --quoting spark, an escape only applies if a mark shows that its field was quoted.
+_SPARK_ESCAPE, _AFTER_QUOTE = "\ud805", "\ud806"
+_MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"'}
+# With --quoting escaped, an ASCII character after a backslash is shifted by this much.
+_SHIFT = 0xD900
+_MASKS |= {chr(_SHIFT + code): chr(code) for code in range(128)}
+_MASKS |= {chr(_SHIFT + ord(c)): codecs.decode(f"\\{c}", "unicode_escape") for c in "0abfnrtv"}
+_NULL = _ESCAPE + chr(_SHIFT + ord("N"))
+_MASK = re.compile("[\ud800-\ud9ff]")
 SEPARATORS = ",;\t|"
 #: The maximum number of title rows above the header, from version 4 of the tokenizer.
 TITLES = 20
@@ -38,7 +47,7 @@ class _Dialect(NamedTuple):
     """A file's CSV dialect and the position of the column to count.
 
     ``start`` is the character offset of the header. ``padded`` is True if every separator is
-    followed by a space.
+    followed by a space, and ``marks_quotes`` is True for --quoting spark.
     """
 
     separator: str = ","
@@ -46,17 +55,46 @@ class _Dialect(NamedTuple):
     padded: bool = False
     start: int = 0
     column: int = 0
+    width: int = 0
+    marks_quotes: bool = False
 
 
-def count(
-    chunks: Iterable[str], rules: int = 2, column: str = "text", quoting: str = "standard"
-) -> Counter[str]:
-    """Count the words in a file as tweets-csv does. Raises ValueError if it is malformed.
+def tweets(found: Iterable[str]) -> str:
+    """Join some values with spaces, and replace the missing ones with "nan", like tweets-csv."""
+    return " ".join(["nan" if len(value) < 9 and value in _NA else value for value in found])
 
-    ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
-    detecting the dialect. Version 4 skips title rows, and empty rows at the end.
+
+def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Part]:
+    """Divide a UTF-8 file into parts of roughly ``size`` bytes, where records probably start.
+
+    The guess assumes that quotes come in pairs, but the counts never depend on it. If the first
+    part does not end inside a quoted field, the second starts with a record, and so on. Otherwise,
+    reading the parts raises ValueError, and the caller must read the whole file instead.
     """
-    return Counter(chain.from_iterable(map(_words, values(chunks, rules, column, quoting))))
+    begin = disk.read(HEADER_CHARACTERS).decode(errors="surrogateescape")
+    header = quotes = 0
+    if not serial_json.is_json(begin, has_titles=not whole.by_field):
+        masked = next(_masked([begin], whole.quoting))
+        dialect = _dialect(masked, rules, whole.column, whole.quoting)
+        end = next(_ends(masked, dialect))
+        if dialect.line_end == "\r" or end >= len(masked):
+            yield whole
+            return
+        header = len(begin[:end].encode(errors="surrogateescape"))
+    has_quotes = header and whole.quoting not in ("none", "escaped")
+    part, filler = whole, f"{SEPARATORS} \r\n".encode()
+    disk.seek(header)
+    while data := disk.read(min(size, CHUNK)) + disk.readline():
+        if has_quotes:
+            plain = data if whole.quoting == "standard" else re.sub(rb"\\.", b"", data)
+            quotes += len(plain) - len(plain.replace(b'"', b""))  # four times as fast as `count`
+        # Empty rows are skipped at the end of a part, and a backslash can escape a line break.
+        last = data[data.rfind(b"\n", 0, -1) + 1 :].strip(filler)
+        ends_record = quotes % 2 == 0 and last and not last.endswith(b"\\")
+        if ends_record and disk.tell() >= part.start + size and disk.peek():
+            yield part._replace(end=disk.tell())
+            part = whole._replace(start=disk.tell(), header=header, encoding="")
+    yield part
 
 
 def count_records(
@@ -80,99 +118,130 @@ def count_records(
         boundaries = {0, len(text), *(newline.end() for newline in re.finditer("\n", text))}
     else:
         text = "".join(_masked([text], quoting))
-        dialect = _dialect(text[:HEADER_CHARACTERS], rules, column)
-        width, boundaries = 0, {len(text)}
-        for end, fields, _ in _rows([text[dialect.start :]], dialect):
-            width = width or len(fields)
-            boundaries.add(end)
+        dialect = _dialect(text[:HEADER_CHARACTERS], rules, column, quoting)
+        boundaries = {len(text), *_ends(text, dialect)}
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
         start, end = characters[offset], characters[offset + length]
         if not {start, end} <= boundaries:
             raise ValueError(f"Bytes {offset} to {offset + length} contain a partial record.")
         if is_json:
-            found = serial_json.values(text[start:end].split("\n"), column)
+            found = next(serial_json.values([text[start:end]], column), [])
         else:
-            rows = _rows([text[start:end]], dialect)
-            found = (_value(fields, dialect.column, width) for _, fields, _ in rows)
-        for word in chain.from_iterable(map(_words, found)):
+            found = [_value(fields, dialect) for _, fields in _rows([text[start:end]], dialect)]
+        for word in tweets(found).split(" ") if found else ():
             counts[word] += times
     return counts
 
 
 def values(
     chunks: Iterable[str], rules: int, column: str, quoting: str, *, by_field: bool = False
-) -> Iterator[str]:
-    """Yield the value in each record, or "" if it has none. Raises ValueError like `count`.
+) -> Iterator[list[str]]:
+    """Yield the values of one or more records at a time. A missing value is "".
 
-    ``by_field`` is True if the values are for a tokenizer other than tweets-csv.
+    ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
+    detecting the dialect. Version 4 skips title rows, and empty rows at the end. ``by_field`` is
+    True for a tokenizer other than tweets-csv. Raises ValueError if the file is malformed.
     """
     begin, chunks = "", iter(chunks)
     while len(begin) < HEADER_CHARACTERS and (chunk := next(chunks, None)) is not None:
         begin += chunk
     is_empty = by_field and not begin.strip("\ufeff \t\r\n")
     if is_empty or serial_json.is_json(begin, has_titles=not by_field):
-        yield from serial_json.values(_lines(chain([begin], chunks), "\n"), column)
+        yield from serial_json.values(_blocks(chain([begin], chunks), "\n"), column)
         return
     chunks = _masked(chain([begin], chunks), quoting)
     begin = next(chunks)
-    dialect = _dialect(begin, rules, column)
-    rows = _rows(chain([begin[dialect.start :]], chunks), dialect)
-    width = len(next(rows)[1])
-    filler = dialect.separator + " \t\r\n"
-    empty: Counter[tuple[str, ...]] = Counter()  # these count only if another record follows
-    for _, fields, line in rows:
-        if rules >= 4 and not line.lstrip(filler):
-            empty[tuple(fields)] += 1
-            continue
-        while empty:
-            earlier, times = empty.popitem()
-            yield from [_value([*earlier], dialect.column, width)] * times
-        yield _value(fields, dialect.column, width)
+    dialect = _dialect(begin, rules, column, quoting)
+    chunks = chain([begin[dialect.start :]], chunks)
+    chunks = _without_empty_end(chunks, dialect) if rules >= 4 else chunks
+    found = filter(None, _column(chunks, dialect, is_masked=quoting != "standard"))
+    yield from filter(None, chain([next(found)[1:]], found))  # The first value is the header's.
+
+
+def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Iterator[list[str]]:
+    """Yield the column's values.
+
+    A regular expression reads the records as long as they strictly follow RFC 4180, because it is
+    three times as fast as the csv module. That module takes over at the first record that does not.
+    """
+    rest, separator = "", re.escape(dialect.separator)
+    if dialect.width > 1 and not (dialect.padded or dialect.marks_quotes):
+        fields = [rf'(?>"[^"]*+(?:""[^"]*+)*"|[^{separator}"\r\n]*+)'] * dialect.width
+        fields[dialect.column] = f"({fields[dialect.column]})"
+        record = re.compile(f"{separator.join(fields)}{dialect.line_end}|(.+)", re.DOTALL)
+        while len(rest) < CHUNK and (chunk := next(chunks, None)) is not None:
+            rows = record.findall(rest + chunk)
+            rest = rows.pop()[1] if rows and rows[-1][1] else ""
+            found = [one[1:-1].replace('""', '"') if '"' in one else one for one, _ in rows]
+            yield [*map(_unmasked, found)] if is_masked else found
+    for _, row in _rows(chain([rest], chunks), dialect):
+        yield [_value(row, dialect)]
+
+
+def _without_empty_end(chunks: Iterable[str], dialect: _Dialect) -> Iterator[str]:
+    """Leave out the last lines of a file if they only have separators and whitespace."""
+    held: list[str] = []
+    for chunk in chunks:
+        if content := chunk.rstrip(dialect.separator + " \t\r\n"):
+            yield from held
+            yield content
+            held = []
+        held.append(chunk[len(content) :])
+    yield "".join(held).partition(dialect.line_end[-1])[0]
 
 
 def _masked(chunks: Iterable[str], quoting: str) -> Iterator[str]:
-    """Hide the quotes that are ordinary text, without changing any offsets."""
+    """Hide the special characters that are ordinary text, without changing any offsets."""
+
+    def hidden(character: str) -> str:
+        if quoting == "spark" and character == "\\":
+            return _SPARK_ESCAPE + character
+        return _ESCAPE + (chr(_SHIFT + ord(character)) if character.isascii() else character)
+
     rest = ""
     for chunk in chunks:
-        if quoting != "backslash":
-            yield chunk.replace('"', _QUOTE) if quoting == "none" else chunk
+        text = chunk.replace('"', _QUOTE) if quoting in ("none", "escaped") else chunk
+        if quoting in ("standard", "none"):
+            yield text
             continue
-        escapes = re.split(r'\\(["\\]|\Z)', rest + chunk)
+        escape = r"(?s)\\(.|\Z)" if quoting == "escaped" else r'\\(["\\]|\Z)'
+        escapes = re.split(escape, rest + text)
         rest = "\\" if escapes[-2:] == ["", ""] else ""
-        escapes[1::2] = [one and _ESCAPE + one.replace('"', _QUOTE) for one in escapes[1::2]]
+        escapes[1::2] = [one and hidden(one) for one in escapes[1::2]]
         yield "".join(escapes)
     yield rest
 
 
-def _words(value: str) -> list[str]:
-    return ["nan"] if value in _NA else value.split(" ")
-
-
-def _value(fields: list[str], column: int, width: int) -> str:
-    if len(fields) > width:
+def _value(fields: list[str], dialect: _Dialect) -> str:
+    if len(fields) > dialect.width:
         raise ValueError(
-            f"The record {fields!r:.200} has {len(fields)} fields, but the header has only {width}."
+            f"The record {fields!r:.200} has {len(fields)} fields, but the header has only "
+            f"{dialect.width}."
         )
-    return _unmasked(fields[column]) if column < len(fields) else ""
+    return _unmasked(fields[dialect.column]) if dialect.column < len(fields) else ""
 
 
 def _unmasked(text: str) -> str:
-    for mask, original in _MASKS.items():
-        text = text.replace(mask, original)
-    return text
+    if text.isascii():
+        return text
+    if _SPARK_ESCAPE in text and not text.lstrip('"').startswith(_AFTER_QUOTE):
+        text = text.replace(_SPARK_ESCAPE, "\\")
+    return "" if text == _NULL else _MASK.sub(lambda mask: _MASKS.get(mask[0], ""), text)
 
 
-def _dialect(begin: str, rules: int, column: str) -> _Dialect:
+def _dialect(begin: str, rules: int, column: str, quoting: str) -> _Dialect:
     csv.field_size_limit(sys.maxsize)
     mark = int(begin.startswith("\ufeff"))
     if rules > 1:
         dialect = _detect(begin[mark:], column, rules)
-        return dialect._replace(start=mark + dialect.start)
-    header = next((fields for _, fields, _ in _rows([begin[mark:]], _Dialect())), [])
+        if quoting == "escaped" and dialect.width == 1:
+            dialect = dialect._replace(separator="\t")
+        return dialect._replace(start=mark + dialect.start, marks_quotes=quoting == "spark")
+    header = next((fields for _, fields in _rows([begin[mark:]], _Dialect())), [])
     if column not in header:
         raise ValueError(f"The header has no {column!r} column: {header!r:.200}")
-    return _Dialect(start=mark, column=header.index(column))
+    return _Dialect(start=mark, column=header.index(column), width=len(header))
 
 
 def _detect(begin: str, column: str, rules: int) -> _Dialect:
@@ -205,11 +274,12 @@ def _as_header(begin: str, start: int, separators: str, column: str) -> _Dialect
             names[1:] = next(csv.reader(lines(), delimiter=separator, skipinitialspace=True))[1:]
         names = [*map(_unmasked, names)]
         line_end = "\r\n" if last.endswith("\r\n") else "\r" if last.endswith("\r") else "\n"
+        dialect = _Dialect(separator, line_end, padded, start, width=len(names))
         if column in names:
-            return _Dialect(separator, line_end, padded, start, names.index(column))
+            return dialect._replace(column=names.index(column))
         loose = column.strip().lower()
         alike = [n for n, name in enumerate(names) if name.strip().lower() == loose]
-        similar = similar or [_Dialect(separator, line_end, padded, start, n) for n in alike]
+        similar = similar or [dialect._replace(column=n) for n in alike]
     return similar[0] if len(similar) == 1 else None
 
 
@@ -231,37 +301,54 @@ def _end_of_title(begin: str, start: int) -> int:
     return len(begin)
 
 
-def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[str], str]]:
-    """Yield the end offset, the fields and the last line of every row that is not blank."""
+def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[str]]]:
+    """Yield the number of the last line, and the fields, of every row that is not blank."""
     newline = dialect.line_end[-1]
     returns = "\r" if dialect.line_end == "\r\n" else ""
-    blank = " \t\n".replace(dialect.separator, "")
-    end, content, ended = dialect.start, "", False
+    blank = f" \t{_LF}{_SPACE}".replace(dialect.separator, "")
+    lines: list[str] = []  # of the current block
+    before = 0  # the number of lines in the earlier blocks
 
-    def masked_lines() -> Iterator[str]:
-        nonlocal end, content, ended
-        for line in _lines(chunks, newline):
-            end += len(line) + 1
-            content = line.rstrip(returns)
-            masked = content.replace("\r", _CR).replace("\n", _LF) + line[len(content) :] + newline
-            yield _SPACE + masked[1:] if masked[0] == " " else masked
-        ended = True
+    def masked_blocks() -> Iterator[list[str]]:
+        nonlocal lines, before
+        for block in _blocks(chunks, newline):
+            if returns:
+                text = re.sub(r"\r(?<!\r\r)\r*+(?=[^\n])", lambda run: _CR * len(run[0]), block)
+            else:
+                text = block.replace("\r", _CR) if newline == "\n" else block.replace("\n", _LF)
+            if dialect.padded:
+                text = (newline + text).replace(f"{newline} ", newline + _SPACE)[1:]
+            if dialect.marks_quotes:
+                text = re.sub('"(?!")', f'"{_AFTER_QUOTE}', text)
+            before += len(lines)
+            yield (lines := [line + newline for line in text.split(newline)])
+        lines = []
 
-    rows = csv.reader(masked_lines(), delimiter=dialect.separator, skipinitialspace=dialect.padded)
+    masked = chain.from_iterable(masked_blocks())
+    rows = csv.reader(masked, delimiter=dialect.separator, skipinitialspace=dialect.padded)
     for fields in rows:
-        if ended:
+        if not lines:
             raise ValueError("The file ends inside a quoted field.")
-        if content.lstrip(blank):
-            yield end, fields, content
+        if len(fields) > 1 or lines[rows.line_num - before - 1].rstrip("\r\n").lstrip(blank):
+            yield rows.line_num, fields
 
 
-def _lines(chunks: Iterable[str], newline: str) -> Iterator[str]:
-    """Yield each line without its ``newline`` character."""
-    rest = ""
+def _ends(text: str, dialect: _Dialect) -> Iterator[int]:
+    """Yield the end offset of every row in a file, starting with the header."""
+    table = text[dialect.start :]
+    lengths = (len(line) + 1 for line in table.split(dialect.line_end[-1]))
+    offsets = list(accumulate(lengths, initial=dialect.start))
+    return (offsets[line] for line, _ in _rows([table], dialect))
+
+
+def _blocks(chunks: Iterable[str], newline: str) -> Iterator[str]:
+    """Yield blocks of whole lines, each without its last ``newline`` character."""
+    begun: list[str] = []
     for chunk in chunks:
-        first, *others = chunk.split(newline)
-        rest += first
-        for following in others:
-            yield rest
-            rest = following
-    yield rest
+        lines, found, rest = chunk.rpartition(newline)
+        if found:
+            block, begun = "".join([*begun, lines]), []
+            yield block
+        begun.append(rest)
+    block, begun = "".join(begun), []
+    yield block

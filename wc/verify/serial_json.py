@@ -5,6 +5,10 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+_CONSTANTS = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
+_DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=_CONSTANTS.get)
+_SURROGATE = re.compile("[\ud800-\udfff]")
+
 
 def is_json(begin: str, *, has_titles: bool) -> bool:
     """Return True if a file that starts with this text holds JSON Lines.
@@ -19,30 +23,46 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
     return re.sub(r"[ \t]", "", "".join([first, *others[:1]]))[:2] in ('{"', "{}")
 
 
-def values(lines: Iterable[str], name: str) -> Iterator[str]:
-    """Yield the field's text in each record, or "" if it has none.
+def values(blocks: Iterable[str], name: str) -> Iterator[list[str]]:
+    """Yield the field's text in the records of each block of lines. A missing value is "".
 
     Raises ValueError if a line is malformed.
     """
-    constants = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
-    decoder = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=constants.get)
-    for number, line in enumerate(lines, 1):
-        if content := line.lstrip("\ufeff \t\r\v\f"):
-            try:
-                text = " ".join(_items(_field(decoder.decode(content), name.split("."))))
-            except (ValueError, RecursionError) as error:
-                raise ValueError(f"The record on line {number} is invalid: {error}") from None
-            yield text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    number = 0
+    for block in blocks:
+        found = []
+        for line in block.split("\n"):
+            number += 1
+            if content := line.lstrip("\ufeff \t\r\v\f"):
+                try:
+                    found.append(_text(content, name))
+                except (ValueError, RecursionError) as error:
+                    raise ValueError(f"The record on line {number} is invalid: {error}") from None
+        if found:
+            yield found
 
 
-def _field(record: Any, keys: list[str]) -> Any:
-    if not isinstance(record, dict):
-        raise ValueError("It is not an object.")
-    while keys and isinstance(record, dict):
-        if (value := record.get(".".join(keys))) is not None:
-            return value
-        record = record.get(keys.pop(0))
-    return None
+def _text(line: str, name: str) -> str:
+    record, end = _DECODER.raw_decode(line)
+    if not isinstance(record, dict) or line[end:].strip(" \t\r"):
+        raise ValueError("It is not a single object.")
+    if not isinstance(text := record.get(name), str):
+        text = " ".join(_items(_matches(record, name.split("."))))
+    return text if text.isascii() else _SURROGATE.sub("\ufffd", text)
+
+
+def _matches(node: Any, keys: list[str]) -> list[Any]:
+    """Return the values that ``keys`` lead to. Several keys can form one key with dots."""
+    if not keys:
+        return [] if node is None else [node]
+    if isinstance(node, list):
+        return [value for item in node for value in _matches(item, keys)]
+    if isinstance(node, dict):
+        for taken in (len(keys), *range(1, len(keys))):
+            key = ".".join(keys[:taken])
+            if key in node and (found := _matches(node[key], keys[taken:])):
+                return found
+    return []
 
 
 def _items(value: Any) -> list[str]:

@@ -147,7 +147,8 @@ def _run(  # noqa: PLR0915
             name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
         ) -> SubmittedJob:
             phase = request.phase(name, tasks, rows, split)
-            job = submit(cluster, dataclasses.replace(phase, utf16=findings.utf16), begun.append)
+            phase = dataclasses.replace(phase, utf16=findings.utf16, listed=findings.listed)
+            job = submit(cluster, phase, begun.append)
             if job.attached and not opened["known"]:
                 raise _files_gone(job.name)
             listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")

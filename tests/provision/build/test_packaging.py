@@ -72,7 +72,7 @@ def site(wheel: Path) -> Path:
 def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) -> None:
     assert "-cp311-abi3-" in wheel.name  # one wheel for every supported Python
     names = set(zipfile.ZipFile(wheel).namelist())
-    expected = {"wc/counts/_kernel.abi3.so"}
+    expected = {"wc/counts/_kernel.abi3.so", "wc/verify/_counter.abi3.so"}
     expected |= {f"{DATA}/{name}" for name in ("inventory.toml", "fabfile.py", "setup.py")}
     for folder in FOLDERS:
         for pattern in ("*.py", "*.lua", "*.pyi", "*.[ch]"):

@@ -39,7 +39,7 @@ def test_the_bundle_is_reproducible() -> None:
     )
     if not extension.extension(platform.machine()):
         skip("needs a C compiler, and Python's headers")
-    assert "wc/counts/_kernel.abi3.so" in project_files(first.content)
+    assert set(extension.LIBRARIES) <= project_files(first.content)
 
 
 @pytest.fixture
@@ -91,7 +91,7 @@ def test_the_bundle_gets_a_new_name_if_a_source_file_changes(
 def test_the_bundle_has_the_same_name_with_any_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
     """The name changes only if there is no compiler, because the C kernel is then left out."""
     names = []
-    for compiled in (b"one compiler's", b"another's", None):
+    for compiled in ({"a.so": b"one compiler's"}, {"a.so": b"another's"}, None):
         monkeypatch.setattr(wheels, "extension", lambda _, compiled=compiled: compiled)
         names.append(bundle(this_machine()).name)
     assert names[0] == names[1] != names[2]

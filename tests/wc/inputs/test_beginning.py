@@ -8,6 +8,7 @@ import io
 import lzma
 import tarfile
 import zipfile
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -100,6 +101,35 @@ def test_binary_data_formats_are_recognized(tmp_path: Path, start: str, name: st
             with pytest.raises(InputError, match=f"is {name}.* CSV") as caught:
                 expand(str(path), reading)
             assert ("gzip -d" in str(caught.value)) == (pack is gzip.compress)
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "codec"),
+    [
+        ("a", zlib.compress(TEXT.encode()), "Deflate"),
+        ("a", zlib.compress(str([*range(9000)]).encode(), 3), "Deflate"),
+        ("a.deflate", zlib.compress(TEXT.encode(), wbits=-15), "Deflate"),
+        ("a", b"\xff\6\0\0sNaPpY\1\7\0\0", "Snappy"),
+        ("a.snappy", b"\3\x08tea", "Snappy"),
+        ("a", b"\0\0\0\3\0\0\0\5\3\x08tea", "Hadoop's Snappy"),
+        ("a", b"\0\0\0\3\0\0\0\4\x30tea", "LZ4"),
+        ("a", b"\2\x21\x4c\x18\4\0\0\0\x30tea", "LZ4"),
+        ("a", lzma.compress(TEXT.encode(), lzma.FORMAT_ALONE), "LZMA"),
+    ],
+    ids=range(9),
+)
+def test_an_unsupported_codec_is_named_whatever_the_encoding(tmp_path, name, content, codec):
+    (tmp_path / name).write_bytes(content)
+    for reading in (Reading(), Reading("tweets-csv-4", "replace"), Reading(encoding="cp437")):
+        with pytest.raises(InputError, match=f"is compressed with .*{codec}"):
+            expand(str(tmp_path / name), reading)
+    (tmp_path / name).write_text(f"x^2 {RUSSIAN}")
+    assert expand(str(tmp_path / name), Reading())
+
+
+def test_compressed_data_without_a_signature_is_not_blamed_on_the_encoding(tmp_path):
+    (tmp_path / "a").write_bytes(zlib.compress(str([*range(9000)]).encode(), wbits=-15))
+    assert "If it is compressed" in rejection(tmp_path / "a", "strict")
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import pytest
 
 from tests.netns import poll
 from tests.wc.support import csv_truth
+from tests.wc.support.recount import count_tweets
 from wc.counts import delta, kernel
 from wc.inputs import csv_reader, encodings
 from wc.inputs.csv_reader import Boundaries
@@ -19,7 +20,6 @@ from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.text import csv_records
 from wc.text.csv_header import Layout
-from wc.verify import serial_csv
 from wc.worker.count_split import Failure, count_split, csv_part, reader
 
 EXAMPLES = 100
@@ -95,7 +95,7 @@ def test_a_quoted_field_is_not_split_even_if_its_contents_look_like_records(rng,
         codec, encoding = rng.choice([("utf-8", ""), ("utf-8-sig", ""), ("cp1252", "cp1252")])
         path, size = save(text.encode(codec)), rng.randint(1, 30)
         assert count_splits(path, size, column="Größe", encoding=encoding) == expected, text
-        assert serial_csv.count([text], 4, "Größe") == expected, text
+        assert count_tweets(text, "Größe") == expected, text
 
 
 @pytest.mark.parametrize("longest", [30, csv_records.LONGEST_RECORD])
@@ -115,7 +115,7 @@ def test_splitting_a_csv_file_does_not_change_its_counts_in_any_dialect(
         if isinstance(whole, list):
             assert isinstance(counts, list), text
         else:
-            assert counts == whole == serial_csv.count([text], 4), text
+            assert counts == whole == count_tweets(text), text
 
 
 def boundaries(data, reads):

@@ -11,11 +11,13 @@ import re
 import subprocess
 import sys
 from collections import Counter
+from contextlib import suppress
 from itertools import count as numbers
 from itertools import product
 
 import pytest
 
+from tests.wc.support.recount import count_parts
 from wc.counts import delta, kernel, python_kernel
 from wc.inputs import split_counts
 from wc.inputs.expand import InputError, expand
@@ -55,7 +57,10 @@ def count(pattern, reading=FIELD, size=1 << 20):
         words.update(delta.unpack(packed))
         notes.add(noticed)
     parts = [all_cores.whole_file(file.path, file.compression, reading) for file in files]
-    assert serial_count.count_parts(parts, reading.tokenizer, reading.errors) == words
+    assert count_parts(parts, reading.tokenizer, reading.errors) == words
+    with suppress(ValueError):  # `verify` then reads the files whole
+        pieces = [one for part in parts for one in serial_count.cut(part, reading.tokenizer, size)]
+        assert count_parts(pieces, reading.tokenizer, reading.errors) == words
     return words, notes
 
 
@@ -78,9 +83,19 @@ def count(pattern, reading=FIELD, size=1 << 20):
         ('{"Text": "tea"}', "text", None),
         ('{"m": "tea"}', "m.a", None),
         ('{"m": {}}', "m.a", None),
+        ('{"m": [{"a": "one"}, {"b": "x"}, 7, {"a": null}, {"a": "two"}]}', "m.a", "one two"),
+        ('{"m": [[{"a": [{"b": "one"}]}], {"a": {"b": ["two", 3]}}]}', "m.a.b", "one two 3"),
+        ('{"m": [{"a": "old", "a": "new"}]}', "m.a", "new"),
+        ('{"m": [{"a": "old"}], "m": []}', "m.a", None),
+        ('{"m": [{"a": null}, []]}', "m.a", None),
+        ('{"m.a": {"b": "tea"}}', "m.a.b", "tea"),
+        ('{"m": {"a.b": [{"c.d": "tea"}]}}', "m.a.b.c.d", "tea"),
+        ('{"m.a": {"b": "longer"}, "m": {"a": {"b": "shorter"}}}', "m.a.b", "shorter"),
+        ('{"m": {"a": {}}, "m.a": {"b": "longer"}}', "m.a.b", "longer"),
     ],
 )
 @pytest.mark.parametrize("blank", ["", " \n"], ids=["msgspec", "json"])
+@pytest.mark.usefixtures("either_kernel")
 def test_the_words_of_a_json_value(save, line, column, text, blank):
     words, notes = count(save(f"{{}}\n{blank}{line}\n"), FIELD._replace(column=column))
     assert words == Counter((text or "").split())
@@ -121,7 +136,7 @@ def test_an_uncompressed_file_is_divided_into_splits(save, content):
 def test_tweets_csv_counts_json_lines_like_the_same_table_in_csv(save, size):
     lines = '{"text": "a  \\"b\\"\\nc"}\n{}\n{"text": "NA"}\n'
     table = 'id,text\n1,"a  ""b""\nc"\n2,\n3,NA\n'
-    assert count(save(lines), TWEETS, size) == count(save(table), TWEETS, size)
+    assert count(save(lines), TWEETS, size)[0] == count(save(table), TWEETS, size)[0]
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress], ids=["splits", "gzip"])
@@ -129,7 +144,7 @@ def test_tweets_csv_counts_json_lines_like_the_same_table_in_csv(save, size):
     ("content", "problem"),
     [
         (JSON_LINES + '{"text": "tea"', "not valid JSON .* column 15"),
-        (JSON_LINES + '{"text": "a"} {"text": "b"}\n', "not valid JSON"),
+        (JSON_LINES + '{"text": "a"} {"text": "b"}\n', "another object.*jq -c"),
         (JSON_LINES + '{"text":\n"tea"}\n', "not valid JSON"),
         (JSON_LINES + '{"a": 01, "text": "tea"}\n', "not valid JSON"),
         (JSON_LINES + '["tea"]\n', "not a JSON object"),
@@ -144,7 +159,7 @@ def test_a_malformed_record_is_reported_with_its_file_and_line(save, content, pr
     with pytest.raises(BadInput, match=f"{path}: .*line 301\\b.* {problem}"):
         count(path, size=1000)
     with pytest.raises(ValueError, match=r"line 301|3 fields|quoted field"):
-        serial_count.count_parts([all_cores.whole_file(str(path), "", FIELD)], "letters", "strict")
+        count_parts([all_cores.whole_file(str(path), "", FIELD)], "letters", "strict")
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -272,7 +287,7 @@ def test_quoting_reads_what_the_csv_module_writes(save, reading, quoting, alphab
         found = count(save(out.getvalue()), reading._replace(quoting=quoting), rng.randint(1, 99))
         space = " " if reading.is_csv else None
         assert found[0] == Counter(word for _, text in rows for word in text.split(space))
-        assert not found[1].quotes
+        assert all(style == "escaped" for _, style in found[1].quotes.values())  # by chance
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -297,12 +312,87 @@ def test_json_that_is_counted_as_plain_text_is_noticed(save, content, is_json):
     assert bool(findings.json) == is_json
 
 
-def test_planning_lists_the_keys_if_the_first_records_lack_the_field(save):
-    path = str(save(json.dumps({"id": 1, "body": "tea " * 2000}) + "\n"))
-    expand(path, FIELD, findings := Findings())
-    assert (findings.has_field, findings.keys) == (False, {path: ["id", "body"]})
-    expand(path, FIELD._replace(column="body"), findings := Findings())
-    assert findings.has_field
+@pytest.mark.usefixtures("either_kernel")
+@pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
+@pytest.mark.parametrize("writer", ["postgresql", "mysql", "pipes", "spark"])
+def test_exports_with_backslashes_are_read_as_they_were_written(save, reading, writer):
+    separator = {"pipes": "|", "spark": ","}.get(writer, "\t")
+    escapes = {"\\": "\\\\", separator: f"\\{separator}", "\n": "\\\n", "\0": r"\0"}
+    if writer != "mysql":
+        escapes |= {"\t": r"\t", "\n": r"\n", "\r": r"\r", "\b": r"\b", "'": r"\'"}
+
+    def written(value):
+        if writer != "spark":
+            return value.translate(str.maketrans(escapes)) or r"\N"
+        quoted = '"' + re.sub(r'(["\\])', r"\\\1", value) + '"'
+        return quoted if re.search('[",\r\n]', value) else value
+
+    rng, alphabet = random.Random(1), "nNé ,|'\"\\\\\\\n\t\r\b\0"
+    reading = reading._replace(quoting="spark" if writer == "spark" else "escaped")
+    for _ in range(40):
+        rows = [
+            ["".join(rng.choices(alphabet, k=rng.randrange(6))) for _ in "ab"] for _ in range(8)
+        ]
+        lines = [["id", "text", "note"], *(["1", *map(written, row)] for row in rows)]
+        path = save("".join(separator.join(line) + "\n" for line in lines))
+        words, notes = count(path, reading, rng.randint(1, 60))
+        texts = [text for text, _ in rows]
+        if reading.is_csv:
+            assert words == Counter(" ".join(text or "nan" for text in texts).split(" "))
+        else:
+            assert (words, notes.missing) == (Counter(" ".join(texts).split()), texts.count(""))
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_a_database_export_with_one_column_can_contain_commas(save, size):
+    path = save("text\nwell, well\\nthen\n\\N\n,\n")
+    words, _ = count(path, FIELD._replace(quoting="escaped"), size)
+    assert words == Counter(["well,", "well", "then", ","])
+
+
+@pytest.mark.parametrize("quoting", ["standard", "none"])
+@pytest.mark.parametrize(
+    ("separator", "value", "is_reported"),
+    [
+        *(("\t", value, True) for value in (r"a\nb", r"a\tb", r"\N", r"C:\\Users", "a\\\nb")),
+        ("|", r"a\nb", True),
+        (",", r"\N", True),
+        ("\t", r"C:\new\Users", False),
+        (",", r"printf(a\n)", False),
+    ],
+)
+def test_database_escapes_are_reported(save, separator, value, is_reported, quoting):
+    path = save(f"{TSV_LINES}2\t{value}\n".replace("\t", separator))
+    quotes = count(path, FIELD._replace(quoting=quoting), 1000)[1].quotes
+    assert quotes == ({str(path): (301, "escaped")} if is_reported else {})
+    assert not count(path, FIELD._replace(quoting="escaped"))[1].quotes
+
+
+@pytest.mark.needs("jq")
+@pytest.mark.parametrize("times", [2, 1000])
+@pytest.mark.parametrize(
+    ("start", "record", "cause"),
+    [
+        ("", '{"text":"tea"}', "another object on the same line"),
+        ("", '{"text":"tea"}\r', "carriage return"),
+        ("", '{"id": 1,\n "text": "tea"}\n', "several lines"),
+        ("# exported today\n", '{"text":"tea"}\n', "comments"),
+        ("// id,text\r\n\r\n", '{"id":1,"text":"tea"}\r\n', "comments"),
+        ("Chat export\n", '{"text":"tea"}\n', "titles"),
+        ("{}\n# page 2\n", '{"text":"tea"}\n', "comments"),
+        ('"n"\t"text"\n', '"1"\t4\t"tea"\n', "row name"),
+        ("text,n\r\n", '"tea",4,\r\n', "ends with a separator"),
+    ],
+)
+def test_a_refusal_names_its_cause_and_a_command_that_converts_the_file(
+    tmp_path, start, record, cause, times
+):
+    (tmp_path / "FILE").write_bytes((start + record * times).encode())
+    with pytest.raises(InputError, match=cause) as caught:
+        count(tmp_path / "FILE")
+    assert not re.search("--quoting|delete", str(caught.value))
+    subprocess.run(str(caught.value).split("`")[-2], shell=True, cwd=tmp_path, check=True)
+    assert count(max(tmp_path.iterdir()))[0] == {"tea": times}
 
 
 def test_a_split_can_be_counted_without_the_cluster_s_packages():

@@ -26,6 +26,7 @@ from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
 from wc.jobs.job_options import Reading
 from wc.mapreduce.formats.output_directory import digests, publish, require_available
+from wc.verify import uncounted
 
 BACKEND = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
 DENIED = 403, "AccessDenied"
@@ -266,3 +267,11 @@ def test_output_can_be_published_to_a_file_url(parts: Path, tmp_path: Path) -> N
     assert not (tmp_path / "out").exists()
     publish(parts, url)
     assert digests(url) == digests(str(parts))
+
+
+def test_verify_lists_the_objects_that_a_job_did_not_count(bucket: Bucket) -> None:
+    bucket.put("in/a", "in/deep/b", "in/.hidden", "in/_temporary/0/a")
+    assert bucket.glob("in/**") == ["in/a", "in/deep/b"]
+    for seconds, kind in ((-3600, "later"), (3600, "unclear")):
+        found = uncounted.find(bucket.url("in/**"), [bucket.url("in/a")], time.time() + seconds)
+        assert found == {bucket.url("in/deep/b"): kind}

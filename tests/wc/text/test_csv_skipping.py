@@ -2,13 +2,13 @@
 
 import pytest
 
+from tests.wc.support.recount import count_tweets
 from tests.wc.support.strategies import cut
 from wc.text import tokenizers
 from wc.text.csv_empty_rows import count_empty_rows
 from wc.text.csv_header import BadRecord
 from wc.text.csv_titles import MOST_TITLES, find_rival
 from wc.text.tweets_csv import read_header
-from wc.verify import serial_csv
 
 TABLE = "id,text,user\n1,a b,ann\n"
 
@@ -105,7 +105,7 @@ def test_a_record_is_not_mistaken_for_the_header_even_if_it_contains_the_column_
 ) -> None:
     text = table.replace(",", separator).replace("\n", ending)
     assert words(text) == expected.split(" ")
-    assert sorted(serial_csv.count([text], rules=4).elements()) == sorted(expected.split(" "))
+    assert sorted(count_tweets(text).elements()) == sorted(expected.split(" "))
     assert not find_rival(text, read_header([text.encode()])[0], "text")
 
 

@@ -9,7 +9,9 @@ import psutil
 import pytest
 
 from wc.verify import all_cores
-from wc.verify.serial_count import Part
+from wc.verify.count_table import to_counter
+from wc.verify.serial_count import Part, cut
+from wc.verify.word_table import drain
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +25,7 @@ def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
     for number, content in enumerate(contents):
         path = folder / f"{number}.txt"
         files.append((Part(str(path)), path.write_bytes(content)))
-    return all_cores.count(files, tokenizer, "strict", folder, progress)
+    return to_counter(drain(all_cores.count(files, tokenizer, "strict", folder, progress)))
 
 
 def test_a_parallel_recount_is_exact_for_both_plain_and_compressed_files(tmp_path):
@@ -38,9 +40,17 @@ def test_a_parallel_recount_is_exact_for_both_plain_and_compressed_files(tmp_pat
     assert len(list(tmp_path.iterdir())) == len(contents), "temporary files were left behind"
 
 
-def test_csv_files_are_not_split_between_processes(tmp_path):
-    content = b"id,text\n" + b'1,"a b\nc"\n' * 100
-    assert count(tmp_path, [content] * 2, "tweets-csv-3") == {"a": 200, "b\nc": 200}
+@pytest.mark.parametrize("key", [b"1", b'6"'], ids=["paired quotes", "a misleading quote"])
+def test_a_csv_file_is_counted_exactly_wherever_it_is_cut(tmp_path, key):
+    content = b"id,text\n%b,first\n" % key + b'1,"a b\n2,c"\n,\n' * 100
+    expected = {"first": 1, "a": 100, "b\n2,c": 100, "nan": 99}
+    assert count(tmp_path, [content], "tweets-csv-4") == expected
+    assert len([*cut(Part(str(tmp_path / "0.txt")), "tweets-csv-4", 100)]) > 1
+
+
+def test_a_malformed_record_is_reported_by_its_line_in_the_whole_file(tmp_path):
+    with pytest.raises(ValueError, match="line 101 "):
+        count(tmp_path, [b'{"text": "a"}\n' * 100 + b"{\n"], "tweets-csv-4")
 
 
 @pytest.mark.parametrize("bad", range(3))

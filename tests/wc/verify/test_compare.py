@@ -35,7 +35,7 @@ def test_one_host_can_recount_the_files_of_all_hosts(counted, tmp_path):
     out = tmp_path / "table"
     options = ("--job", "all", "--out", str(out), "--sum", "h1", "h2", "h3")
     answer = counted.ask(counted.nodes[0], "recount", *options)
-    assert count_table.add(Counter(), out.read_bytes().splitlines()) == WORDS
+    assert count_table.to_counter(count_table.columns(out.read_bytes().splitlines())) == WORDS
     assert (answer["files"], answer["words"], answer["tokens"]) == (3, 5, 12)
 
 

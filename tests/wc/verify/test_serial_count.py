@@ -15,18 +15,20 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from tests.wc.support import csv_truth, strategies
-from tests.wc.support.recount import count_file
+from tests.wc.support.recount import count_file, count_parts
 from wc.counts import delta, kernel
-from wc.verify import file_text, serial_count, serial_csv, serial_json
+from wc.verify import file_text, serial_count, serial_csv, serial_json, word_table
 
 on_disk = settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
 def test_the_recount_shares_no_code_with_the_workers():
-    for module in (serial_count, serial_csv, serial_json, file_text):
+    for module in (serial_count, serial_csv, serial_json, file_text, word_table):
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-        allowed = r"from wc\S+( import serial_(csv|json)$|\.(file_text|unicode_14|window_guard) )"
+        allowed = (
+            r"from wc\S+( import serial_\w+$|\.(file_text|\w+_table|unicode_14|window_guard) )"
+        )
         imported = {line for line in map(ast.unparse, found) if not re.match(allowed, line)}
         assert imported
         assert "wc" not in " ".join(imported)
@@ -100,7 +102,7 @@ def test_counting_a_file_in_parts_gives_the_same_result_as_counting_it_whole(
     path.write_bytes(data)
     parts = serial_count.cut(serial_count.Part(str(path), marked), tokenizer, size)
     whole = count_file(str(path), tokenizer, "replace", marked=marked)
-    assert serial_count.count_parts(parts, tokenizer, "replace") == whole
+    assert count_parts(parts, tokenizer, "replace") == whole
 
 
 def tweets(path, data):
@@ -167,7 +169,7 @@ def test_the_recount_measures_its_progress_in_compressed_bytes(tmp_path):
     zipped.write_bytes(gzip.compress(b"b c\n" * 10) + gzip.compress(b"d"))
     progress = []
     parts = [file_text.Part(str(plain)), file_text.Part(str(zipped))]
-    counts = serial_count.count_parts(parts, "whitespace", "strict", progress.append)
+    counts = count_parts(parts, "whitespace", "strict", progress.append)
     assert counts == {"a": 1_000_000, "b": 1_000_010, "c": 10, "d": 1}
     assert progress == sorted(progress)
     assert len(progress) > 2
@@ -181,7 +183,7 @@ def test_a_byte_order_mark_overrides_the_specified_encoding(tmp_path, codec, pac
     path.write_bytes(pack("\ufeff€ é €".encode(codec) if codec else "€ é €".encode("cp1252")))
     whole = file_text.Part(str(path), bool(codec) and pack is bytes, encoding="cp1252")
     parts = serial_count.cut(whole, "whitespace-3", 1)
-    assert serial_count.count_parts(parts, "whitespace-3", "strict") == {"€": 2, "é": 1}
+    assert count_parts(parts, "whitespace-3", "strict") == {"€": 2, "é": 1}
 
 
 def test_a_zstd_file_can_be_read_even_if_it_declares_a_2_gib_window(tmp_path):

@@ -40,11 +40,11 @@ extract_json(Search search, const uint8_t *data, size_t length, uint8_t *text)
     for (const uint8_t *end = data + length; done.bytes < length; done.lines++) {
         const uint8_t *at = after_spaces(data + done.bytes);
         if (*at != '\n') {
-            search.found = NULL;
-            if (*at != '{' || !(at = skip_items(at, end, 1, &search)) || *(at = after_spaces(at)) != '\n')
+            search.found = 0;
+            search.out = done.out;
+            if (*at != '{' || !(at = skip_items(at, end, 1, &search, search.name)) || *(at = after_spaces(at)) != '\n')
                 break;
-            if (search.found)
-                done.out = copy_string(search.found, end, done.out);
+            done.out = search.out;
             *done.out++ = '\n';
             done.records++;
             done.missing += !search.found;

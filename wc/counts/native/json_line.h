@@ -1,6 +1,6 @@
 /* Parse one line of JSON Lines and extract the value of a field. The rules are in wc/text/json_field.py.
  *
- * Only valid lines in which the field is a string or is missing are accepted. Python reads the others, so this
+ * Only valid lines in which the field's values are strings or null are accepted. Python reads the others, so this
  * code reports no errors. The input must end with a newline, which stops every loop.
  *
  * Each skip_ function returns a pointer to the byte after what it read, or NULL to leave the line to Python.
@@ -12,22 +12,24 @@
 
 #define DEEPEST 32 /* levels of nested objects and lists */
 
-/* A search for a field in an object. */
+/* A search for the values of a field in one record. */
 typedef struct {
-    const uint8_t *name, *dot, *end; /* `dot` is the first dot in the name, or NULL */
-    const uint8_t *found;            /* the opening quote of the value, or NULL */
+    const uint8_t *name, *end;
+    uint8_t *out; /* where the next value goes */
+    size_t found; /* the number of values so far */
 } Search;
 
 static inline Search
 search_for(const uint8_t *name, const uint8_t *end)
 {
-    return (Search){name, memchr(name, '.', (size_t)(end - name)), end, NULL};
+    return (Search){name, end, NULL, 0};
 }
 
+/* True if a key is the whole name, or the part before one of its dots. */
 static inline bool
-is_key(const uint8_t *key, ptrdiff_t size, const uint8_t *name, const uint8_t *end)
+starts_name(const uint8_t *key, ptrdiff_t size, const uint8_t *name, const uint8_t *end)
 {
-    return size == end - name && !memcmp(key, name, (size_t)size);
+    return (size == end - name || (size < end - name && name[size] == '.')) && !memcmp(key, name, (size_t)size);
 }
 
 static inline const uint8_t *
@@ -112,59 +114,6 @@ skip_literal(const uint8_t *at, const char *literal)
     return at;
 }
 
-static const uint8_t *skip_items(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search);
-
-ALWAYS_INLINE const uint8_t *
-skip_value(const uint8_t *at, const uint8_t *end, unsigned depth)
-{
-    if (*at == '"')
-        return skip_string(at, end);
-    if (*at == '{' || *at == '[')
-        return skip_items(at, end, depth + 1, NULL);
-    if (*at <= '9')
-        return skip_number(at);
-    return skip_literal(at, *at == 't' ? "true" : *at == 'f' ? "false" : *at == 'n' ? "null" : "NaN");
-}
-
-/* Skip an object or a list. `search` is optional, and only for objects. The last of several equal keys wins. */
-static const uint8_t *
-skip_items(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search)
-{
-    const uint8_t close = *at == '{' ? '}' : ']', *exact = NULL, *nested = NULL;
-    if (depth > DEEPEST)
-        return NULL;
-    if (*(at = after_spaces(at + 1)) == close)
-        return at + 1;
-    for (;; at = after_spaces(at + 1)) {
-        const uint8_t *key = at + 1;
-        ptrdiff_t size = 0;
-        if (close == '}') {
-            /* A key with an escape could be another spelling of the name. */
-            if (*at != '"' || !(at = search ? skip_literal(find_special(key, end), "\"") : skip_string(at, end)))
-                return NULL;
-            size = at - 1 - key;
-            if (*(at = after_spaces(at)) != ':')
-                return NULL;
-            at = after_spaces(at + 1);
-        }
-        if (search && is_key(key, size, search->name, search->end)) {
-            exact = *at == '"' ? at : NULL;
-            at = exact || *at == 'n' || *at == 'N' ? skip_value(at, end, depth) : NULL;
-        } else if (search && search->dot && is_key(key, size, search->name, search->dot)) {
-            Search inner = search_for(search->dot + 1, search->end);
-            at = *at == '{' ? skip_items(at, end, depth + 1, &inner) : skip_value(at, end, depth);
-            nested = inner.found;
-        } else {
-            at = skip_value(at, end, depth);
-        }
-        if (!at || *(at = after_spaces(at)) != ',')
-            break;
-    }
-    if (search)
-        search->found = exact ? exact : nested;
-    return at && *at == close ? at + 1 : NULL;
-}
-
 /* Write the text of a valid string as UTF-8, and return the end of the output. */
 static inline uint8_t *
 copy_string(const uint8_t *at, const uint8_t *end, uint8_t *out)
@@ -188,6 +137,74 @@ copy_string(const uint8_t *at, const uint8_t *end, uint8_t *out)
         while (more--)
             *out++ = (uint8_t)(0x80 | (code >> 6 * more & 0x3F));
     }
+}
+
+static const uint8_t *skip_items(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search,
+                                 const uint8_t *name);
+
+/* Skip any value. Unless `search` is NULL, look in it for `name`, which is the rest of the field's name. */
+ALWAYS_INLINE const uint8_t *
+skip_value(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search, const uint8_t *name)
+{
+    if (*at == '"')
+        return skip_string(at, end);
+    if (*at == '{' || *at == '[')
+        return skip_items(at, end, depth + 1, search, name);
+    if (*at <= '9')
+        return skip_number(at);
+    return skip_literal(at, *at == 't' ? "true" : *at == 'f' ? "false" : *at == 'n' ? "null" : "NaN");
+}
+
+/* Skip one of the field's values, and write its text. Values are separated by spaces. */
+ALWAYS_INLINE const uint8_t *
+skip_found(const uint8_t *at, const uint8_t *end, Search *search)
+{
+    if (*at != '"')
+        return skip_literal(at, *at == 'n' ? "null" : "NaN");
+    const uint8_t *after = skip_string(at, end);
+    if (after) {
+        if (search->found++)
+            *search->out++ = ' ';
+        search->out = copy_string(at, end, search->out);
+    }
+    return after;
+}
+
+/* Like skip_value, for an object or a list. */
+static const uint8_t *
+skip_items(const uint8_t *at, const uint8_t *end, unsigned depth, Search *search, const uint8_t *name)
+{
+    const uint8_t close = *at == '{' ? '}' : ']';
+    const size_t found_before = search ? search->found : 0;
+    if (depth > DEEPEST)
+        return NULL;
+    if (*(at = after_spaces(at + 1)) == close)
+        return at + 1;
+    for (;; at = after_spaces(at + 1)) {
+        if (close == ']') {
+            at = skip_value(at, end, depth, search, name);
+        } else {
+            const uint8_t *key = at + 1;
+            /* A key with an escape could be another spelling of the name. */
+            if (*at != '"' || !(at = search ? skip_literal(find_special(key, end), "\"") : skip_string(at, end)))
+                return NULL;
+            ptrdiff_t size = at - 1 - key;
+            if (*(at = after_spaces(at)) != ':')
+                return NULL;
+            at = after_spaces(at + 1);
+            if (!search || !starts_name(key, size, name, search->end))
+                at = skip_value(at, end, depth, NULL, NULL);
+            else if (search->found > found_before) /* this key may take precedence over an earlier one */
+                return NULL;
+            else if (name + size == search->end)
+                at = skip_found(at, end, search);
+            else
+                at = skip_value(at, end, depth, search, name + size + 1);
+        }
+        if (!at || *(at = after_spaces(at)) != ',')
+            break;
+    }
+    return at && *at == close ? at + 1 : NULL;
 }
 
 #endif

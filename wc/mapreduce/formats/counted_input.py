@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cgroups.common import atomic_file
-from wc.core.files.redaction import without_secret
+from wc.core.files.redaction import without_secret, without_secrets
 from wc.inputs import storage
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
@@ -19,15 +19,22 @@ VERSION = 1
 
 
 class CountedInput(NamedTuple):
-    """The files that were counted, as they were at the time, and how they were read."""
+    """The files that were counted, as they were at the time, and how they were read.
+
+    ``patterns`` has the globs, one per line, and ``listed`` is the Unix time at which they were
+    expanded. Older records have neither.
+    """
 
     files: Sequence[InputFile]
     reading: Reading
+    patterns: str = ""
+    listed: float = 0
 
     def save(self, folder: Path) -> None:
         """Add the record to a directory of finished parts. Raises OSError on failure."""
         files = [file._replace(path=without_secret(file.path)) for file in self.files]
         record = {"version": VERSION, "reading": self.reading._asdict(), "files": files}
+        record |= {"patterns": without_secrets(self.patterns), "listed": self.listed}
         atomic_file.write(folder / INPUT_RECORD, json.dumps(record).encode())
 
     @classmethod
@@ -41,7 +48,8 @@ class CountedInput(NamedTuple):
                 reading = Reading(**record["reading"])
                 files = [InputFile(*row) for row in record["files"]]
                 if all(type(file.path) is str and type(file.size) is int for file in files):
-                    return cls(files, reading)
+                    patterns, listed = record.get("patterns", ""), record.get("listed", 0)
+                    return cls(files, reading, str(patterns), float(listed))
         except (ValueError, LookupError, TypeError):
             pass
         raise ValueError(
