@@ -41,7 +41,7 @@ from provision.reporting.result import Listener, Result, reasons
 from wc.core.replies import ComparisonReply, HostState
 from wc.jobs.spec import JobSpec
 from wc.requests.replica_requests import ListResults, TakeCheckpoint
-from wc.requests.word_requests import CompareCounts, Recount
+from wc.requests.word_requests import CompareCounts, DigestCounts, Recount
 from wc.verify import count_table
 
 #: How long to wait for the replicas to converge and publish, and how often to poll, in seconds.
@@ -389,32 +389,36 @@ def _compare_table(
 ) -> dict[str, ComparisonReply | HostError]:
     """Compare each replica with the expected counts in ``table``.
 
-    A host that cannot read tables is sent the counts as JSON instead.
+    Replicas are normally identical, so the first is compared word by word while the others compute
+    a digest of their counts. They repeat the comparison unless they equal a correct first replica.
     """
-    compared = _run_compare(cluster, spec, table, limit, hosts, is_table=True)
-    outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
-    if earlier := [host for host in hosts if host.name in outdated]:
-        content = table if isinstance(table, bytes) else table.get()
-        expected = count_table.to_counter(count_table.columns(content.splitlines()))
-        compared |= _run_compare(cluster, spec, json.dumps(expected).encode(), limit, earlier)
-    return compared
-
-
-def _run_compare(
-    cluster: JobHosts,
-    spec: JobSpec,
-    expected: bytes | HostFile,
-    limit: int,
-    hosts: Sequence[Host],
-    *,
-    is_table: bool = False,
-) -> dict[str, ComparisonReply | HostError]:
-    # Each comparison loads a whole replica into memory, so limit how many run on one machine.
+    # Each request loads a whole replica into memory, so limit how many run on one machine.
     is_local = cluster.inventory.cluster.connection in LOCAL
-    turn = Semaphore(1 + (os.cpu_count() or 1) if is_local else len(hosts))
+    turn = Semaphore(max(2, os.cpu_count() or 1) if is_local else len(hosts))
 
-    def on(host: Host) -> ComparisonReply:
-        with turn, ExitStack() as files:
+    def compare(host: Host) -> ComparisonReply:
+        with turn:
+            return _compare_replica(cluster, spec, table, limit, host)
+
+    def digest(host: Host) -> str:
+        with turn:
+            return cluster.call(host, DigestCounts(job=spec.name))["digest"]
+
+    first, *others = hosts
+    replies = cluster.on_all(lambda host: compare(host) if host == first else digest(host), hosts)
+    result = cast(ComparisonReply | HostError, replies[first.name])
+    correct = None if isinstance(result, HostError) else result.get("digest")
+    different = [host for host in others if replies[host.name] != correct]
+    return dict.fromkeys(replies, result) | cluster.on_all(compare, different)
+
+
+def _compare_replica(
+    cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, host: Host
+) -> ComparisonReply:
+    """Compare one replica. A host that cannot read tables is sent the counts as JSON instead."""
+
+    def send(expected: bytes | HostFile, *, is_table: bool) -> ComparisonReply:
+        with ExitStack() as files:
             if isinstance(expected, HostFile):
                 file = expected
             else:
@@ -423,7 +427,14 @@ def _run_compare(
             request = CompareCounts(job=spec.name, expected=file.path, limit=limit, table=is_table)
             return cluster.call(host, request)
 
-    return cluster.on_all(on, hosts)
+    try:
+        return send(table, is_table=True)
+    except HostError as error:
+        if not error.is_outdated:
+            raise
+    content = table if isinstance(table, bytes) else table.get()
+    counts = count_table.to_counter(count_table.columns(content.splitlines()))
+    return send(json.dumps(counts).encode(), is_table=False)
 
 
 def _lost_input(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> str:

@@ -375,6 +375,7 @@ class ComparisonReply(TypedDict):
     - ``different``: the number of differences.
     - ``differences``: the first few, as [source, word, expected, found]. If the source is "extent",
       a field name takes the place of the word.
+    - ``digest``: a SHA-256 of the counts. It is only present if they match a table.
     """
 
     merged: int | None
@@ -382,3 +383,4 @@ class ComparisonReply(TypedDict):
     different: int
     differences: list[Any]
     host: NotRequired[str]
+    digest: NotRequired[str]

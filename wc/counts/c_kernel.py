@@ -183,6 +183,7 @@ class Tally:
 
     def __init__(self, parts: int = 1) -> None:
         self._table = _table(parts)
+        self.get = self._table.get  # `verify` calls this for every word
 
     def __len__(self) -> int:
         return len(self._table)
@@ -236,9 +237,6 @@ class Tally:
             yield from rows
             if not first:
                 return
-
-    def get(self, word: str) -> int:
-        return self._table.get(word)
 
     def pack(self) -> bytes:
         return self._table.pack()

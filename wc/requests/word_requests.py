@@ -187,6 +187,21 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
         return {"files": files}
 
 
+class DigestReply(TypedDict):
+    digest: str
+
+
+class DigestCounts(WordCountRequest[DigestReply], command="digest-counts", timeout=None):
+    """Add up this replica's counts, and report a SHA-256 of them and of the published words."""
+
+    job: JobOrLatest = ""
+
+    def run(self, host: "LocalHost") -> DigestReply:
+        from wc.verify import compare
+
+        return {"digest": compare.digest(*host.job(self.job))}
+
+
 class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeout=None):
     """Compare this replica with the expected counts, word by word."""
 

@@ -84,6 +84,13 @@ make_room(Table *table, size_t length)
     return 0;
 }
 
+static inline Key
+key_for(const Table *table, const char *text, Py_ssize_t length, uint64_t hash)
+{
+    __builtin_prefetch(&table->slots[hash >> 32 & (table->slot_count - 1)]);
+    return (Key){text, (size_t)length, 1, (uint32_t)(hash >> 32)};
+}
+
 static inline void
 prefetch(const Table *table, const Key *keys, size_t size)
 {
@@ -130,6 +137,8 @@ Table_add_text(Table *self, PyObject *args)
     size_t size = 0;
     uint64_t hash = self->seed;
     for (const char *at = start, *end = start + length; at <= end;) { /* the text ends with a null byte */
+        while ((int8_t)*at > 0 && !is_separator[(int8_t)*at]) /* the common case: ASCII within a word */
+            hash = MIX(hash, *at++);
         const char *character = at;
         uint64_t longer = MIX(hash, *at);
         uint32_t point = (uint8_t)*at++;
@@ -145,7 +154,7 @@ Table_add_text(Table *self, PyObject *args)
             continue;
         }
         if (character > start || keeps_empty)
-            keys[size++] = (Key){start, (size_t)(character - start), 1, (uint32_t)(hash >> 32)};
+            keys[size++] = key_for(self, start, character - start, hash);
         if (size == BATCH && add_keys(self, keys, size))
             return PyErr_NoMemory();
         size %= BATCH;
@@ -167,7 +176,7 @@ read_keys(const Table *table, PyObject *words, Py_ssize_t first, Key *keys)
         uint64_t hash = table->seed;
         for (Py_ssize_t i = 0; i < length; i++)
             hash = MIX(hash, text[i]);
-        keys[size] = (Key){text, (size_t)length, 0, (uint32_t)(hash >> 32)};
+        keys[size] = key_for(table, text, length, hash);
     }
     return size;
 }

@@ -9,6 +9,7 @@ only the sorted set is checked.
 from __future__ import annotations
 
 import codecs
+import hashlib
 import heapq
 import json
 from collections import Counter
@@ -194,23 +195,43 @@ def _without_differences(
     Returns a result in the same format as `compare`, or None if a full comparison is needed.
     """
     merged = _merged(store, spec) if spec.has_deltas else None
-    published = dict(store.published())
-    # If the set is full and its counts are correct, words below its minimum can be ignored.
-    least = min(published.values()) if 0 < spec.publish == len(published) else 0
-    frequent: dict[str, int] = {}
+    published, extent = dict(store.published()), store.extent()
+    # If the set is full, the words that rank below its last one do not belong in it.
+    is_full = 0 < spec.publish <= len(published)
+    least, last = min(zip(published.values(), published, strict=True)) if is_full else (0, "")
+    top: dict[str, int] = {}
     distinct = 0
     for words, counts in table:
         if merged is not None and list(map(merged.get, words)) != counts:
             return None
-        frequent |= {word: n for word, n in zip(words, counts, strict=True) if n >= least}
+        rows = zip(words, counts, strict=True)
+        top |= {word: n for word, n in rows if n >= least and (n > least or word >= last)}
         distinct += len(words)
-    top = _most_frequent(frequent, spec.publish) if spec.publish else frequent
-    if published != top or store.extent() not in (None, Extent(len(top), distinct, spec.publish)):
+    if published != top or 0 < spec.publish < len(top):
+        return None
+    if extent not in (None, Extent(len(top), distinct, spec.publish)):
         return None
     if merged is not None and len(merged) != distinct:
         return None
-    in_merged = None if merged is None else distinct
-    return {"merged": in_merged, "published": len(published), "different": 0, "differences": []}
+    return {
+        "merged": None if merged is None else distinct,
+        "published": len(published),
+        "different": 0,
+        "differences": [],
+        "digest": _digest(merged, published, extent),
+    }
+
+
+def digest(store: ResultStore, spec: JobSpec) -> str:
+    """Return a SHA-256 of every word and count that `compare` would read from a replica."""
+    merged = _merged(store, spec) if spec.has_deltas else None
+    return _digest(merged, dict(store.published()), store.extent())
+
+
+def _digest(merged: Tally | None, published: Mapping[str, float], extent: Extent | None) -> str:
+    state = hashlib.sha256(msgspec.json.encode([published, extent]))
+    state.update(b"" if merged is None else merged.pack())
+    return state.hexdigest()
 
 
 def _merged(store: ResultStore, spec: JobSpec) -> Tally:

@@ -10,8 +10,10 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 from io import BufferedReader
-from itertools import accumulate, chain, pairwise
+from itertools import accumulate, chain, islice, pairwise
+from operator import itemgetter
 from typing import NamedTuple
 
 from wc.verify import serial_json
@@ -94,6 +96,8 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
         if ends_record and disk.tell() >= part.start + size and disk.peek():
             yield part._replace(end=disk.tell())
             part = whole._replace(start=disk.tell(), header=header, encoding="")
+            if not header:  # In JSON Lines, every line starts a record.
+                disk.seek(part.start + size)
     yield part
 
 
@@ -139,13 +143,14 @@ def values(
 ) -> Iterator[list[str]]:
     """Yield the values of one or more records at a time. A missing value is "".
 
+    Each chunk except the last must have at least CHUNK characters.
+
     ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
     detecting the dialect. Version 4 skips title rows, and empty rows at the end. ``by_field`` is
     True for a tokenizer other than tweets-csv. Raises ValueError if the file is malformed.
     """
-    begin, chunks = "", iter(chunks)
-    while len(begin) < HEADER_CHARACTERS and (chunk := next(chunks, None)) is not None:
-        begin += chunk
+    chunks = iter(chunks)
+    begin = "".join(islice(chunks, HEADER_CHARACTERS // CHUNK + 1))
     is_empty = by_field and not begin.strip("\ufeff \t\r\n")
     if is_empty or serial_json.is_json(begin, has_titles=not by_field):
         yield from serial_json.values(_blocks(chain([begin], chunks), "\n"), column)
@@ -162,21 +167,39 @@ def values(
 def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Iterator[list[str]]:
     """Yield the column's values.
 
-    A regular expression reads the records as long as they strictly follow RFC 4180, because it is
-    three times as fast as the csv module. That module takes over at the first record that does not.
+    A regular expression reads the records as long as they are regular, because it is several times
+    as fast as the csv module. That module takes over at the first record that is not.
     """
-    rest, separator = "", re.escape(dialect.separator)
-    if dialect.width > 1 and not (dialect.padded or dialect.marks_quotes):
-        fields = [rf'(?>"[^"]*+(?:""[^"]*+)*"|[^{separator}"\r\n]*+)'] * dialect.width
-        fields[dialect.column] = f"({fields[dialect.column]})"
-        record = re.compile(f"{separator.join(fields)}{dialect.line_end}|(.+)", re.DOTALL)
-        while len(rest) < CHUNK and (chunk := next(chunks, None)) is not None:
-            rows = record.findall(rest + chunk)
-            rest = rows.pop()[1] if rows and rows[-1][1] else ""
-            found = [one[1:-1].replace('""', '"') if '"' in one else one for one, _ in rows]
+    rest, newline, is_careful = "", dialect.line_end[-1], False
+    is_simple = dialect.width > 1 and not (dialect.padded or dialect.marks_quotes)
+    while is_simple and len(rest) < CHUNK and (chunk := next(chunks, None)) is not None:
+        text = rest + chunk
+        rows = _record(dialect, is_careful).findall(text)
+        rest = rows.pop()[2] if rows and rows[-1][2] else ""
+        # Every line break must end a record, be quoted in this column, or not have been read yet.
+        explained = len(rows) + "".join([rest, *map(itemgetter(0), rows)]).count(newline)
+        if is_careful or explained == text.count(newline):
+            found = [bare or quoted.replace('""', '"') for quoted, bare, _ in rows]
             yield [*map(_unmasked, found)] if is_masked else found
+        else:
+            rest, chunks, is_careful = "", chain([text], chunks), True
     for _, row in _rows(chain([rest], chunks), dialect):
         yield [_value(row, dialect)]
+
+
+@lru_cache
+def _record(dialect: _Dialect, is_careful: bool) -> re.Pattern[str]:
+    """Match a record with all of its fields, and capture the column's quoted or unquoted text.
+
+    Failing that, the third group captures all remaining text. Unless ``is_careful`` is set, a field
+    can wrongly run past the end of its line, because excluding one character is twice as fast.
+    """
+    separator, fields = re.escape(dialect.separator), []
+    for number in range(dialect.width):
+        ends = separator + (r"\r\n" if is_careful or number == dialect.width - 1 else "")
+        group = "(" if number == dialect.column else "(?:"
+        fields.append(f'(?>"{group}[^"]*+(?:""[^"]*+)*)"|(?!"){group}[^{ends}]*+))')
+    return re.compile(f"{separator.join(fields)}{dialect.line_end}|(.+)", re.DOTALL)
 
 
 def _without_empty_end(chunks: Iterable[str], dialect: _Dialect) -> Iterator[str]:

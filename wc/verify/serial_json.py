@@ -3,11 +3,13 @@
 import json
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Any
+
+from wc.verify.file_text import CHUNK
 
 _CONSTANTS = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=_CONSTANTS.get)
-_SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 def is_json(begin: str, *, has_titles: bool) -> bool:
@@ -28,27 +30,48 @@ def values(blocks: Iterable[str], name: str) -> Iterator[list[str]]:
 
     Raises ValueError if a line is malformed.
     """
-    number = 0
+    number, keys = 1, name.split(".")
     for block in blocks:
-        found = []
-        for line in block.split("\n"):
+        lines, found = block.split("\n"), []
+        for line, decoded in zip(lines, _decode_all(lines), strict=True):
+            try:
+                for record in decoded if len(decoded) == 1 else _decode(line):
+                    if not isinstance(record, dict):
+                        raise ValueError("It is not an object.")
+                    if not isinstance(text := record.get(name), str):
+                        text = " ".join(_items(_matches(record, keys)))
+                    found.append(text if text.isascii() else _without_surrogates(text))
+            except (ValueError, RecursionError) as error:
+                raise ValueError(f"The record on line {number} is invalid: {error}") from None
             number += 1
-            if content := line.lstrip("\ufeff \t\r\v\f"):
-                try:
-                    found.append(_text(content, name))
-                except (ValueError, RecursionError) as error:
-                    raise ValueError(f"The record on line {number} is invalid: {error}") from None
         if found:
             yield found
 
 
-def _text(line: str, name: str) -> str:
-    record, end = _DECODER.raw_decode(line)
-    if not isinstance(record, dict) or line[end:].strip(" \t\r"):
-        raise ValueError("It is not a single object.")
-    if not isinstance(text := record.get(name), str):
-        text = " ".join(_items(_matches(record, name.split("."))))
-    return text if text.isascii() else _SURROGATE.sub("\ufffd", text)
+def _decode_all(lines: list[str]) -> list[list[Any]]:
+    """Return a list of the values on each line, or only empty lists if that is not possible.
+
+    Short lines take half as long to decode in a single call.
+    """
+    with suppress(ValueError, RecursionError):
+        if len(lines[0]) < CHUNK:  # Only a block's first line can be longer.
+            decoded: list[list[Any]] = _DECODER.decode("[[" + "],\n[".join(lines) + "]]")
+            if len(decoded) == len(lines):
+                return decoded
+    return [[]] * len(lines)
+
+
+def _decode(line: str) -> list[Any]:
+    content = line.lstrip("\ufeff \t\r\v\f")
+    return [_DECODER.decode(content)] if content else []
+
+
+def _without_surrogates(text: str) -> str:
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return re.sub("[\ud800-\udfff]", "\ufffd", text)
+    return text
 
 
 def _matches(node: Any, keys: list[str]) -> list[Any]:

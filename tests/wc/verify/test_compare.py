@@ -60,6 +60,8 @@ def test_the_compare_command_accepts_expected_counts_as_a_table_or_a_json_object
     (tmp_path / "object").write_text(json.dumps(expected))
     command = (counted.nodes[1], "compare", "--job", job, "--expected")
     answer = counted.ask(*command, str(tmp_path / "table"), "--table")
+    digest = counted.ask(counted.nodes[0], "digest-counts", "--job", job)["digest"]
+    assert answer.pop("digest", None) == (None if change else digest)
     assert answer == counted.ask(*command, str(tmp_path / "object"))
     merged = [row[1:] for row in answer["differences"] if row[0] == "merged"]
     assert merged == [[word, change[word], WORDS[word]] for word in sorted(change)]
