@@ -36,7 +36,7 @@ def ask(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> UncountedFil
     request = FindUncounted(job=spec.tasks.maps if spec.tasks else spec.name)
     if spec.shared and not cluster.call(hosts[0], request)["files"]:
         return grouped({})
-    origins = [host for host in hosts if host.name in spec.origins] or hosts[:1]
+    origins = [host for host in hosts if spec.shared or host.name in spec.origins]
     replies = results_or_raise(cluster.call_each(origins, request))
     lists = [reply["files"] for reply in replies.values()]
     # A host may not know that another one has counted a file that both of them can see.

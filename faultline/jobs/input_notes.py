@@ -70,14 +70,9 @@ def report(findings: Findings, listener: Listener) -> InputNotes:
         listener.say(f"{printable(path)}: skipped {_describe(rows)}")
     if more := len(skipped[MAX_LISTED:]):
         listener.say(f"Title rows or empty rows were also skipped in {plural(more, 'other file')}.")
-    if directories := sorted(findings.uncommitted):
-        notes["skipped_directories"] = directories
-        more = len(directories) - 1
-        others = f" and {plural(more, 'similar directory', 'similar directories')}" if more else ""
-        listener.say(
-            f"Skipped the working files of Spark or Hadoop in {printable(directories[0])}{others}. "
-            "To count them, name the directory in --input."
-        )
+    for message in findings.uncommitted_notes():
+        notes["skipped_directories"] = sorted(findings.uncommitted)
+        listener.say(message)
     if unchecked := sorted(findings.unchecked):
         notes["unchecked_ends"] = [*map(without_secret, unchecked)]
         listener.say(

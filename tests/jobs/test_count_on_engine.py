@@ -107,14 +107,16 @@ def test_a_column_is_an_error_only_if_no_record_has_it(tmp_path, monkeypatch, se
 
 
 def test_uncommitted_files_are_only_counted_if_their_directory_is_named(tmp_path):
-    (temporary := tmp_path / "in/_temporary").mkdir(parents=True)
-    for path in (temporary / "part-0", tmp_path / "in/part-0", tmp_path / "in/_index"):
+    (temporary := tmp_path / "job/_temporary").mkdir(parents=True)
+    for path in (temporary / "part-0", tmp_path / "job/part-0", tmp_path / "job/_index"):
         path.write_text("kite")
-    answer = count(tmp_path / "in/**", tmp_path / "out")
+    answer = count(tmp_path / "job/**", tmp_path / "out")
 
     assert (answer["words"], answer["skipped_directories"]) == ([["kite", 2]], [str(temporary)])
     assert not any(verify(tmp_path / "out")["uncounted"].values())
     assert count(temporary / "**", tmp_path / "named")["words"] == [["kite", 1]]
+    app, options = project.MAP + project.REDUCE, {"input": "job/**", "output": "mapped"}
+    assert project.run(tmp_path, app, **options, warns=[str(temporary)]) == "kite\t2\n"
 
 
 def test_an_empty_file_gives_an_empty_output(tmp_path):

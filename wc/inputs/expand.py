@@ -154,9 +154,8 @@ def _require_good(
         raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
     if not files and not none_ok:
         reason = "" if storage.is_url(pattern) else _no_match_reason(pattern)
-        if findings and findings.uncommitted:
-            reason += f" The working files in {printable(min(findings.uncommitted))} were skipped."
-        raise InputError(f"No files match {pattern}.{reason}")
+        notes = findings.uncommitted_notes() if findings else []
+        raise InputError(" ".join([f"No files match {pattern}.{reason}", *notes]))
 
 
 def expand_all(

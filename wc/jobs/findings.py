@@ -6,7 +6,9 @@ from typing import TypedDict
 
 import msgspec
 
+from cgroups.common.wording import plural
 from wc.core.decoding import decodable
+from wc.core.files.redaction import printable
 
 
 class SkippedRows(TypedDict):
@@ -70,6 +72,17 @@ class Findings(msgspec.Struct):
             other_table=self.other_table if self.other_table in paths else "",
             uncommitted=self.uncommitted,
         )
+
+    def uncommitted_notes(self) -> list[str]:
+        """Return a message about the ``uncommitted`` directories, if there are any."""
+        if not self.uncommitted:
+            return []
+        first, more = printable(min(self.uncommitted)), len(self.uncommitted) - 1
+        others = f" and {plural(more, 'similar directory', 'similar directories')}" if more else ""
+        return [
+            f"Skipped the working files of Spark or Hadoop in {first}{others}. To count them, name "
+            "the directory in --input."
+        ]
 
     def merge(self, sent: object) -> None:
         """Add a host's findings, which are given as JSON data."""

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from wc.text.csv_header import BadRecord, Header
 from wc.text.csv_quoting import QUOTED_ESCAPE
-from wc.text.odd_quotes import find_escape, find_odd_quote, has_escaped_quote, needs_quotes
+from wc.text.odd_quotes import escaped_characters, find_escape, find_odd_quote, needs_quotes
 from wc.text.word_limit import LONGEST_WORD
 
 #: The values that pandas reads as missing by default. This must match the C kernel.
@@ -63,14 +63,17 @@ class Records:
         Values that the fast path has taken are left out. Raises BadRecord if a record has too
         many fields or a word is too long.
         """
-        if self._quotes == [] and (escape := find_escape(data, self.header)):
+        escaped = escaped_characters(data) if self._quotes == [] else b""
+        if escaped and (escape := find_escape(data, self.header, escaped)):
             self._note(data, *escape)
         depends_on_quotes = QUOTED_ESCAPE in data
         if self._fast and not depends_on_quotes:
             size, records, lines, suspects = self._fast(data, self.header)
             # The fast path stops at all other odd quotes.
             if self._quotes == [] and (
-                (suspects and not needs_quotes(data, self.header)) or has_escaped_quote(data)
+                (suspects and not needs_quotes(data, self.header))
+                or b'"' in escaped
+                or (b"\\" in escaped and b'\\"' in data)
             ):
                 self._check_quotes(data[:size])
             self._number += records

@@ -23,28 +23,29 @@ from typing import NamedTuple
 from wc.text.csv_header import Header, Layout
 
 
-def has_escaped_quote(data: bytes) -> bool:
+def escaped_characters(data: bytes) -> bytes:
+    """Return each distinct byte that a backslash would escape."""
     # Backslashes are rare, and searching for a single byte is 20 times as fast as for two.
-    at = -1
-    while (at := data.find(b"\\", at + 1)) >= 0:
-        if data.startswith(b'"', at + 1):
-            return True
-    return False
+    found, at = set(), -2
+    while (at := data.find(b"\\", at + 2, -1)) >= 0:
+        found.add(data[at + 1])
+    return bytes(found)
 
 
-def find_escape(records: bytes, header: Header) -> tuple[int, str] | None:
+def find_escape(records: bytes, header: Header, escaped: bytes) -> tuple[int, str] | None:
     r"""Find the first of the escapes that databases write, and return it like `find_odd_quote`.
 
     Escapes are ignored if a database would not have written the other backslashes, as in C:\Users.
     CSV with commas often holds source code, so there, the only sign is a field that is just \N.
+
+    ``escaped`` is the result of `escaped_characters`, and must not be empty.
     """
-    if b"\\" not in records:
-        return None
     separator = header.layout.separator.encode()
-    if separator in b"\t|" or len(header.names) == 1:
-        escapes = records.replace(b"\\\\", b"\\n")
-        if not re.search(rb"\\[^0abfnrtvN'|\t\r\n]", escapes) and b"\\" in escapes[:-1]:
-            return escapes.index(b"\\"), "escaped"
+    is_tsv = separator in b"\t|" or len(header.names) == 1
+    if is_tsv and not escaped.strip(b"0abfnrtvN'|\\\t\r\n"):
+        return records.index(b"\\"), "escaped"
+    if b"N" not in escaped:
+        return None
     null = re.search(rb"\\N(?<![^%b\r\n]..)[%b\r\n]" % (separator, separator), records)
     return null and (null.start(), "escaped")
 

@@ -71,7 +71,7 @@ def count_parts(
         progress(done)
 
     def adjusted(some: Columns) -> Columns:
-        if not tokenizer.startswith("letters"):  # The other rules change very few words.
+        if tokenizer.startswith(("whitespace", "tweets-csv")):  # These change very few words.
             wide = " ".join(filterfalse(str.isascii, some[0]))
             if "\ufeff" not in wide and is_normalized("NFC", wide):
                 return some

@@ -139,7 +139,7 @@ def _run(  # noqa: PLR0915
             for row in rows
         ]
         wanted_maps = request.options["maps"]
-        warnings += maps_warning(wanted_maps, files)
+        warnings += maps_warning(wanted_maps, files) + findings.uncommitted_notes()
         if tasks.version >= 3 and app["combines"]:
             warnings += _check_combiner(cluster, next(iter(hosts)), tasks, files)
 

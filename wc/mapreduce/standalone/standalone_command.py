@@ -25,6 +25,7 @@ from wc.core.files import archive
 from wc.core.files.user_paths import absolute, patterns
 from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
+from wc.jobs.findings import Findings
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Option, Reading
 from wc.jobs.manifests.manifest import InputFile, Manifest, group_small_files
 from wc.jobs.manifests.splits import Split
@@ -221,7 +222,8 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
         reader, combines, escapes = job.app.reader, job.app.combines, job.app.escapes
     cleanup.enter_context(app_environment.restored())  # The sequential engine loads the app again.
     errors = "replace" if job.most_bad else job.errors  # The tasks can skip invalid lines.
-    files = expand_all(chaining.resolve(globs), Reading(errors=errors, encoding=encoding))
+    findings = Findings()
+    files = expand_all(chaining.resolve(globs), Reading(errors=errors, encoding=encoding), findings)
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
     per_task = max(FILES_PER_TASK, -(-len(files) // MAX_MAPS))
@@ -231,7 +233,11 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
         replace(job, reader=reader, splits=splits),
         combiner_check.sample(files, reader) if combines else {},
         escapes,
-        [*source.warnings(arguments), *job_summary.maps_warning(options.maps, files)],
+        [
+            *source.warnings(arguments),
+            *job_summary.maps_warning(options.maps, files),
+            *findings.uncommitted_notes(),
+        ],
     )
 
 
