@@ -169,7 +169,7 @@ def _hint(findings: Findings) -> str:
         )
     if findings.keys and not findings.has_field:
         return (
-            f"The first records of {printable(min(findings.keys))} have no value for the chosen "
+            f"The start of {printable(min(findings.keys))} has no value for the chosen "
             f"field. Check --column. {_fields(findings)}"
         )
     return ""

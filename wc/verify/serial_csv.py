@@ -31,6 +31,7 @@ _CR, _LF, _SPACE = "\ud800", "\ud801", "\ud802"
 _QUOTE, _ESCAPE = "\ud803", "\ud804"
 # With --quoting spark, an escape only applies if a mark shows that its field was quoted.
 _SPARK_ESCAPE, _AFTER_QUOTE = "\ud805", "\ud806"
+_HAS_QUOTED_TEXT = re.compile(f'("+|{_AFTER_QUOTE}[^{_AFTER_QUOTE}]+){_AFTER_QUOTE}')
 _MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"'}
 # With --quoting escaped, an ASCII character after a backslash is shifted by this much.
 _SHIFT = 0xD900
@@ -248,7 +249,7 @@ def _value(fields: list[str], dialect: _Dialect) -> str:
 def _unmasked(text: str) -> str:
     if text.isascii():
         return text
-    if _SPARK_ESCAPE in text and not text.lstrip('"').startswith(_AFTER_QUOTE):
+    if _SPARK_ESCAPE in text and not _HAS_QUOTED_TEXT.match(text):
         text = text.replace(_SPARK_ESCAPE, "\\")
     return "" if text == _NULL else _MASK.sub(lambda mask: _MASKS.get(mask[0], ""), text)
 
