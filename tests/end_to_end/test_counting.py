@@ -100,6 +100,7 @@ def test_verify_compares_every_word_on_every_replica(cluster, bible, kjv):
         "differences": [],
         "reason": "",
         "without": [],
+        "uncounted": {"missed": [], "later": [], "unclear": []},
     }
 
 
