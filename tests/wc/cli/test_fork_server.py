@@ -4,6 +4,7 @@ import gc
 import io
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -90,7 +91,8 @@ def test_the_fork_server_does_not_change_the_output_or_exit_code_of_a_command(
     out, err = client.communicate(stdin)
 
     assert client.returncode == direct.value.code == exit_code
-    assert out == expected.out
+    timestamp = re.compile(r'"listed": [\d.]+')  # when `plan` ran
+    assert timestamp.sub("", out) == timestamp.sub("", expected.out)
     assert err.split() == expected.err.split()  # argparse wraps lines to fit the terminal
 
 
