@@ -13,7 +13,7 @@ import re
 from abc import ABC, abstractmethod
 from pathlib import Path
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 
 PERIOD_US = 100_000  # microseconds, the kernel's default
 MIN_QUOTA_US = 1_000  # the smallest quota that the kernel accepts

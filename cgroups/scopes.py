@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from cgroups.common.waiting import wait_until
+from faultline_common.waiting import wait_until
 
 SYSTEMD = (
     "org.freedesktop.systemd1",

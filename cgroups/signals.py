@@ -21,10 +21,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from cgroups import processes
-from cgroups.common import atomic_file
-from cgroups.common.file_locks import lock, try_lock
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.processes import Process
+from faultline_common.files import atomic_file
+from faultline_common.files.file_locks import lock, try_lock
 
 LIMIT = "limit"  # the file that stores the limit, as a percentage of one core
 THROTTLED = "throttled"  # a sparse file whose size is the number of throttled periods

@@ -9,7 +9,7 @@ import sys
 from importlib.machinery import ModuleSpec, PathFinder
 
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-_PACKAGES = ("faultline", "wc", "provision", "cgroups")
+_PACKAGES = ("faultline", "faultline_common", "wc", "provision", "cgroups")
 #: The start of a `python -P -c` program that uses this copy of faultline, installed or not.
 PREAMBLE = (
     f"import importlib.machinery, sys, types; sys.path.insert(0, {_ROOT!r});"

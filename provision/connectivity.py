@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from provision.agent.inspection import FindOverloadedPorts, Inspect, Inspection
 from provision.agent.probe import Probe, describe
 from provision.connect.agent import AgentError

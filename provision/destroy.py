@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from shlex import join, quote
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from provision import rosters, stored_results
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 
-from cgroups.common.waiting import wait_until
+from faultline_common.waiting import wait_until
 from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from provision import redis_queries
 from provision.connect.contract import run_as
 from provision.connect.hosts import Hosts, results_or_raise, split_results

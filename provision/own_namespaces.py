@@ -23,9 +23,9 @@ from pathlib import Path
 from socket import gethostname
 
 from cgroups import dispositions, scopes
-from cgroups.common import file_locks
-from cgroups.common.waiting import attempts
-from cgroups.common.wording import sentence
+from faultline_common.files import file_locks
+from faultline_common.waiting import attempts
+from faultline_common.wording import sentence
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.output import sudo_command
 

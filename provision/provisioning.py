@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from provision import mode_change, rollout, rosters
 from provision.agent.inspection import Inspect
 from provision.agent.programs.isolation import WARNING

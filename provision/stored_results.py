@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from cgroups.common.wording import plural, sentence
+from faultline_common.wording import plural, sentence
 from provision.connect.contract import ConnectionFailed, ConnectorError, ShellResult
 from provision.connect.hosts import Hosts, split_results
 from provision.host.supervision import REDIS

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import UsageError
 

@@ -6,12 +6,12 @@ import time
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
-from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.past_faults import WHILE_FULL, exit_lines
 from faultline.history.operation import OK, UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
+from faultline_common.wording import sentence
 from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener

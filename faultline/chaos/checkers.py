@@ -24,7 +24,6 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 
-from cgroups.common.wording import plural
 from faultline.chaos.scenario import NONE
 from faultline.history.inconclusive import last_fault
 from faultline.history.operation import OK, UNKNOWN, Operation
@@ -40,6 +39,7 @@ from faultline.history.verdict import (
     gather,
 )
 from faultline.runs.run_folders import HISTORY
+from faultline_common.wording import plural
 
 #: Marks a revision that may remove text, so that earlier counts may exceed the final counts.
 SHRINKS = "shrinks"

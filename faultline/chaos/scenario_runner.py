@@ -17,7 +17,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from cgroups.common.wording import plural, sentence
 from faultline.chaos import aftermath
 from faultline.chaos.aftermath import even_if_failed
 from faultline.chaos.checkers import READY, Judgement, judged
@@ -33,6 +32,7 @@ from faultline.runs.run_folders import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.tasks.command import Error
 from faultline.testing.saved_runs import read_logs
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import plural, sentence
 from provision.build.cache import version
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError

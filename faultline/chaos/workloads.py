@@ -13,7 +13,6 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from cgroups.common.waiting import wait_until
 from faultline.chaos.aftermath import even_if_failed
 from faultline.chaos.checkers import SHRINKS
 from faultline.chaos.scenario import NONE, Scenario
@@ -24,6 +23,7 @@ from faultline.history.recording import History
 from faultline.runs import recorded
 from faultline.tasks.command import Error
 from faultline.wc_client.job_hosts import Answer, JobHosts
+from faultline_common.waiting import wait_until
 from provision.build.cache import DATA
 from provision.inventory.schema import Inventory
 

@@ -13,11 +13,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from cgroups.common.wording import plural, sentence
 from faultline.counts.words import Counts, heading, host_states, with_job_state
 from faultline.jobs.progress.job_state import facts_of, job_state
 from faultline.jobs.progress.top_words import WordStream, tsv_stream, word_stream
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import plural, sentence
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError

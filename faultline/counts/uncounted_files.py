@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
-from cgroups.common.wording import plural
 from faultline.history import verdict as verdicts
 from faultline.jobs.plan_files import is_remote
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host
 from wc.core.files.redaction import printable

@@ -21,8 +21,6 @@ from typing import Any, NamedTuple, Required, TypedDict, cast
 
 import msgspec
 
-from cgroups.common.waiting import attempts
-from cgroups.common.wording import plural, sentence
 from faultline.counts import uncounted_files
 from faultline.counts.uncounted_files import UncountedFiles
 from faultline.history import verdict as verdicts
@@ -32,6 +30,8 @@ from faultline.jobs.mapreduce import job_output
 from faultline.jobs.progress import run_recording
 from faultline.jobs.progress.job_state import JobState, ask, facts_of, format_wait, job_state
 from faultline.wc_client.job_hosts import Answer, HostError, HostFile, JobHosts, host_file
+from faultline_common.waiting import attempts
+from faultline_common.wording import plural, sentence
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import LOCAL, Host, Inventory

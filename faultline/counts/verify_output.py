@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import time
 
-from cgroups.common.wording import plural, sentence
 from faultline.counts.uncounted_files import UncountedFiles, grouped
 from faultline.counts.verify import Verdict, result_of, with_uncounted
 from faultline.history import verdict as verdicts
+from faultline_common.wording import plural, sentence
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_duration, format_size, quote_word
 from provision.reporting.result import Listener, Result

@@ -9,12 +9,12 @@ from itertools import groupby
 from operator import eq, itemgetter
 from typing import Any, NotRequired, cast
 
-from cgroups.common.wording import plural
 from faultline.jobs import job_lookup
 from faultline.jobs.progress.job_state import JobState, ask, format_wait, job_state, latest
 from faultline.jobs.progress.top_words import ask_top, counts_of, groups_of, plain_rows, table
 from faultline.replicas.repair_report import Repair, repair_lines
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.wording import plural
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.formats import format_list, quote_word
 from provision.reporting.result import Result, reasons

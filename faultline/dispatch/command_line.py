@@ -22,8 +22,8 @@ from invoke.parser.context import ParserContext
 from invoke.parser.parser import Parser
 from invoke.tasks import Task
 
-from cgroups.common.wording import sentence
 from faultline.tasks.command import Command, Options
+from faultline_common.wording import sentence
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.output import with_program_name
 from provision.reporting.printer import AnyResult, Printer

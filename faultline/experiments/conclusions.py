@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from math import ceil, comb, inf
 from typing import Literal, NamedTuple
 
-from cgroups.common.wording import plural, sentence
 from faultline.experiments.experiment_result import BUSY, Result
+from faultline_common.wording import plural, sentence
 from provision.reporting.formats import format_list
 
 Finding = Literal["yes", "no", "not clear"]

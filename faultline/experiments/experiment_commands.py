@@ -13,7 +13,6 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
-from cgroups.common.wording import sentence
 from faultline.dispatch.temporary_cluster import enter_place_of_hosts
 from faultline.experiments import report_pages
 from faultline.experiments.background_load import mark_this_process
@@ -25,6 +24,7 @@ from faultline.experiments.model import Experiment, errors_of, load_custom
 from faultline.experiments.old_results import RENAMED
 from faultline.experiments.subject import Subject, subject
 from faultline.experiments.theory import explanation
+from faultline_common.wording import sentence
 from provision.reporting.exit_codes import CommandError, UsageError, handle_hangup
 from provision.reporting.result import Listener, reasons
 from provision.reporting.result import Result as Outcome

@@ -22,8 +22,6 @@ from typing import Any
 
 import psutil
 
-from cgroups.common.waiting import attempts
-from cgroups.common.wording import sentence
 from faultline.experiments.background_load import Meter
 from faultline.experiments.conclusions import answer, format_share
 from faultline.experiments.experiment_result import BUSY, Result
@@ -31,6 +29,8 @@ from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.experiments.model import Experiment, Measure, groups
 from faultline.experiments.old_results import is_older_wording
 from faultline.experiments.theory import agrees, explanation
+from faultline_common.waiting import attempts
+from faultline_common.wording import sentence
 from provision import user_files
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_duration, format_size

@@ -21,8 +21,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 from zlib import crc32
 
-from cgroups.common.waiting import attempts, wait_until
-from cgroups.common.wording import plural
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import write_inventory
 from faultline.experiments import generated_text
@@ -36,6 +34,8 @@ from faultline.faults.registry import KINDS
 from faultline.observe import timeline_chart
 from faultline.runs.run_folders import Run, RunFolders
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.waiting import attempts, wait_until
+from faultline_common.wording import plural
 from provision.build.cache import DATA, PACKAGES
 from provision.connect.hosts import Hosts
 from provision.named_inventory import open_inventory

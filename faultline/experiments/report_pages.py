@@ -11,10 +11,10 @@ from itertools import groupby
 from pathlib import Path
 from textwrap import fill
 
-from cgroups.common.wording import plural
 from faultline.experiments import conclusions
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.theory import explanation
+from faultline_common.wording import plural
 from provision.reporting.formats import format_times
 from provision.reporting.output import with_program_name
 

@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Any
 from zlib import crc32
 
-from cgroups.common.waiting import wait_until
-from cgroups.common.wording import plural
 from faultline.experiments.conclusions import UNKNOWN
 from faultline.experiments.lab import HOSTS, PER_HOST, LabCluster
 from faultline.experiments.theory import Expectations
 from faultline.solution.drivers import Drivers
 from faultline.solution.tweets import make_data
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.waiting import wait_until
+from faultline_common.wording import plural
 from provision.host import solution_files
 from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory

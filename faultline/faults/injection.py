@@ -6,11 +6,11 @@ import secrets
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Generic, Self, TypeVar
 
-from cgroups.common.wording import sentence
 from faultline.faults import answers
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.kind import ANY, HOST, FaultPlan, Kind
 from faultline.faults.targets import Target, select
+from faultline_common.wording import sentence
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.agent import AgentError, ignore_unprovisioned

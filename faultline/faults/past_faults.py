@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, TypedDict, cast
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from provision.agent.history import Lost, parse
 from provision.agent.history import since as faults_since
 from provision.connect import agent

@@ -26,7 +26,7 @@ from provision.reporting.exit_codes import CommandError
 #: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
 CODE, PACKAGE_PATH = Path(__file__).resolve().with_name("sandbox"), "faultline/grader/sandbox"
 #: The other code that the sandbox imports, to partition hosts and to word its messages.
-SHARED = ("provision", "cgroups", "faultline/faults/network/topology.py")
+SHARED = ("provision", "cgroups", "faultline_common", "faultline/faults/network/topology.py")
 #: The capabilities that the sandbox's root user needs to chown files and manage processes.
 CAPABILITIES = (
     "CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_ADMIN", "SETGID", "SETUID", "SYS_PTRACE",

@@ -9,7 +9,6 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from cgroups.common.wording import plural, sentence
 from faultline.grader.sandbox.sandbox_messages import NO_CHECKPOINT, TIMED_OUT, Outcome
 from faultline.solution.miscounts import (
     Expected,
@@ -21,6 +20,7 @@ from faultline.solution.miscounts import (
     tokenizer_difference,
     word_rule,
 )
+from faultline_common.wording import plural, sentence
 from provision.reporting.formats import format_list, format_times
 
 #: The errors that Python raises when a float is used as a string.

@@ -12,7 +12,6 @@ from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from cgroups.common.wording import plural, sentence
 from faultline.grader.bubblewrap import is_rootless
 from faultline.grader.course_environment import prepare, with_greenlet
 from faultline.grader.grades.grade_store import (
@@ -40,6 +39,7 @@ from faultline.grader.sandbox.sandbox_messages import (
 )
 from faultline.grader.submissions import find
 from faultline.solution.tweets import make_data
+from faultline_common.wording import plural, sentence
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement

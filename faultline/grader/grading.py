@@ -14,7 +14,6 @@ from pathlib import Path
 
 import psutil
 
-from cgroups.common.wording import plural
 from faultline.grader import bubblewrap
 from faultline.grader.course_environment import Environment
 from faultline.grader.grades.grade_store import GradedRun, GradeRecord, Store
@@ -29,6 +28,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     Task,
 )
 from faultline.grader.submissions import Submission
+from faultline_common.wording import plural
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration
 

@@ -14,10 +14,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Literal, Protocol
 
-from cgroups.common.wording import plural, sentence
 from faultline.grader.causes import cause, is_unrecognizable, replica_cause
 from faultline.grader.sandbox.sandbox_messages import MISSES, NO_FAULTS, SEARCH, SEARCHES, Outcome
 from faultline.solution.miscounts import SHOWN, Expected, Wrong, add_up, list_files
+from faultline_common.wording import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
 #: The safety factor applied to the estimated run time when suggesting a --timeout.

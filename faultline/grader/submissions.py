@@ -24,8 +24,8 @@ from pathlib import Path, PurePosixPath
 from typing import IO
 from zipfile import BadZipFile, ZipFile
 
-from cgroups.common.wording import plural, sentence
 from faultline.grader.escaping import plain
+from faultline_common.wording import plural, sentence
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_size
 

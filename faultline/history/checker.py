@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.history import inconclusive
 from faultline.history.counters import check_counter, is_increment_seen
 from faultline.history.linearizability.registers import check_register
@@ -38,6 +37,7 @@ from faultline.history.verdict import (
     gather,
     quote_errors,
 )
+from faultline_common.wording import plural
 from provision.reporting.formats import format_list
 
 __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]

@@ -19,11 +19,11 @@ from dataclasses import replace
 from itertools import accumulate, pairwise, takewhile
 from operator import attrgetter
 
-from cgroups.common.wording import plural
 from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
 from faultline.history.operation import FAIL, OK, READS, Operation, shortened
 from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict
+from faultline_common.wording import plural
 
 _INTEGER = re.compile(r"\s*([-+]?[0-9]{1,100})(\.0*)?\s*")
 #: Each client's reads after the last increment.

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from cgroups.common.wording import plural, sentence
+from faultline_common.wording import plural, sentence
 from provision.reporting.exit_codes import UsageError
 
 #: Values of ``result``. A failed operation had no effect. An unknown operation may take effect at

@@ -9,11 +9,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
-from cgroups.common.wording import plural
 from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
 from faultline.history.operation import FAIL, OK, Operation, canonical, grouped, shortened
 from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict, quote_errors
+from faultline_common.wording import plural
 
 
 def check_set(

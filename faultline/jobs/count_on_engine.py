@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
-from cgroups.common.wording import plural
 from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_request import JobRequest, job_request
 from faultline.jobs.progress.top_words import table
+from faultline_common.wording import plural
 from provision.build import extension
 from provision.inventory.schema import Inventory
 from provision.inventory.units import count

@@ -7,7 +7,7 @@ from typing import Any, TypedDict
 
 import msgspec
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener

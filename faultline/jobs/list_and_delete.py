@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TypedDict
 
-from cgroups.common.wording import plural
 from faultline.jobs.job_lookup import JobError, require
 from faultline.jobs.progress.job_state import ENDED, JobState, job_state, state_label, unanswered
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_age, format_size

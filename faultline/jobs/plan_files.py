@@ -18,11 +18,11 @@ from contextlib import contextmanager
 from urllib.parse import urlsplit
 from zlib import crc32
 
-from cgroups.common.wording import plural, sentence
 from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import plural, sentence
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import Host, Inventory

@@ -15,7 +15,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypedDict
 
-from cgroups.common.wording import plural
 from faultline.jobs import input_patterns, old_jobs
 from faultline.jobs.input_patterns import format_globs
 from faultline.jobs.job_lookup import JobError, all_origins, require
@@ -27,6 +26,7 @@ from faultline.jobs.job_request import (
 )
 from faultline.jobs.plan_files import SIZE, assign_files, files_per_split, plan
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.formats import format_inputs

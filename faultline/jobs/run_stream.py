@@ -10,7 +10,6 @@ from typing import Any, TypedDict, cast
 
 from msgspec import structs
 
-from cgroups.common.wording import plural, sentence
 from faultline.jobs import input_notes, job_lookup, list_and_delete
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import TRIAL_SECONDS, JobRequest
@@ -26,6 +25,7 @@ from faultline.runs.run_folders import SHED
 from faultline.runs.seconds import Row
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import plural, sentence
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Interrupted

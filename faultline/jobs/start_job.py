@@ -10,7 +10,6 @@ from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
-from cgroups.common.wording import plural
 from faultline.jobs import input_notes, list_and_delete, sample_job
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest, warn_of_ignored
@@ -23,6 +22,7 @@ from faultline.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import Detached
 from provision.reporting.result import Listener, Result

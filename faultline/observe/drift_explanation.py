@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 
-from cgroups.common.wording import plural
 from faultline.observe.cluster_status import JobStatus, Status
 from faultline.wc_client.split_rows import totals_of
+from faultline_common.wording import plural
 from provision.reporting.formats import format_list
 
 #: How many of each replica's splits are in each state (see faultline/wc_client/drift.py).

@@ -10,10 +10,10 @@ from queue import Queue
 from shlex import quote
 from typing import NotRequired, TypedDict
 
-from cgroups.common.wording import sentence
 from faultline.runs.host_logs import HostLog
 from faultline.runs.log_lines import Line, display_text, row
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.wording import sentence
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory

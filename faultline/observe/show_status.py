@@ -8,10 +8,10 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, TextIO
 
-from cgroups.common.wording import sentence
 from faultline.jobs import job_lookup
 from faultline.observe.cluster_status import Status, gather, is_down
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
 from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener, Result

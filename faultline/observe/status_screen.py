@@ -13,13 +13,13 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from cgroups.common.wording import plural
 from faultline.jobs.progress import workers
 from faultline.jobs.progress.job_state import events, format_wait
 from faultline.observe.cluster_status import HostStatus, ReplicaStatus, Status, is_down
 from faultline.observe.drift_explanation import explain
 from faultline.wc_client import split_rows
 from faultline.wc_client.drift import latest_repair_text, repair_texts
+from faultline_common.wording import plural
 from provision.reporting.formats import (
     columns,
     format_age,

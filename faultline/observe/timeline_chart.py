@@ -15,11 +15,11 @@ from datetime import datetime
 from textwrap import shorten
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.faults.registry import KINDS
 from faultline.observe.timeline_close_up import CloseUp, read_close_up, read_witness
 from faultline.runs.record_history import client_events
 from faultline.runs.run_folders import HISTORY, Run
+from faultline_common.wording import plural
 from provision.reporting.formats import format_duration
 
 #: The maximum length of a finding, so that it fits on one line of the image.

@@ -8,12 +8,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypedDict, cast
 
-from cgroups.common.wording import plural
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline.jobs import job_lookup
 from faultline.replicas.read_repair_command import repair_replicas
 from faultline.replicas.repair_report import Repair, unreachable_lines
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts, host_file
+from faultline_common.wording import plural
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError

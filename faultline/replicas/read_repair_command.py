@@ -7,10 +7,10 @@ prints the result.
 from collections.abc import Iterable, Sequence
 from typing import TypeVar, cast
 
-from cgroups.common.wording import sentence
 from faultline.jobs import job_lookup
 from faultline.replicas.repair_report import Repair, repair_lines
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
 from provision.reporting.result import Listener, Result
 from wc.core.replies import RepairResult

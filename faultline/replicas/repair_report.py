@@ -2,9 +2,9 @@
 
 from typing import NotRequired
 
-from cgroups.common.wording import plural
 from faultline.wc_client import split_rows
 from faultline.wc_client.drift import copies_text
+from faultline_common.wording import plural
 from provision.reporting.formats import (
     columns,
     format_duration,

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.runs.seconds import Row
 from faultline.wc_client.drift import repair_texts
+from faultline_common.wording import plural
 from provision.reporting.formats import format_checkpoint
 
 Event = dict[str, Any]

@@ -19,7 +19,6 @@ from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
-from cgroups.common.wording import plural
 from faultline.faults.past_faults import describe_losses
 from faultline.history.availability import AVAILABILITY
 from faultline.history.operation import OK, Operation, grouped
@@ -27,6 +26,7 @@ from faultline.history.verdict import INVALID, During, Evidence
 from faultline.runs.host_logs import EXITS
 from faultline.runs.log_lines import Line, continued, display_text, escaped, row, split_time
 from faultline.runs.run_folders import Run, RunFolders
+from faultline_common.wording import plural
 
 #: The most rows in the list around a violation, and in the list of the last lines.
 ROWS, LAST_ROWS = 55, 20

@@ -18,7 +18,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from cgroups.common import file_locks
+from faultline_common.files import file_locks
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 from provision.reporting.exit_codes import CommandError

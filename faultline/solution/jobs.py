@@ -14,15 +14,15 @@ from contextlib import contextmanager, suppress
 from glob import escape
 from pathlib import Path
 
-from cgroups.common import file_locks
-from cgroups.common.waiting import attempts, wait_until
-from cgroups.common.wording import plural
 from faultline.jobs.progress.job_state import facts_of
 from faultline.observe.cluster_status import gather, problems
 from faultline.solution.drivers import PATIENCE_SECONDS, SETTLE_SECONDS, Drivers, SolutionError
 from faultline.solution.host.records import END, HOLD, PLAN, RUNNING, File, Kind, Plan, checksum
 from faultline.solution.miscounts import SERIAL, list_files, markers
 from faultline.solution.tweets import make_data
+from faultline_common.files import file_locks
+from faultline_common.waiting import attempts, wait_until
+from faultline_common.wording import plural
 from provision.build.extras import install_command
 from provision.reporting.exit_codes import UsageError
 from wc.core.files import user_paths

@@ -18,7 +18,7 @@ from heapq import nsmallest
 from itertools import islice, product
 from runpy import run_path
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from provision.build.cache import DATA
 from provision.reporting.formats import format_list
 

@@ -7,11 +7,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.counts.verify import Verdict, mismatch_lines
 from faultline.solution import jobs, miscounts
 from faultline.solution.drivers import Drivers, SolutionError
 from faultline.solution.host.records import File, Plan, checksum
+from faultline_common.wording import plural
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list, format_times
 

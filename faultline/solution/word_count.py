@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.history.verdict import Verdict
 from faultline.jobs import option_values as allowed
 from faultline.jobs.job_request import DURATION, RATE
@@ -29,6 +28,7 @@ from faultline.solution.drivers import Drivers
 from faultline.solution.host.records import END, Plan
 from faultline.solution.recording import record
 from faultline.solution.verify import verdict_lines, verify
+from faultline_common.wording import plural
 from provision.host import solution_files
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, QuantityOption, listed

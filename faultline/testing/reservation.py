@@ -30,11 +30,11 @@ from zlib import crc32
 import toml
 
 from cgroups import dispositions, scopes
-from cgroups.common import file_locks
-from cgroups.common.waiting import wait_until
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import destroy, is_absent
 from faultline.imports import PREAMBLE
+from faultline_common.files import file_locks
+from faultline_common.waiting import wait_until
 from provision import own_namespaces
 from provision.agent.programs.process_tree import descendants
 from provision.connect.factory import capabilities

@@ -8,8 +8,8 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.wording import plural
 from provision.reporting.formats import format_age, format_list
 from wc.core import bitmap
 from wc.core.replies import JobFacts

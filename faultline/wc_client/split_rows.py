@@ -14,8 +14,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import TypedDict
 
-from cgroups.common.wording import plural
 from faultline.wc_client.drift import Dots, compare
+from faultline_common.wording import plural
 from wc.core import bitmap
 
 #: How many boxes fit in an 80-column terminal, next to the other columns.

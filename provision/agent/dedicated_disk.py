@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from cgroups.common import file_locks
-from cgroups.common.atomic_file import opened, sync
-from cgroups.common.waiting import attempts
+from faultline_common.files import file_locks
+from faultline_common.files.atomic_file import opened, sync
+from faultline_common.waiting import attempts
 from provision.agent import system_commands
 from provision.agent.protocol import ON_DISK, Request
 

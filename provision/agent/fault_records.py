@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cgroups import processes
-from cgroups.common import atomic_file
-from cgroups.common.file_locks import try_lock
-from cgroups.common.waiting import wait_until
 from cgroups.processes import Process
+from faultline_common.files import atomic_file
+from faultline_common.files.file_locks import try_lock
+from faultline_common.waiting import wait_until
 from provision.agent import history
 from provision.agent.legacy_records import upgrade_record
 

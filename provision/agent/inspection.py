@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from cgroups import processes
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from provision.agent import accounts
 from provision.agent.faults.engine import ActiveFault, ListFaults, ended_by_reboot
 from provision.agent.programs import process_tree, supervisord

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NoReturn, TypedDict
 
 from cgroups import dispositions, processes, scopes
-from cgroups.common import file_locks
+from faultline_common.files import file_locks
 from provision.agent.protocol import Request
 
 

@@ -12,7 +12,7 @@ import os
 from provision.build.cache import IN_CHECKOUT, PACKAGES
 from provision.user_files import acting_as_owner
 
-NAMES = ("cgroups", "faultline", "provision", "wc")
+NAMES = ("cgroups", "faultline", "faultline_common", "provision", "wc")
 
 
 def compile_checkout() -> None:

@@ -21,7 +21,7 @@ from tempfile import NamedTemporaryFile
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
-from cgroups.common.file_locks import locked
+from faultline_common.files.file_locks import locked
 from provision.build.cache import cache
 from provision.build.wheels import Bundle, Platform, WheelError, download, runnable
 from provision.system_programs import is_linux

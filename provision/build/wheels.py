@@ -29,7 +29,7 @@ from provision.build.cache import DATA, PACKAGES, cache
 from provision.build.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
-HOST_PACKAGES = ("wc", "cgroups", "provision/agent")
+HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "provision/agent")
 #: The `faults.host` modules that older versions ran on hosts. See provision/agent/legacy.py.
 LEGACY_MODULES = (
     "__main__", "delay", "disk", "filler", "halt", "power", "prepare", "probe", "ready", "reaper",

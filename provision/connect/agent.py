@@ -169,11 +169,14 @@ def _sources() -> str:
     import base64  # noqa: PLC0415 - few calls need these
     import zlib  # noqa: PLC0415
 
-    sources = {"provision": ""}
-    for package in ("provision/agent", "cgroups"):
+    sources = {"provision": "", "cgroups.common": ""}
+    for package in ("provision/agent", "cgroups", "faultline_common"):
         for path in (PACKAGES / package).rglob("*.py"):
             name = ".".join(path.relative_to(PACKAGES).with_suffix("").parts)
             sources[name.removesuffix(".__init__")] = path.read_text("utf-8")
+    # This copy of `cgroups` hides the host's, from which an older word count imports these modules.
+    for name in ("files.atomic_file", "files.file_locks", "waiting", "wording"):
+        sources[f"cgroups.common.{name.rpartition('.')[2]}"] = sources[f"faultline_common.{name}"]
     return base64.b64encode(zlib.compress(json.dumps(sources).encode())).decode()
 
 

@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Lock, Thread
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from provision import system_programs
 from provision.connect import ssh_config
 from provision.connect.contract import (

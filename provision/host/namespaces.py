@@ -17,8 +17,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from cgroups import processes
-from cgroups.common.waiting import attempts
-from cgroups.common.wording import sentence
+from faultline_common.waiting import attempts
+from faultline_common.wording import sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.local_connectors import NAMESPACES
 from provision.inventory.schema import Host, Inventory, switch_address

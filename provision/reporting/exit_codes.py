@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from provision.reporting.output import print_json, print_text, with_program_name
 
 DONE, FAILED, UNKNOWN, INTERRUPTED = 0, 1, 2, 130

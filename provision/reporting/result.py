@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Generic, TextIO, TypeVar
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from provision.reporting.exit_codes import UsageError
 
 A_co = TypeVar("A_co", bound=Mapping[str, object], covariant=True)

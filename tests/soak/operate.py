@@ -22,7 +22,7 @@ from tempfile import TemporaryDirectory
 
 import toml
 
-from cgroups.common.waiting import wait_until
+from faultline_common.waiting import wait_until
 from provision.reporting.exit_codes import handle_interruptions
 from tests.end_to_end.old_versions import old_version
 from tests.netns import TestCluster, netns_cluster

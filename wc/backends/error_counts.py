@@ -21,7 +21,7 @@ from typing import Any
 
 import redis
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 
 #: {replica: {kind: {"count", "text": latest message, "at": its Unix timestamp}}}
 Counts = dict[str, dict[str, dict[str, Any]]]

@@ -9,7 +9,7 @@ import sys
 from functools import partial
 from typing import Any
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from wc.backends.backend_types import Unavailable
 from wc.backends.raft.membership import Member
 from wc.backends.redis import functions

@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from cgroups.common.waiting import wait_until
+from faultline_common.waiting import wait_until
 from wc.backends.backend_types import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, functions, keys, running_settings

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.core.errors import WordCountError
 from wc.core.host_settings import HostSettings
 from wc.core.versions import FORMAT

@@ -13,7 +13,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from cgroups.common.file_locks import lock, try_lock
+from faultline_common.files.file_locks import lock, try_lock
 
 #: Every crash point (wc/worker/crash_points.py) is also a hold point. These are the others.
 NAMES = (

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from wc.core import worker_files
 
 #: How many individual batches and per-job totals to keep.

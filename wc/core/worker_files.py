@@ -7,7 +7,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 
 FOLDER = ".workers"
 #: Appears in every worker's command line.

@@ -11,7 +11,7 @@ import logging
 import time
 from collections.abc import Iterable, Sequence
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.core import bitmap
 from wc.core.flow import pacing
 from wc.crdt.status import JobStatus, OriginStatus

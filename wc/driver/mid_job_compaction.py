@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.backends.backend_types import Rejected
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext

@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from cgroups.common.waiting import wait_until
-from cgroups.common.wording import plural
+from faultline_common.waiting import wait_until
+from faultline_common.wording import plural
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.core import hold_points

@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Callable
 from typing import Any, BinaryIO, Protocol
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.inputs.window_guard import NotEnoughMemory, WindowGuard
 from wc.jobs.manifests.splits import Compression
 

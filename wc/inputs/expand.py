@@ -18,7 +18,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from cgroups.common.wording import plural, sentence
+from faultline_common.wording import plural, sentence
 from wc.core.errors import WordCountError
 from wc.core.files.redaction import is_link, printable, without_secret
 from wc.core.files.user_paths import FILE, escape, is_literal, unescape

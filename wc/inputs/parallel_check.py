@@ -38,7 +38,7 @@ HELPER_SECONDS, SAMPLE_SECONDS = 1.0, 0.1
 PER_FILE = ("skipped", "unclear", "unchecked")
 #: Imports this copy of our code, in preference to any version that is installed.
 BOOTSTRAP = (
-    "import sys; sys.path.insert(0, sys.argv.pop()); import cgroups, wc; del sys.path[0]; "
+    "import sys; sys.path.insert(0, sys.argv.pop()); import faultline_common, wc; del sys.path[0]; "
     f"from {__name__} import serve; serve()"
 )
 

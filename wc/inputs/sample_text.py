@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cgroups.common import atomic_file
-from cgroups.common.file_locks import locked
-from cgroups.common.wording import sentence
+from faultline_common.files import atomic_file
+from faultline_common.files.file_locks import locked
+from faultline_common.wording import sentence
 from wc.counts import kernel
 from wc.inputs.expand import InputError
 

@@ -23,7 +23,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, cast
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.core.files.redaction import is_link, printable, without_secret
 
 #: Metadata fields that identify a file's version, in order of preference. They vary by store.

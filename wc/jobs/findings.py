@@ -6,7 +6,7 @@ from typing import TypedDict
 
 import msgspec
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.core.decoding import decodable
 from wc.core.files.redaction import printable
 

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cgroups.common import atomic_file
-from cgroups.common.file_locks import locked
+from faultline_common.files import atomic_file
+from faultline_common.files.file_locks import locked
 from wc.jobs import old_formats, tombstones, wakeup_pipe
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest

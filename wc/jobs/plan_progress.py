@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 
 NAME = ".planning.json"
 #: The minimum interval between writes, and the age at which the file is considered stale.

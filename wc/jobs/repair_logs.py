@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from wc.core.files import json_lines
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from wc.core.files.archive import unpack
 from wc.jobs.tasks import Workspace
 

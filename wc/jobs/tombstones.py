@@ -12,8 +12,8 @@ import json
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from cgroups.common import atomic_file
-from cgroups.common.file_locks import locked
+from faultline_common.files import atomic_file
+from faultline_common.files.file_locks import locked
 
 #: Maps each deleted job's name to its origins, which are needed to find its Redis keys.
 Tombstones = Mapping[str, Collection[str]]

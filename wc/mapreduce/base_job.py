@@ -26,8 +26,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, ClassVar, Self, cast
 
-from cgroups.common import atomic_file
-from cgroups.common.wording import sentence
+from faultline_common.files import atomic_file
+from faultline_common.wording import sentence
 from wc.core.files import json_lines
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split

@@ -14,7 +14,7 @@ from typing import Any, Self
 
 from msgspec import structs
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.core.errors import AppError
 from wc.jobs.manifests.splits import Split
 from wc.jobs.tasks import VERSION, Workspace

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.core.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce.base_job import WARNING_PREFIX, Counters

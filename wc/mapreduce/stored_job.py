@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import cast
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.inputs import s3, storage
 from wc.mapreduce import sorted_runs
 from wc.mapreduce.base_job import Counters, Job

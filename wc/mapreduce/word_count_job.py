@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.core.errors import CannotRunJob
 from wc.counts import delta, kernel
 from wc.inputs import split_counts, storage

@@ -21,8 +21,8 @@ from typing import Any
 
 import msgspec
 
-from cgroups.common import atomic_file
-from cgroups.common.file_locks import locked
+from faultline_common.files import atomic_file
+from faultline_common.files.file_locks import locked
 from wc.backends.backend_types import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save

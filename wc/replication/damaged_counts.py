@@ -11,7 +11,7 @@ import logging
 from collections.abc import Sequence
 from functools import partial
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.core.flow.delta_batches import Fetch, batches

@@ -23,7 +23,7 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ReplicaReading

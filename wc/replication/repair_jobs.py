@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica

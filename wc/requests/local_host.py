@@ -6,7 +6,7 @@ import json
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from wc.core.config import Config
 from wc.jobs import job_folder, tombstones
 from wc.jobs.job_folder import JobFolder

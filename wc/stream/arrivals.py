@@ -19,7 +19,7 @@ from pathlib import Path
 
 from watchdog.observers.inotify import InotifyObserver
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from wc.core.files import json_lines
 from wc.core.files.redaction import printable
 from wc.inputs.decompress import DECOMPRESSORS

@@ -18,7 +18,7 @@ from contextlib import suppress
 from math import inf
 from typing import Any
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.backends.backend_types import DueSplit, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet

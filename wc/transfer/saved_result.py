@@ -21,8 +21,8 @@ from pathlib import Path
 
 import msgspec
 
-from cgroups.common import atomic_file
-from cgroups.common.wording import plural, sentence
+from faultline_common.files import atomic_file
+from faultline_common.wording import plural, sentence
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore

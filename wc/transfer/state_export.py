@@ -14,8 +14,8 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from cgroups.common import atomic_file
-from cgroups.common.wording import plural
+from faultline_common.files import atomic_file
+from faultline_common.wording import plural
 from wc.backends.redis.replica import Replica
 from wc.core import bitmap
 from wc.core.flow.delta_batches import batches

@@ -25,7 +25,7 @@ from tempfile import TemporaryFile
 from threading import Lock
 from typing import IO
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.core.files.redaction import without_secret
 from wc.inputs import storage
 from wc.jobs.job_options import Reading

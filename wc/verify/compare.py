@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from cgroups.common.wording import sentence
+from faultline_common.wording import sentence
 from wc.backends.backend_types import Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.core.errors import WordCountError

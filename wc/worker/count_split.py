@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from cgroups.common.wording import plural, sentence
+from faultline_common.wording import plural, sentence
 from wc.backends.backend_types import Claim
 from wc.core.files.redaction import without_secret
 from wc.core.redis_limits import LARGEST_VALUE

@@ -12,7 +12,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Iterable
 
-from cgroups.common.wording import plural
+from faultline_common.wording import plural
 from wc.backends.backend_types import Claim, Unavailable
 from wc.backends.replica_set import ReplicaSet
 

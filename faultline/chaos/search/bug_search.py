@@ -13,7 +13,6 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.chaos.chaos_commands import load_written, rehearse
 from faultline.chaos.chaos_options import ChaosOptions
 from faultline.chaos.scenario import NONE, Scenario, Step, parse_step, require_faults
@@ -36,6 +35,7 @@ from faultline.tasks.option_types import Duration
 from faultline.testing.clients.block import ClientPlan
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import run_name
+from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration, one_of
 from provision.reporting.exit_codes import UsageError

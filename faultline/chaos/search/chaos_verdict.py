@@ -11,7 +11,6 @@ from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
-from cgroups.common.wording import plural
 from faultline.chaos.chaos_commands import replay_command
 from faultline.chaos.scenario import Scenario, Step
 from faultline.dispatch.core_cluster import CoreCluster
@@ -19,6 +18,7 @@ from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
 from faultline.runs.moment import last_lines, losses, moment
 from faultline.runs.run_folders import Run, RunFolders
 from faultline.tasks.command import Error
+from faultline_common.wording import plural
 
 #: The subdirectory of a shrunk run that contains the run that failed first.
 ORIGINAL = "original"

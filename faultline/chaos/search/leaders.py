@@ -22,13 +22,13 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any, TextIO
 
-from cgroups.common.waiting import wait_until
 from faultline.chaos.scenario import Step
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.recording import wall_clock
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
 from faultline.testing.clients.client_process import ClientHistory, Host
+from faultline_common.waiting import wait_until
 from provision.inventory.schema import Inventory
 
 FindLeader = Callable[[Host], object]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from functools import partial
 
-from cgroups.common.wording import plural
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, ratio
+from faultline_common.wording import plural
 
 EFFICIENCY = "efficiency Ts / (p Tp)"
 

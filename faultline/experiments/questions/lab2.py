@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from cgroups.common.waiting import wait_until
 from faultline.experiments.experiment_result import Expected
 from faultline.experiments.lab import WORKERS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import about, figure
 from faultline.faults.kinds.crash import REACHED
+from faultline_common.waiting import wait_until
 
 #: How many seconds to wait for a resumed worker to commit the split it was working on.
 LATE_SECONDS = 20.0

@@ -6,10 +6,10 @@ import time
 from functools import partial
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, ratio
+from faultline_common.wording import plural
 from provision.named_inventory import open_inventory
 
 #: Settings for a single Redis server that relies on checkpoints for durability.

@@ -9,12 +9,12 @@ from functools import cache, lru_cache, partial
 from itertools import count as numbers
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.experiments.conclusions import UNKNOWN, WORDS_COUNTED
 from faultline.experiments.lab import HOSTS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.wording import plural
 from provision.reporting.formats import format_size
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter

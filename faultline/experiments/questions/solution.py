@@ -10,11 +10,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from cgroups.common.wording import plural
 from faultline.experiments.lab import HOSTS, PER_HOST, WORKERS
 from faultline.experiments.model import Arms, Experiment
 from faultline.experiments.questions import lab1, lab2, lab3, lab4, lab5
 from faultline.experiments.solution_lab import SolutionLab
+from faultline_common.wording import plural
 
 #: The rate of a stream in files per second, which keeps slow workers busy about half of the time.
 RATE = 80

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from cgroups.common.wording import sentence
 from faultline.faults.answers import LeftOpen
+from faultline_common.wording import sentence
 from provision.agent.faults.interfaces import Device, Interfaces
 from provision.connect.ssh_config import target
 from provision.inventory.schema import Host, Inventory

@@ -16,7 +16,6 @@ from typing import Any, Literal
 
 import msgspec
 
-from cgroups.common.file_locks import try_lock
 from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.sandbox_messages import (
     LAB_5,
@@ -27,6 +26,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     Outcome,
 )
 from faultline.grader.submissions import Submission
+from faultline_common.files.file_locks import try_lock
 from provision.reporting.exit_codes import UsageError
 from wc.core.decoding import decodable
 

@@ -12,7 +12,6 @@ from statistics import median
 from textwrap import fill, indent
 from typing import Any
 
-from cgroups.common.wording import plural, sentence
 from faultline.grader.escaping import cells, plain
 from faultline.grader.grades import trace
 from faultline.grader.grades.grade_store import (
@@ -32,6 +31,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     WORDS,
     WORDS_QUESTION,
 )
+from faultline_common.wording import plural, sentence
 from provision import user_files
 from provision.reporting.formats import format_list, format_size
 from provision.reporting.output import with_program_name

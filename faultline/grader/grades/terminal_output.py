@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, TypedDict
 
-from cgroups.common.wording import plural
 from faultline.grader.causes import exception
 from faultline.grader.escaping import cells, plain
 from faultline.grader.grades.grade_store import GradedRun, GradeRecord
 from faultline.grader.grades.gradebook import describe_measurements, reproduce
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.trace import coverage, failure, story
+from faultline_common.wording import plural
 from provision.reporting.formats import format_duration, format_size
 from provision.reporting.result import Listener, Result, reasons
 

@@ -20,9 +20,9 @@ from dataclasses import dataclass
 import psutil
 from redis.exceptions import RedisError
 
-from cgroups.common.waiting import attempts, wait_until
 from faultline.grader.sandbox.redis_service import RedisService
 from faultline.grader.sandbox.user_processes import descendants, resume, survey, suspend
+from faultline_common.waiting import attempts, wait_until
 
 #: The commands that fetch a stream entry, and the commands that can write even though they are not
 #: in the "write" ACL category.

@@ -17,7 +17,6 @@ from signal import SIGKILL
 import psutil
 from redis.exceptions import ResponseError
 
-from cgroups.common.waiting import attempts
 from faultline.grader.sandbox import load
 from faultline.grader.sandbox.paused_writes import (
     GET_ENTRY,
@@ -34,6 +33,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     NO_FAULTS,
 )
 from faultline.grader.sandbox.user_processes import descendants, is_alive, resume
+from faultline_common.waiting import attempts
 
 #: The final kill happens when this many files are unread, just before the workers run out of work.
 LAST = 24

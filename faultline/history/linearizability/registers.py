@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from cgroups.common.wording import plural
 from faultline.history.linearizability.register_steps import (
     EMPTY,
     RegisterStep,
@@ -29,6 +28,7 @@ from faultline.history.linearizability.zones import Zones
 from faultline.history.operation import FAIL, Operation, canonical, shortened
 from faultline.history.shrinking import shrink
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict, quote_errors
+from faultline_common.wording import plural
 
 #: A function that returns a non-linearizable subset of the given steps, or [].
 Checker = Callable[[Sequence[RegisterStep]], Sequence[RegisterStep]]

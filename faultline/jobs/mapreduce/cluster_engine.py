@@ -18,7 +18,6 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from cgroups.common.wording import plural, sentence
 from faultline.jobs import job_lookup, old_jobs
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import require_same
@@ -33,6 +32,7 @@ from faultline.jobs.run_map_reduce import Output
 from faultline.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.wording import plural, sentence
 from provision.connect.contract import CommandFailed, ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise

@@ -16,10 +16,10 @@ from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from cgroups.common.atomic_file import sync
 from faultline.history.verdict import UNKNOWN, Verdict
 from faultline.jobs.job_lookup import JobError
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.files.atomic_file import sync
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 from provision.user_files import acting_as_owner

@@ -17,7 +17,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Literal, TextIO, get_args
 
-from cgroups.common.wording import plural
 from faultline.jobs.progress.job_state import (
     JobState,
     ask,
@@ -27,6 +26,7 @@ from faultline.jobs.progress.job_state import (
     silent_steps,
 )
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from provision.reporting.exit_codes import CommandError

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Any, TypedDict
 
-from cgroups.common.wording import plural
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.wording import plural
 from provision.inventory.schema import Host
 from provision.reporting.formats import format_list
 from wc.core.replies import (

@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from itertools import pairwise
 from typing import Any, TextIO, TypedDict
 
-from cgroups.common.wording import plural
 from faultline.jobs.progress.job_progress import LINE_SECONDS, PIPED_WIDTH, Progress, indented
 from faultline.jobs.progress.job_results import dead_lines, final_state, uncounted_lines
 from faultline.jobs.progress.job_state import events, format_wait, losses
@@ -23,6 +22,7 @@ from faultline.runs.recorded import RunData
 from faultline.runs.seconds import PARTS, PERCENTILES, Row, merged, percentile, seconds
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import Answer, JobHosts
+from faultline_common.wording import plural
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
 from provision.reporting.formats import format_duration, format_list, format_size, printable

@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import ClassVar
 
 from cgroups import dispositions
-from cgroups.common.wording import sentence
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
 from faultline.history.availability import AVAILABILITY
@@ -40,6 +39,7 @@ from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.globals_snapshot import Modules, dumps, warning_of_changes
 from faultline.testing.fixture_environment import cluster_environment, current_test
 from faultline.testing.saved_runs import run_name, save_run
+from faultline_common.wording import sentence
 from provision.agent.faults.program_faults import MARKER
 from provision.agent.programs.capture import Capture, unstamped
 from provision.connect.factory import connect_from_outside

@@ -59,7 +59,10 @@ SETTINGS = ("host", "port", "db", "database", "url", "base_url", "dsn")
 #: The directories of the standard library and of faultline itself.
 NOT_USER_CODE = (
     f"{os.path.dirname(os.__file__)}/",
-    *(f"{PACKAGES}/{name}/" for name in ("faultline", "provision", "cgroups", "wc")),
+    *(
+        f"{PACKAGES}/{name}/"
+        for name in ("faultline", "faultline_common", "provision", "cgroups", "wc")
+    ),
 )
 CACHED_FUNCTION = type(cache(int))
 MISSING: Any = object()

@@ -7,7 +7,7 @@ import errno
 import os
 from typing import ClassVar
 
-from cgroups.common.atomic_file import sync
+from faultline_common.files.atomic_file import sync
 from provision.agent.dedicated_disk import Disk
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults.fault import Fault

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import TypedDict
 
 from cgroups import processes
-from cgroups.common.atomic_file import opened
 from cgroups.processes import Process
+from faultline_common.files.atomic_file import opened
 from provision.agent import history
 from provision.agent.dedicated_disk import Disk, run
 from provision.agent.fault_records import Record

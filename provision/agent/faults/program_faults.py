@@ -15,8 +15,8 @@ from contextlib import suppress
 from typing import ClassVar
 
 from cgroups import processes
-from cgroups.common.waiting import attempts
 from cgroups.processes import Process
+from faultline_common.waiting import attempts
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, supervisord

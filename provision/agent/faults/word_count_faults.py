@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from cgroups import processes
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from provision.agent import accounts, system_commands
 from provision.agent.fault_records import Record
 from provision.agent.faults import program_faults

@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cgroups import processes
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from provision.agent.fault_records import Record, Records
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.deferral import DeferPrograms

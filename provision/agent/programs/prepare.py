@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import TypedDict
 from zlib import crc32
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from provision.agent.programs.deferral import is_deferred
 
 #: A marker file, created if INIT leaves the directory empty so that it does not run again.

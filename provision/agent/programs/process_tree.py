@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from cgroups import processes
-from cgroups.common.waiting import attempts, wait_until
 from cgroups.processes import Process
+from faultline_common.waiting import attempts, wait_until
 
 #: The signal that tells a reaper to kill its program without recording an unexpected exit.
 KILL_PROGRAM = signal.SIGUSR1

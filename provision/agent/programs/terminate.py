@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from cgroups import processes
-from cgroups.common.waiting import attempts, wait_until
 from cgroups.processes import Process
+from faultline_common.waiting import attempts, wait_until
 from provision.agent import accounts
 from provision.agent.programs import process_tree
 from provision.agent.protocol import Request, RequestError

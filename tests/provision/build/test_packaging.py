@@ -19,7 +19,7 @@ from tests.provision.support import MINIMAL, wait_for_programs
 
 pytestmark = pytest.mark.cluster
 
-FOLDERS = ("faultline", "wc", "provision", "cgroups")
+FOLDERS = ("faultline", "faultline_common", "wc", "provision", "cgroups")
 DATA = "faultline-0.1.0.data/data/share/faultline"
 #: A script that imports every module in the packages named on the command line.
 IMPORT_ALL = """

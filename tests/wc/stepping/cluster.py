@@ -22,9 +22,9 @@ from unittest import mock
 
 import pytest
 
-from cgroups.common import atomic_file
 from faultline.grader.sandbox.search.clock import UPTIME, Clock, build_redis_clock
 from faultline.grader.sandbox.search.scheduler import PATIENCE, Lock, Task, current
+from faultline_common.files import atomic_file
 from tests.holding import POINTS
 from tests.machine import skip
 from tests.wc.stepping import scheduler

@@ -15,7 +15,7 @@ from unittest import mock
 
 import redis
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from provision.host import config_files, redis_users
 from tests import forked
 from tests.wc.support.cluster import REPOSITORY, Cluster, Node, Port, eventually

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import redis
 
-from cgroups.common.waiting import attempts
+from faultline_common.waiting import attempts
 from wc.backends.raft.nodes import NodeClient, Nodes
 from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import functions, keys

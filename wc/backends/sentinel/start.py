@@ -22,7 +22,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from wc.backends.redis.start import repair_files, say
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.candidates import Infos

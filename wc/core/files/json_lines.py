@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from cgroups.common.atomic_file import sync
+from faultline_common.files.atomic_file import sync
 
 
 def read(path: Path, *, last_bytes: int | None = None) -> Iterator[Any]:

@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
-from cgroups.common import atomic_file
-from cgroups.common.wording import plural, sentence
+from faultline_common.files import atomic_file
+from faultline_common.wording import plural, sentence
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError, is_retracted
 from wc.jobs.manifests.schedule import Schedule

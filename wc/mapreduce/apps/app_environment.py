@@ -57,8 +57,6 @@ def enter(source: AppSource, workspace: Workspace) -> tuple[str, list[Path]]:
         os.chdir(workspace.directory)
     directories = [workspace.directory, os.path.dirname(file)]
     modules = neighbours.modules(ast.parse(source.text), file, directories)
-    if "cgroups" in modules:  # The app's own module replaces ours, which `wc` has already used.
-        sys.modules.pop("cgroups", None)
     sys.meta_path.insert(0, _Finder(modules))
     sys.path += directories  # for imports that do not appear in the source
     return file, list(modules.values())

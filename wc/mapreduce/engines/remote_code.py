@@ -19,7 +19,7 @@ ROOT = str(HERE.parents[2])
 
 def archive(job: Job) -> bytes:
     """Return a tar archive with this package, its requirements and the job's own files."""
-    packages = {name: Path(ROOT, name) for name in ("wc", "cgroups/common")}
+    packages = {name: Path(ROOT, name) for name in ("wc", "faultline_common")}
     if (packaging := find_spec("packaging")) and packaging.origin:  # checks the app's `pip` list
         packages[f"{FALLBACKS}/packaging"] = Path(packaging.origin).parent
     content = io.BytesIO()
@@ -27,7 +27,6 @@ def archive(job: Job) -> bytes:
         for name, directory in packages.items():
             for path in directory.rglob("*.py"):
                 tar.add(path, f"{name}/{path.relative_to(directory)}")
-        tar.add(Path(ROOT, "cgroups/__init__.py"), "cgroups/__init__.py")
         for name, path in job.shipped_files().items():
             tar.add(path, name)
         requirements = "\n".join(_requirements(job)).encode()

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from wc.core.files.redaction import without_secret, without_secrets
 from wc.inputs import storage
 from wc.jobs.job_options import Reading

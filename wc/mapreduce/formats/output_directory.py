@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from cgroups.common.atomic_file import replacing, sync
+from faultline_common.files.atomic_file import replacing, sync
 from wc.core.files.redaction import printable
 from wc.inputs import listing, s3, storage
 from wc.mapreduce.formats.contents import is_record

@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import gettempdir
 from typing import NamedTuple, TypeVar
 
-from cgroups.common.wording import plural, sentence
+from faultline_common.wording import plural, sentence
 from wc.core.errors import CannotRunJob
 from wc.inputs import storage
 from wc.mapreduce.base_job import Job

@@ -15,7 +15,6 @@ from typing import Any
 
 import psutil
 
-from cgroups.common.wording import plural
 from faultline.faults.network.topology import Cuts, isolate
 from faultline.grader.sandbox import installation, load
 from faultline.grader.sandbox.limits import Limits
@@ -24,6 +23,7 @@ from faultline.grader.sandbox.replicated.driver_process import Driver, Reply
 from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
 from faultline.grader.sandbox.sandbox_messages import TIMED_OUT, Task
 from faultline.grader.sandbox.user_processes import descendants, is_alive, kill, processes, select
+from faultline_common.wording import plural
 from provision.reporting.formats import format_list
 
 HOSTS = tuple(ADDRESSES)

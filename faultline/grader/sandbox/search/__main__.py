@@ -21,7 +21,6 @@ from pathlib import Path
 
 from redis import ResponseError
 
-from cgroups.common.wording import plural
 from faultline.grader.sandbox.sandbox_messages import SEARCH, Search, Task
 from faultline.grader.sandbox.search import processes, schedules
 from faultline.grader.sandbox.search.clock import Clock
@@ -30,6 +29,7 @@ from faultline.grader.sandbox.search.schedules import FAULT_FREE, Plan, play
 from faultline.grader.sandbox.search.servers import Server
 from faultline.grader.sandbox.search.story import NarratedWorld
 from faultline.grader.sandbox.search.world import Setup, World
+from faultline_common.wording import plural
 from provision.reporting.formats import format_list
 
 

@@ -6,12 +6,12 @@ import linecache
 from collections.abc import Iterable
 from typing import Any
 
-from cgroups.common.wording import plural
 from faultline.grader.sandbox.sandbox_messages import FILES, Replica, Step
 from faultline.grader.sandbox.search.processes import HOME, Failure, Process
 from faultline.grader.sandbox.search.scheduler import current
 from faultline.grader.sandbox.search.servers import Error, Request, pairs
 from faultline.grader.sandbox.search.world import Setup, World, repair
+from faultline_common.wording import plural
 from provision.reporting.formats import format_list, format_times
 
 #: The most characters to show of one value and of a whole command, and the most steps to show.

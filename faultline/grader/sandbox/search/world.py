@@ -27,12 +27,12 @@ from typing import Any, Self
 
 from redis import Connection, Redis
 
-from cgroups.common.wording import plural
 from faultline.grader.sandbox.sandbox_messages import FILES
 from faultline.grader.sandbox.search.clock import Clock
 from faultline.grader.sandbox.search.processes import Failure, Process, System, Unsearchable
 from faultline.grader.sandbox.search.scheduler import Task, redirected
 from faultline.grader.sandbox.search.servers import Error, Link, Request, Server, can_read, pairs
+from faultline_common.wording import plural
 
 #: The commands that set up a connection. They are not steps.
 HANDSHAKE = {b"AUTH", b"HELLO", b"CLIENT", b"SELECT"}

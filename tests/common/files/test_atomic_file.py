@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cgroups.common import atomic_file
+from faultline_common.files import atomic_file
 from tests.wc.support.disk import record_syncs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file

@@ -1,0 +1,4 @@
+"""General-purpose code that the controller, the hosts and the grader's sandbox all share.
+
+It knows nothing about clusters or word counts, and can be imported with only the standard library.
+"""

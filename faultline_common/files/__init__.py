@@ -1,0 +1,1 @@
+"""Read, write, lock and name files safely."""
