@@ -14,14 +14,14 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.studies import StudyCommands
 from faultline.tasks.command import Error
 from faultline.testing import host_network
+from faultline_common.reporting import output
+from faultline_common.reporting.exit_codes import CommandError
 from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import capabilities
 from provision.connect.local_connectors import NAMESPACES
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, count, duration, number
 from provision.named_inventory import named_hosts
-from provision.reporting import output
-from provision.reporting.exit_codes import CommandError
 
 if TYPE_CHECKING:
     from faultline.chaos.chaos_commands import Judgements

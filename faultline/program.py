@@ -32,10 +32,10 @@ from faultline.dispatch.command_line import explain, marked, task_of, unmarked
 from faultline.dispatch.core_cluster import commands_of
 from faultline.imports import InstalledFirst
 from faultline.tasks.option_types import flag, kind_of
+from faultline_common.reporting import output
+from faultline_common.reporting.exit_codes import UsageError, exit_code
+from faultline_common.reporting.output import exit_on_broken_pipe, with_program_name
 from provision.build.cache import DATA, IN_CHECKOUT, version
-from provision.reporting import output
-from provision.reporting.exit_codes import UsageError, exit_code
-from provision.reporting.output import exit_on_broken_pipe, with_program_name
 
 FIRST_COMMANDS = """\
 Break a cluster on purpose and check that its counts stay exact:

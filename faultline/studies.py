@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
 from faultline.tasks.option_types import Duration, File, Names, Number, Text, Value, path_of
+from faultline_common.reporting.result import Result
 from provision.inventory import units
-from provision.reporting.result import Result
 from wc.core.files import user_paths
 
 if TYPE_CHECKING:

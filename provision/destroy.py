@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from shlex import join, quote
 
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision import rosters, stored_results
 from provision.agent.dedicated_disk import ManageDisk
@@ -32,8 +34,6 @@ from provision.host.layout import ROSTER, unit_name, unit_path, user_comment
 from provision.host.operations import MACHINE_LOCK
 from provision.host.server_commands import python
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.result import Listener, Result
 from provision.step_reporter import Recap, Reporter, StepCounts
 
 #: Timeouts in seconds. Removing a host with thousands of jobs can take minutes on a busy machine.

@@ -23,6 +23,8 @@ from typing import TypedDict
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 from cgroups.processes import all_pids
+from faultline_common.reporting.output import sudo_command
+from faultline_common.reporting.result import Result, reasons
 from provision import own_namespaces
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, killed_by
@@ -42,8 +44,6 @@ from provision.host.facts import (
 )
 from provision.host.layout import tls_files, user_comment
 from provision.inventory.schema import DEFAULT_DATA, Host, Inventory
-from provision.reporting.output import sudo_command
-from provision.reporting.result import Result, reasons
 from provision.system_programs import CONDA_REDIS, is_linux, remedy
 
 PYTHON_AT_LEAST = (3, 11, 0)

@@ -13,13 +13,13 @@ import socket
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 
+from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.waiting import wait_until
 from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host
-from provision.reporting.exit_codes import ProvisionError
 
 #: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0

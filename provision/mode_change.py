@@ -14,6 +14,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from faultline_common.reporting.exit_codes import ProvisionError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import reasons
 from faultline_common.wording import plural
 from provision import redis_queries
 from provision.connect.contract import run_as
@@ -23,9 +26,6 @@ from provision.host.facts import Facts
 from provision.host.operations import Action, Command
 from provision.host.plan import Options, Plan, Stage
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import ProvisionError
-from provision.reporting.formats import format_list
-from provision.reporting.result import reasons
 from provision.step_reporter import Reporter
 from provision.stored_results import Results, named_jobs
 from wc.core.holdings import Versions, lacking, newest

@@ -6,6 +6,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision import own_namespaces
 from provision.build.cache import DATA
 from provision.connect.factory import capabilities
@@ -15,7 +16,6 @@ from provision.inventory.renaming import with_current_name
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.solution import with_solution
 from provision.inventory.units import ListOption, TextOption, listed
-from provision.reporting.exit_codes import UsageError
 
 
 def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory:

@@ -24,10 +24,10 @@ from socket import gethostname
 
 from cgroups import dispositions, scopes
 from faultline_common.files import file_locks
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.output import sudo_command
 from faultline_common.waiting import attempts
 from faultline_common.wording import sentence
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.output import sudo_command
 
 #: How long to wait for the holder to start, in seconds.
 HOLDER_SECONDS = 60.0

@@ -13,6 +13,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 
+from faultline_common.reporting.exit_codes import ProvisionError
+from faultline_common.reporting.formats import format_list, format_not_ready
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural
 from provision import mode_change, rollout, rosters
 from provision.agent.inspection import Inspect
@@ -33,9 +36,6 @@ from provision.host.site import Site, software
 from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
 from provision.inventory.schema import DURABILITY, Host, Inventory
-from provision.reporting.exit_codes import ProvisionError
-from provision.reporting.formats import format_list, format_not_ready
-from provision.reporting.result import Listener, Result
 from provision.step_reporter import Recap, Reporter
 from provision.stored_results import Results
 

@@ -3,6 +3,9 @@
 from collections.abc import Sequence
 from typing import TypedDict
 
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_not_ready
+from faultline_common.reporting.result import Listener, Result, reasons
 from provision.agent.programs.supervisord import short_name
 from provision.connect.hosts import Hosts, split_results
 from provision.host import start_order
@@ -10,9 +13,6 @@ from provision.host.layout import program_names
 from provision.host.readiness import Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_not_ready
-from provision.reporting.result import Listener, Result, reasons
 
 
 class Readiness(TypedDict):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+from faultline_common.reporting.formats import format_list, format_not_ready
 from provision import redis_queries
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.programs.supervisord import short_name
@@ -23,7 +24,6 @@ from provision.host.facts import Facts
 from provision.host.plan import Plan
 from provision.host.supervision import REDIS, STOPPED, WORKERS, supervisorctl
 from provision.inventory.schema import Host
-from provision.reporting.formats import format_list, format_not_ready
 from provision.step_reporter import Reporter
 
 #: How long each request waits for the programs to start, in seconds.

@@ -9,12 +9,12 @@ import sys
 from typing import NoReturn, TypedDict
 
 from cgroups import dispositions
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener, Result
 from provision.connect.factory import capabilities, connect
 from provision.connect.placement import remapped_address_error
 from provision.host import isolation_prefix
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener, Result
 
 
 class Ran(TypedDict):

@@ -19,8 +19,8 @@ from rich.markup import escape
 from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from provision.reporting.output import with_program_name
-from provision.reporting.result import Result, reasons
+from faultline_common.reporting.output import with_program_name
+from faultline_common.reporting.result import Result, reasons
 
 T = TypeVar("T")
 

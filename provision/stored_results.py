@@ -14,13 +14,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural, sentence
 from provision.connect.contract import ConnectionFailed, ConnectorError, ShellResult
 from provision.connect.hosts import Hosts, split_results
 from provision.host.supervision import REDIS
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_list
 from provision.step_reporter import Reporter
 from wc.core import holdings
 from wc.core.holdings import Holdings, lacking, newest

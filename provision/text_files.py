@@ -8,7 +8,7 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 
 #: Byte order marks. UTF-32 must come first, because its mark starts with the UTF-16 one.
 _MARKS = {

@@ -16,8 +16,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from faultline_common.files import atomic_file
+from faultline_common.reporting.exit_codes import UsageError
 from provision.own_namespaces import is_only_user
-from provision.reporting.exit_codes import UsageError
 
 
 @contextmanager

@@ -11,10 +11,10 @@ from faultline.faults.past_faults import WHILE_FULL, exit_lines
 from faultline.history.operation import OK, UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
+from faultline_common.reporting.exit_codes import FAILED, CommandError
+from faultline_common.reporting.formats import format_not_ready
+from faultline_common.reporting.result import Listener
 from faultline_common.wording import sentence
-from provision.reporting.exit_codes import FAILED, CommandError
-from provision.reporting.formats import format_not_ready
-from provision.reporting.result import Listener
 
 A = TypeVar("A")
 CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"

@@ -29,12 +29,12 @@ from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.runs.moment import moment
 from faultline.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
 from faultline.tasks.command import Error
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Inventory
 from provision.inventory.units import TextOption, one_of
 from provision.named_inventory import open_inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener, Result, Verbatim
 from provision.text_files import read_text
 
 SCENARIOS = Path(__file__).with_name("scenarios")

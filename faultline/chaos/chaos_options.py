@@ -6,8 +6,8 @@ import secrets
 from dataclasses import dataclass
 
 from faultline.tasks.option_types import Duration, File, Names, Number, path_of
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import units
-from provision.reporting.exit_codes import UsageError
 
 
 @dataclass(frozen=True)

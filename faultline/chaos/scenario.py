@@ -29,10 +29,10 @@ import toml  # only for writing: tomllib cannot write, and toml rejects some val
 from faultline.faults.kind import ANY, HOST, LINKS, Kind
 from faultline.faults.network import stalls
 from faultline.faults.registry import COMMANDS, KINDS, ended_by
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration, one_of
-from provision.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml
 
 #: The empty workload, for runs in which the user's clients provide the load.

@@ -32,12 +32,12 @@ from faultline.runs.run_folders import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.tasks.command import Error
 from faultline.testing.saved_runs import read_logs
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_not_ready
+from faultline_common.reporting.result import Listener
 from faultline_common.wording import plural, sentence
 from provision.build.cache import version
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_not_ready
-from provision.reporting.result import Listener
 from wc.requests.word_requests import ReadSnapshot
 
 SCENARIO, SMALLEST = "scenario.toml", "smallest.toml"

@@ -17,13 +17,13 @@ from faultline.counts.words import Counts, heading, host_states, with_job_state
 from faultline.jobs.progress.job_state import facts_of, job_state
 from faultline.jobs.progress.top_words import WordStream, tsv_stream, word_stream
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.formats import format_size
+from faultline_common.reporting.output import BROKEN_PIPE
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import format_size
-from provision.reporting.output import BROKEN_PIPE
-from provision.reporting.result import Listener, Result
 from wc.core.word_groups import tsv_rows
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop, StreamTsv

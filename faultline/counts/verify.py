@@ -30,14 +30,14 @@ from faultline.jobs.mapreduce import job_output
 from faultline.jobs.progress import run_recording
 from faultline.jobs.progress.job_state import JobState, ask, facts_of, format_wait, job_state
 from faultline.wc_client.job_hosts import Answer, HostError, HostFile, JobHosts, host_file
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_duration, format_list, format_size, quote_word
+from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.waiting import attempts
 from faultline_common.wording import plural, sentence
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import LOCAL, Host, Inventory
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration, format_list, format_size, quote_word
-from provision.reporting.result import Listener, Result, reasons
 from wc.core.replies import ComparisonReply, HostState
 from wc.jobs.spec import JobSpec
 from wc.requests.replica_requests import ListResults, TakeCheckpoint

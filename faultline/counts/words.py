@@ -14,10 +14,10 @@ from faultline.jobs.progress.job_state import JobState, ask, format_wait, job_st
 from faultline.jobs.progress.top_words import ask_top, counts_of, groups_of, plain_rows, table
 from faultline.replicas.repair_report import Repair, repair_lines
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.reporting.formats import format_list, quote_word
+from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.formats import format_list, quote_word
-from provision.reporting.result import Result, reasons
 from wc.core.replies import HostState, Words
 from wc.requests.word_requests import CountWords
 

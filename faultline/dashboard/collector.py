@@ -19,9 +19,9 @@ from faultline.runs.seconds import merged, percentiles
 from faultline.wc_client.drift import latest_repair_text
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline.wc_client.split_rows import SplitRows
+from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import ConnectorError
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.output import with_program_name
 from wc.core.replies import JobFacts, Snapshot
 
 SECONDS = 1.0

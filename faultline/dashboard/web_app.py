@@ -31,9 +31,9 @@ from faultline.faults import registry
 from faultline.faults.kind import ANY, HOST
 from faultline.imports import PREAMBLE
 from faultline.tasks.option_types import flag
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.output import ProgramName
 from provision.inventory.units import listed
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.output import ProgramName
 
 #: Commands run in a subprocess, so the page shows the same output as a terminal would.
 PROGRAM = (sys.executable, "-P", "-c", f"{PREAMBLE} from faultline.__main__ import main; main()")

@@ -23,11 +23,11 @@ from invoke.parser.parser import Parser
 from invoke.tasks import Task
 
 from faultline.tasks.command import Command, Options
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.output import with_program_name
+from faultline_common.reporting.printer import AnyResult, Printer
+from faultline_common.reporting.result import Listener
 from faultline_common.wording import sentence
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.output import with_program_name
-from provision.reporting.printer import AnyResult, Printer
-from provision.reporting.result import Listener
 
 INVENTORY = (
     "Inventory file. Defaults to $FAULTLINE_INVENTORY, then ./inventory.toml, then the inventory"

@@ -16,9 +16,9 @@ from contextlib import suppress
 from cgroups import dispositions
 from faultline.imports import PREAMBLE
 from faultline.tasks.command import Options, Reply
+from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory import renaming
-from provision.reporting.exit_codes import CommandError
 
 #: Newer Python versions warn when a multithreaded process forks (see agent_fork.py), and the user
 #: may have turned warnings into errors.

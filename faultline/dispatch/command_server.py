@@ -17,8 +17,8 @@ from functools import partial
 from importlib import import_module
 
 from faultline.tasks.command import Command, Reply
+from faultline_common.reporting.exit_codes import Interrupted, handle_interruptions
 from provision.connect import agent_fork
-from provision.reporting.exit_codes import Interrupted, handle_interruptions
 from wc.core import forks
 
 #: Modules to preload in the background. Their commands run here when they need to switch users.

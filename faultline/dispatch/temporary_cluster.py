@@ -17,13 +17,13 @@ import toml
 
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.tasks.command import Error
+from faultline_common.reporting.exit_codes import UsageError, handle_hangup
 from provision import own_namespaces, system_programs
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import open_inventory
-from provision.reporting.exit_codes import UsageError, handle_hangup
 
 ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 HOST_SECONDS = 60

@@ -8,8 +8,8 @@ from math import ceil, comb, inf
 from typing import Literal, NamedTuple
 
 from faultline.experiments.experiment_result import BUSY, Result
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural, sentence
-from provision.reporting.formats import format_list
 
 Finding = Literal["yes", "no", "not clear"]
 #: The target confidence level for intervals. Reaching it takes at least six runs.

@@ -24,10 +24,10 @@ from faultline.experiments.model import Experiment, errors_of, load_custom
 from faultline.experiments.old_results import RENAMED
 from faultline.experiments.subject import Subject, subject
 from faultline.experiments.theory import explanation
+from faultline_common.reporting.exit_codes import CommandError, UsageError, handle_hangup
+from faultline_common.reporting.result import Listener, reasons
+from faultline_common.reporting.result import Result as Outcome
 from faultline_common.wording import sentence
-from provision.reporting.exit_codes import CommandError, UsageError, handle_hangup
-from provision.reporting.result import Listener, reasons
-from provision.reporting.result import Result as Outcome
 from provision.system_programs import is_linux
 
 

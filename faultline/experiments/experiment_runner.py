@@ -29,11 +29,11 @@ from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.experiments.model import Experiment, Measure, groups
 from faultline.experiments.old_results import is_older_wording
 from faultline.experiments.theory import agrees, explanation
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_duration, format_size
 from faultline_common.waiting import attempts
 from faultline_common.wording import sentence
 from provision import user_files
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_duration, format_size
 
 #: The maximum number of times that one command repeats a run because of background load.
 REPEATS = 2

@@ -34,12 +34,12 @@ from faultline.faults.registry import KINDS
 from faultline.observe import timeline_chart
 from faultline.runs.run_folders import Run, RunFolders
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
 from provision.build.cache import DATA, PACKAGES
 from provision.connect.hosts import Hosts
 from provision.named_inventory import open_inventory
-from provision.reporting.exit_codes import CommandError
 from wc.core.worker_files import live_workers
 
 #: The CPU limit for each worker in a slow cluster, as a percentage of one core.

@@ -17,7 +17,7 @@ from typing import get_args
 from faultline.experiments.experiment_result import Yes
 from faultline.experiments.lab import LabCluster
 from faultline.imports import installed_first
-from provision.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.exit_codes import CommandError, UsageError
 from provision.text_files import read_text
 
 #: A function that takes one measurement, in the experiment's unit. It may raise CommandError.

@@ -14,9 +14,9 @@ from textwrap import fill
 from faultline.experiments import conclusions
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.theory import explanation
+from faultline_common.reporting.formats import format_times
+from faultline_common.reporting.output import with_program_name
 from faultline_common.wording import plural
-from provision.reporting.formats import format_times
-from provision.reporting.output import with_program_name
 
 PAGE = """<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>{title}</title>

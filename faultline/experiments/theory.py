@@ -8,7 +8,7 @@ from math import inf
 
 from faultline.experiments import conclusions
 from faultline.experiments.experiment_result import Expected, Result
-from provision.reporting.formats import format_list
+from faultline_common.reporting.formats import format_list
 
 #: The relative error allowed between a measurement and its prediction.
 TOLERANCE = 0.1

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
+from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, QuantityOption, count, duration
-from provision.reporting.result import Listener
 
 
 class FaultCall(NamedTuple):

@@ -9,15 +9,15 @@ from faultline.faults.injection import FaultReport, NoEffectError, report_vanish
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
 from faultline.faults.registry import KINDS
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener
 from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.partition_faults import RemoveRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.agent import ignore_unprovisioned
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener
 
 CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 

@@ -10,6 +10,9 @@ from faultline.faults import answers
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.kind import ANY, HOST, FaultPlan, Kind
 from faultline.faults.targets import Target, select
+from faultline_common.reporting.exit_codes import Interrupted, UsageError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
@@ -18,9 +21,6 @@ from provision.connect.contract import CommandFailed
 from provision.connect.hosts import Hosts, results_or_raise, split_results
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import named_hosts
-from provision.reporting.exit_codes import Interrupted, UsageError
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result
 
 A = TypeVar("A", bound=answers.Answer)
 S = TypeVar("S", bound=answers.Seeded)

@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, TypedDict, cast
 
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
 from provision.agent.history import Lost, parse
 from provision.agent.history import since as faults_since
@@ -18,8 +20,6 @@ from provision.connect.contract import Connector
 from provision.connect.host_clock import seconds_ahead
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result, reasons
 
 #: How long it may take to fill a disk, or for a program to exit after a failed write.
 FULL_SECONDS = 3.0

@@ -20,8 +20,8 @@ from faultline.solution.miscounts import (
     tokenizer_difference,
     word_rule,
 )
+from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural, sentence
-from provision.reporting.formats import format_list, format_times
 
 #: The errors that Python raises when a float is used as a string.
 FLOAT_AS_TEXT = re.compile(

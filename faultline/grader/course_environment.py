@@ -14,10 +14,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
 from provision import system_programs
 from provision.build.cache import cache
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener
 
 #: The packages that the course uses. pandas 2.0.3 has no wheels for Python 3.12 or later, so we use
 #: the last 2.x release there. pandas 3 parses the files differently.

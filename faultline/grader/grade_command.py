@@ -39,15 +39,15 @@ from faultline.grader.sandbox.sandbox_messages import (
 )
 from faultline.grader.submissions import find
 from faultline.solution.tweets import make_data
+from faultline_common.reporting.exit_codes import UsageError, handle_hangup
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.output import sudo_command
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
-from provision.reporting.exit_codes import UsageError, handle_hangup
-from provision.reporting.formats import format_list
-from provision.reporting.output import sudo_command
-from provision.reporting.result import Listener, Result
 
 #: See sandbox/search/world.py.
 ACTION = re.compile(

@@ -28,9 +28,9 @@ from faultline.grader.sandbox.sandbox_messages import (
     Task,
 )
 from faultline.grader.submissions import Submission
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_duration
 from faultline_common.wording import plural
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration
 
 #: User IDs that neither Debian nor systemd assigns. Each concurrent run uses two of them.
 USERS = range(60578, 61178, 2)

@@ -25,9 +25,9 @@ from typing import IO
 from zipfile import BadZipFile, ZipFile
 
 from faultline.grader.escaping import plain
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural, sentence
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_size
 
 #: A directory that contains this file is a submission.
 WORKER = "worker.py"

@@ -37,8 +37,8 @@ from faultline.history.verdict import (
     gather,
     quote_errors,
 )
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
-from provision.reporting.formats import format_list
 
 __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]
 

@@ -14,7 +14,7 @@ from operator import attrgetter
 
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation, canonical, grouped
 from faultline.history.verdict import Evidence, Fault, quote_errors
-from provision.reporting.formats import format_list, format_times
+from faultline_common.reporting.formats import format_list, format_times
 
 #: How many trailing failures per client, and unobserved updates per key, can be put down to chance.
 LAST_TRIES, UNSEEN_CHANGES = 2, 10

@@ -18,8 +18,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import plural, sentence
-from provision.reporting.exit_codes import UsageError
 
 #: Values of ``result``. A failed operation had no effect. An unknown operation may take effect at
 #: any later time.

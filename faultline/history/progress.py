@@ -17,10 +17,10 @@ from operator import attrgetter
 from faultline.history.inconclusive import LAST_TRIES, LATE_SECONDS, was_served
 from faultline.history.operation import OK, READS, UNKNOWN, Operation, grouped
 from faultline.history.verdict import INVALID, VALID, Circumstances, Fault, Verdict, quote_errors
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from provision.agent.history import intended_end
 from provision.inventory.units import ListOption, listed
-from provision.reporting.formats import format_list
 
 #: The values of `allow`.
 ALLOWANCES = "idle-faults", "stopped-clients", "no-recovery", "exits"

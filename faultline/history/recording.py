@@ -30,9 +30,9 @@ from faultline.history.operation import (
 )
 from faultline.history.progress import allowances
 from faultline.history.verdict import Circumstances, Verdict
+from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.history import intended_end
 from provision.inventory.units import ListOption
-from provision.reporting.exit_codes import CommandError
 
 #: Used to report invalid or unknown verdicts, and hung clients.
 LOG = logging.getLogger("faultline")

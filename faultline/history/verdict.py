@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 from faultline.history.operation import OK, READS, Operation, grouped, shortened
-from provision.reporting.result import Result
+from faultline_common.reporting.result import Result
 
 #: A fault on one host, as reported by `fab faults` (began, ended, host, target and text).
 Fault = Mapping[str, Any]

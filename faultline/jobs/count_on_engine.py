@@ -19,19 +19,19 @@ import msgspec
 from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_request import JobRequest, job_request
 from faultline.jobs.progress.top_words import table
-from faultline_common.wording import plural
-from provision.build import extension
-from provision.inventory.schema import Inventory
-from provision.inventory.units import count
-from provision.reporting.exit_codes import (
+from faultline_common.reporting.exit_codes import (
     FAILED,
     CommandError,
     Interrupted,
     UsageError,
     handle_hangup,
 )
-from provision.reporting.formats import format_duration, format_size
-from provision.reporting.result import Listener, Result
+from faultline_common.reporting.formats import format_duration, format_size
+from faultline_common.reporting.result import Listener, Result
+from faultline_common.wording import plural
+from provision.build import extension
+from provision.inventory.schema import Inventory
+from provision.inventory.units import count
 from wc.core.errors import AppError, CannotRunJob
 from wc.core.files.user_paths import absolute
 from wc.inputs.expand import InputError, expand_all

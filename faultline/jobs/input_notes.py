@@ -7,10 +7,10 @@ from typing import Any, TypedDict
 
 import msgspec
 
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener
 from faultline_common.wording import plural
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener
 from wc.core.files.redaction import printable, without_secret
 from wc.jobs.findings import Findings, RecordNotes, SkippedRows
 from wc.jobs.job_options import Reading

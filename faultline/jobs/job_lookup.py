@@ -18,10 +18,10 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_list
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_list
 from wc.requests.job_requests import ListJobNames, ReadSpec
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ from typing import TypedDict
 from faultline.jobs.job_lookup import JobError, require
 from faultline.jobs.progress.job_state import ENDED, JobState, job_state, state_label, unanswered
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.formats import format_age, format_size
+from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
-from provision.reporting.formats import format_age, format_size
-from provision.reporting.result import Result, reasons
 from wc.core.replies import HostState, ListedJob, blank_state
 from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from faultline.jobs.job_lookup import JobError
+from faultline_common.reporting.formats import format_list
 from provision.build.cache import DATA
-from provision.reporting.formats import format_list
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import VERSION, Tasks
 from wc.requests.input_requests import FilesReply

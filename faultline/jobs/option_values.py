@@ -6,8 +6,8 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.units import LONGEST, Quantity, count, duration, number, one_of, size
-from provision.reporting.exit_codes import UsageError
 from wc.jobs.job_options import DEFAULT_PUBLISHED_WORDS, Option, OptionTable
 
 SPLIT_SIZE = size().or_word("auto", "auto")

@@ -22,11 +22,11 @@ from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural, sentence
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.formats import format_list
 from wc.core.files.redaction import is_link, printable
 from wc.core.files.user_paths import FILE
 from wc.jobs.findings import Findings

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from typing import Any, TypedDict
 
 from faultline.jobs.option_values import parse_options
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener, Result
 from provision.build.cache import DATA, PACKAGES
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result
 from wc.core import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.mapreduce.apps.app_environment import missing_packages

@@ -25,12 +25,12 @@ from faultline.runs.run_folders import SHED
 from faultline.runs.seconds import Row
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.exit_codes import Interrupted
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import Interrupted
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 from wc.requests.input_requests import ExamineFiles

@@ -22,10 +22,10 @@ from faultline.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.exit_codes import Detached
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import Detached
-from provision.reporting.result import Listener, Result
 from wc.core.replies import Words
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec

@@ -26,6 +26,7 @@ from faultline.jobs.progress.job_state import (
 from faultline.wc_client import drift, old_hosts
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline.wc_client.split_rows import Rows, SplitRows, holes
+from faultline_common.reporting.formats import short_digest
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import TakeSnapshots
 from provision.agent.solution import AskDriver
@@ -36,7 +37,6 @@ from provision.host.layout import program_names
 from provision.host.readiness import readiness_checks
 from provision.host.supervised_processes import parse_processes
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.formats import short_digest
 from wc.core.replies import COUNTING_PHASES, HostState, Snapshot, StreamFacts
 from wc.core.versions import FORMAT
 

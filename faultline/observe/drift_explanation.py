@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from faultline.observe.cluster_status import JobStatus, Status
 from faultline.wc_client.split_rows import totals_of
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
-from provision.reporting.formats import format_list
 
 #: How many of each replica's splits are in each state (see faultline/wc_client/drift.py).
 Totals = Mapping[str, Counter[str]]

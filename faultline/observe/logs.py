@@ -13,13 +13,13 @@ from typing import NotRequired, TypedDict
 from faultline.runs.host_logs import HostLog
 from faultline.runs.log_lines import Line, display_text, row
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener, Result, Verbatim
 from faultline_common.wording import sentence
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result, Verbatim
 
 #: How long `follow` collects lines before it sorts them: at first, and from then on.
 FIRST_SECONDS, BATCH_SECONDS = 1.0, 0.1

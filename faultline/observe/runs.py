@@ -11,11 +11,11 @@ from typing import Any, TypedDict
 from faultline.jobs.job_lookup import is_named, require
 from faultline.runs.run_folders import LATEST, NO_RUNS_HINT, Run, RunError, RunFolders, find_run
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_age, format_duration, format_size
+from faultline_common.reporting.result import Listener, Result
 from provision.build.extras import install_command
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_age, format_duration, format_size
-from provision.reporting.result import Listener, Result
 
 
 class Runs(TypedDict, total=False):

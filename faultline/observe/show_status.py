@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, TextIO
 from faultline.jobs import job_lookup
 from faultline.observe.cluster_status import Status, gather, is_down
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.reporting.formats import format_not_ready
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
-from provision.reporting.formats import format_not_ready
-from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -19,8 +19,7 @@ from faultline.observe.cluster_status import HostStatus, ReplicaStatus, Status, 
 from faultline.observe.drift_explanation import explain
 from faultline.wc_client import split_rows
 from faultline.wc_client.drift import latest_repair_text, repair_texts
-from faultline_common.wording import plural
-from provision.reporting.formats import (
+from faultline_common.reporting.formats import (
     columns,
     format_age,
     format_checkpoint,
@@ -29,7 +28,8 @@ from provision.reporting.formats import (
     format_size,
     format_times,
 )
-from provision.reporting.output import folded, with_program_name
+from faultline_common.reporting.output import folded, with_program_name
+from faultline_common.wording import plural
 
 #: The maximum number of pending steps and of failed splits to show on one screen.
 SHOWN_REASONS, SHOWN_FAILURES = 3, 2

@@ -19,8 +19,8 @@ from faultline.faults.registry import KINDS
 from faultline.observe.timeline_close_up import CloseUp, read_close_up, read_witness
 from faultline.runs.record_history import client_events
 from faultline.runs.run_folders import HISTORY, Run
+from faultline_common.reporting.formats import format_duration
 from faultline_common.wording import plural
-from provision.reporting.formats import format_duration
 
 #: The maximum length of a finding, so that it fits on one line of the image.
 FINDING = 150

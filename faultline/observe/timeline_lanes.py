@@ -17,8 +17,8 @@ from faultline.history.linearizability.register_steps import effect
 from faultline.history.operation import OK, REGISTERS, Operation
 from faultline.observe import timeline_chart as chart
 from faultline.observe.timeline_close_up import CHARACTER, SKIP, Bar, CloseUp, Span, ends
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
-from provision.reporting.formats import format_list
 
 #: Sizes in pixels: the margins, and the heights of a fault's row and of a line of text.
 LEFT, RIGHT, TOP, BOTTOM, SPAN, LINE = 125, 35, 40, 62, 26, 15

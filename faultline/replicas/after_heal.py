@@ -7,8 +7,8 @@ from faultline.faults.injection import FaultReport
 from faultline.jobs.progress.job_state import ask, job_state, latest, recheck
 from faultline.wc_client.drift import missing_text
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.reporting.formats import format_list
 from provision.inventory.schema import Inventory
-from provision.reporting.formats import format_list
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
 #: manual repair we wait this long, or the replicas could diverge again right after a read repair.

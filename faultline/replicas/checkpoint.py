@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any, TypedDict
 
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_checkpoint
+from faultline_common.reporting.result import Result, reasons
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_checkpoint
-from provision.reporting.result import Result, reasons
 from wc.requests.replica_requests import TakeCheckpoint
 
 #: What a manual checkpoint achieves under each durability setting.

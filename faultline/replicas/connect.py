@@ -9,12 +9,12 @@ from typing import TypedDict
 
 from faultline.jobs import job_lookup
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision.connect import ssh_config
 from provision.connect.contract import CommandFailed
 from provision.connect.factory import capabilities
 from provision.host.layout import secret_path
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.result import Listener, Result, Verbatim
 
 USER = "reader"
 

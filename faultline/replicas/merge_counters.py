@@ -13,12 +13,12 @@ from faultline.jobs import job_lookup
 from faultline.replicas.read_repair_command import repair_replicas
 from faultline.replicas.repair_report import Repair, unreachable_lines
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts, host_file
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.formats import format_list, format_size
+from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import format_list, format_size
-from provision.reporting.result import Listener, Result, reasons
 from wc.requests.replica_requests import ExportState, ImportState
 
 

@@ -10,9 +10,9 @@ from typing import TypeVar, cast
 from faultline.jobs import job_lookup
 from faultline.replicas.repair_report import Repair, repair_lines
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
-from provision.reporting.result import Listener, Result
 from wc.core.replies import RepairResult
 from wc.requests.replica_requests import AllowAdoption, ReadRepair
 

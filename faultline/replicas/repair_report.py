@@ -4,8 +4,7 @@ from typing import NotRequired
 
 from faultline.wc_client import split_rows
 from faultline.wc_client.drift import copies_text
-from faultline_common.wording import plural
-from provision.reporting.formats import (
+from faultline_common.reporting.formats import (
     columns,
     format_duration,
     format_inputs,
@@ -14,7 +13,8 @@ from provision.reporting.formats import (
     printable,
     short_digest,
 )
-from provision.reporting.result import Verbatim
+from faultline_common.reporting.result import Verbatim
+from faultline_common.wording import plural
 from wc.core.replies import RepairResult
 
 #: The width of the table in columns, and the fewest boxes that are worth drawing.

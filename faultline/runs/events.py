@@ -13,8 +13,8 @@ from typing import Any
 
 from faultline.runs.seconds import Row
 from faultline.wc_client.drift import repair_texts
+from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.wording import plural
-from provision.reporting.formats import format_checkpoint
 
 Event = dict[str, Any]
 

@@ -10,12 +10,12 @@ from shlex import quote
 from typing import Any
 
 from faultline.runs.log_lines import Line, continued, split_time
+from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.programs.capture import STAMP, stamped
 from provision.connect.contract import Connector
 from provision.connect.host_clock import seconds_ahead
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
 
 #: How many lines from the end of each program's log are saved with a run.
 KEPT_LINES = 200_000

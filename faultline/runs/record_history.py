@@ -21,14 +21,14 @@ from faultline.runs.log_lines import Line
 from faultline.runs.moment import BEFORE_SECONDS, moment
 from faultline.runs.run_folders import HISTORY, VERDICT, Run, RunFolders
 from faultline.runs.seconds import csv_text, latency_columns
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision import own_namespaces
 from provision.build.cache import version
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import format_list
-from provision.reporting.result import Listener, Result, Verbatim
 from provision.text_files import read_text
 
 Row = dict[str, float | None]

@@ -12,7 +12,7 @@ from statistics import median
 from typing import Any
 
 from faultline.runs.events import Event
-from provision.reporting.formats import format_duration
+from faultline_common.reporting.formats import format_duration
 
 #: The baseline is the median latency over the BEFORE seconds preceding a fault. The stream has
 #: recovered once latency stays within LIMIT times the baseline for QUIET seconds.

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from faultline_common.files import file_locks
+from faultline_common.reporting.exit_codes import CommandError
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import CommandError
 from provision.user_files import acting_as_owner
 
 RUN, SHED, VERDICT, HISTORY = "run.json", "shed.csv", "verdict.json", "history.jsonl"

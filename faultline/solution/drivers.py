@@ -9,12 +9,12 @@ from typing import Any
 from faultline.solution.host.records import Plan, read_plan
 from faultline.wc_client import old_hosts
 from faultline.wc_client.job_hosts import Answer, JobHosts
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.result import Listener
 from provision.agent.solution import AskDriver
 from provision.connect.hosts import results_or_raise
 from provision.host import solution_files
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.result import Listener
 from wc.core.replies import HostState
 
 #: How long a solution may take for a call, or go without progress. The grader allows the same.

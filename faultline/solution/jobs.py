@@ -21,10 +21,10 @@ from faultline.solution.host.records import END, HOLD, PLAN, RUNNING, File, Kind
 from faultline.solution.miscounts import SERIAL, list_files, markers
 from faultline.solution.tweets import make_data
 from faultline_common.files import file_locks
+from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
 from provision.build.extras import install_command
-from provision.reporting.exit_codes import UsageError
 from wc.core.files import user_paths
 from wc.core.replies import HostState
 

@@ -18,9 +18,9 @@ from heapq import nsmallest
 from itertools import islice, product
 from runpy import run_path
 
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from provision.build.cache import DATA
-from provision.reporting.formats import format_list
 
 #: The serial word count that produces the expected results.
 SERIAL = run_path(str(DATA / "labs/serial.py"))

@@ -11,9 +11,9 @@ from faultline.counts.verify import Verdict, mismatch_lines
 from faultline.solution import jobs, miscounts
 from faultline.solution.drivers import Drivers, SolutionError
 from faultline.solution.host.records import File, Plan, checksum
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list, format_times
 
 START_AGAIN = "To test your current code, run `fab provision` and start a new job."
 

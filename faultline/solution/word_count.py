@@ -28,15 +28,15 @@ from faultline.solution.drivers import Drivers
 from faultline.solution.host.records import END, Plan
 from faultline.solution.recording import record
 from faultline.solution.verify import verdict_lines, verify
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.formats import format_duration
+from faultline_common.reporting.output import with_program_name
+from faultline_common.reporting.result import Listener, Result, Verbatim
 from faultline_common.wording import plural
 from provision.host import solution_files
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, QuantityOption, listed
 from provision.named_inventory import named_host
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_duration
-from provision.reporting.output import with_program_name
-from provision.reporting.result import Listener, Result, Verbatim
 
 #: The files per second and the duration of the sample job, and the default duration of a stream.
 SAMPLE_RATE, SAMPLE_SECONDS, STREAM_SECONDS = 3, 300, 30.0

@@ -20,12 +20,12 @@ from functools import cached_property, partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args, get_type_hints
 
 from faultline.tasks.option_types import plain
+from faultline_common.reporting.exit_codes import CommandError, UsageError, expected
+from faultline_common.reporting.output import json_pieces, with_program_name
+from faultline_common.reporting.printer import AnyResult, code_of
+from faultline_common.reporting.result import Listener, Result
 from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory, require_counting
-from provision.reporting.exit_codes import CommandError, UsageError, expected
-from provision.reporting.output import json_pieces, with_program_name
-from provision.reporting.printer import AnyResult, code_of
-from provision.reporting.result import Listener, Result
 
 P = ParamSpec("P")
 A = TypeVar("A", bound=Mapping[str, object])

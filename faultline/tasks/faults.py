@@ -18,10 +18,10 @@ from faultline.tasks.option_types import (
     Text,
     Value,
 )
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.inventory import units
 from provision.inventory.units import listed
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 if TYPE_CHECKING:
     from faultline.faults.answers import (

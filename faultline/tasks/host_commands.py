@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING, Annotated
 from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, for_solutions, own_process
 from faultline.tasks.option_types import Duration, Hosts, Job, Limit, Names, Number, Text
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.inventory import units
 from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 if TYPE_CHECKING:
     from faultline.observe.cluster_status import Status

@@ -18,10 +18,10 @@ from faultline.tasks.option_types import (
     Text,
     Value,
 )
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.inventory.schema import Inventory
 from provision.inventory.units import listed, one_of
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, CountingOptions, JobOptions, MapReduceOptions
 
 if TYPE_CHECKING:

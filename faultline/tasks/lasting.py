@@ -6,7 +6,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self
 
 from faultline.tasks.command import Error, command, own_process
-from provision.reporting.result import Result
+from faultline_common.reporting.result import Result
 
 if TYPE_CHECKING:
     from faultline.faults.answers import Lasting

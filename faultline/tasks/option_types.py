@@ -7,7 +7,7 @@ from datetime import timedelta
 from inspect import Parameter
 from typing import Annotated, Any
 
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from wc.jobs.job_options import Option
 
 

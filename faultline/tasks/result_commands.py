@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Annotated
 from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, for_solutions, own_process
 from faultline.tasks.option_types import File, Hosts, Job, Number, Several, Text, Value, path_of
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import listed
 from provision.named_inventory import named_host, named_hosts
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 if TYPE_CHECKING:
     from faultline.counts.verify import Verdict

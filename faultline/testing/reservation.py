@@ -34,6 +34,7 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import destroy, is_absent
 from faultline.imports import PREAMBLE
 from faultline_common.files import file_locks
+from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import wait_until
 from provision import own_namespaces
 from provision.agent.programs.process_tree import descendants
@@ -45,7 +46,6 @@ from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.renaming import renamed
 from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
-from provision.reporting.exit_codes import CommandError
 
 #: Absolute paths in the directories where programs usually keep their state.
 STATE_PATH = re.compile(r"(?<![\w.}~])/(?:tmp|var|run|srv|mnt|dev/shm)/[^\s'\",;:]+")

@@ -14,10 +14,10 @@ from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, un
 from faultline.runs.log_lines import Line
 from faultline.runs.record_history import keep_history
 from faultline.tasks.command import Error
+from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.programs.supervisord import short_name
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import CommandError
 
 
 def save_run(

@@ -27,11 +27,11 @@ from faultline.testing.fixture_environment import FixtureEnvironment, cluster_en
 from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
 from faultline.testing.saved_runs import copy_logs, run_name, save_run
+from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.factory import capabilities
 from provision.connect.placement import remapped_address_error
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import CommandError
 
 #: How many lines from the end of each program's log to show if provisioning fails.
 LOG_LINES = 20

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
-from provision.reporting.formats import format_age, format_list
 from wc.core import bitmap
 from wc.core.replies import JobFacts
 from wc.jobs.repair_logs import GAP_SECONDS

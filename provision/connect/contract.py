@@ -21,8 +21,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import ClassVar
 
+from faultline_common.reporting.exit_codes import CommandError
 from provision.inventory.schema import Host
-from provision.reporting.exit_codes import CommandError
 from provision.system_programs import PATH
 
 # Login environments vary between hosts, so supervised programs get a fixed one.

@@ -19,8 +19,8 @@ from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
 
 #: The name of a data directory that is reached through a link.
 LINKED = "linked-hosts"

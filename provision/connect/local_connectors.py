@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import BinaryIO
 
 from cgroups import dispositions
+from faultline_common.reporting.output import sudo_command
 from provision import own_namespaces
 from provision.connect.contract import ConnectionFailed, Connector, RawResult, kill
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.schema import Host
-from provision.reporting.output import sudo_command
 
 NAMESPACES = Path("/run/netns")
 LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000

@@ -19,11 +19,11 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from zlib import crc32
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision import own_namespaces, system_programs
 from provision.connect import data_link
 from provision.connect.factory import capabilities
 from provision.inventory.schema import DEFAULT_DATA, SOCKET_PATH_BYTES, Inventory
-from provision.reporting.exit_codes import UsageError
 
 #: The marker file in directories that provisioning created. `destroy` leaves unmarked directories
 #: alone. For a plain-process cluster, the file contains LOOPBACK.

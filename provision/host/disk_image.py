@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from faultline_common.reporting.output import sudo_command
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
@@ -20,7 +21,6 @@ from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
 from provision.host.supervision import RELOAD, program_groups, terminate
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.output import sudo_command
 
 MOVE_SECONDS = 3600
 

@@ -13,10 +13,10 @@ import shlex
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 
+from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
 from provision.connect.placement import MARK
 from provision.host.facts import Facts, unused_script
-from provision.reporting.exit_codes import ProvisionError
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
 # lock file behind.

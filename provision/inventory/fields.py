@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, get_type_hints
 
+from faultline_common.reporting.formats import format_list
 from provision.inventory import units
-from provision.reporting.formats import format_list
 from wc.core.host_settings import Key
 
 REQUIRED = object()

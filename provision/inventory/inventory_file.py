@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import fields
 from provision.inventory.fields import nearest, read_table
 from provision.inventory.programs import read_programs
@@ -28,7 +29,6 @@ from provision.inventory.schema import (
     Inventory,
     switch_address,
 )
-from provision.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml, read_credentials, read_text
 from wc.core.host_settings import HostSettings
 

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.fields import NAME, NAME_ALLOWED
 from provision.inventory.schema import LOCAL, Inventory
-from provision.reporting.exit_codes import UsageError
 
 #: The variables that this process has set. They still apply if a test clears `os.environ`.
 VARIABLES: dict[str, str] = {}

@@ -14,7 +14,7 @@ from datetime import timedelta
 from os import PathLike
 from typing import Generic, TypeVar
 
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 
 #: A raw option value, or None if omitted.
 TextOption = str | None

@@ -24,10 +24,10 @@ from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from faultline.observe.runs import timeline
 from faultline.runs.run_folders import RUN, RunError, RunFolders
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.printer import Printer
+from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
-from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.printer import Printer
-from provision.reporting.result import Listener
 from tests.netns import write_inventory
 
 

@@ -18,7 +18,7 @@ from cgroups import dispositions
 from faultline.chaos.cuts.__main__ import EXACT, INEXACT, UNKNOWN, Coverage, Trial, page
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import own_cluster
-from provision.reporting.printer import code_of
+from faultline_common.reporting.printer import code_of
 from tests import forked
 from tests.large import large
 from tests.machine import require_root

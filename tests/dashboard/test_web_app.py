@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from faultline.dashboard.web_app import allowed, refusal
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 
 TOKEN = "a-token-of-some-length"
 PAGE = {"host": "127.0.0.1:8787"}

@@ -14,10 +14,10 @@ from faultline.dispatch.command_line import parse
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest, job_request, require_same, warn_of_ignored
 from faultline.tasks.command import Commands
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener
 from wc.jobs.spec import JobSpec
 
 HOSTS = ("h1", "h2", "h3")

@@ -9,9 +9,9 @@ import pytest
 
 from faultline.jobs import option_values
 from faultline.jobs.job_request import job_request
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
 from wc.jobs.job_options import JOB_OPTIONS
 
 INVENTORY = """

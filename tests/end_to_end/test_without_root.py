@@ -14,8 +14,8 @@ from tempfile import mkdtemp
 import pytest
 
 from faultline.grader.course_environment import prepare, with_greenlet
+from faultline_common.reporting.result import Listener
 from provision.build.cache import cache
-from provision.reporting.result import Listener
 from tests.docs.blocks import shell_blocks
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll, unique_name

@@ -16,7 +16,7 @@ from faultline.experiments.experiment_result import Result, Yes
 from faultline.experiments.experiment_runner import Plan, run
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import all_experiments, load_custom
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.experiments.scripted_meter import ScriptedMeter
 from tests.netns import CHECKOUT

@@ -25,7 +25,7 @@ from faultline.chaos.scenario_runner import trials
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.history.operation import OK, read
 from faultline.history.recording import History
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.end_to_end.support import holding
 from tests.environments import preinstall

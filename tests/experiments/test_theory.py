@@ -13,7 +13,7 @@ from faultline.experiments.experiment_runner import Plan, run
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, all_experiments, experiment, groups
 from faultline.experiments.theory import HIGHER, LOWER, about, agrees, explanation, figure, ratio
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from tests.experiments.scripted_meter import ScriptedMeter
 
 

@@ -14,8 +14,8 @@ from faultline.chaos.checkers import judged, lines
 from faultline.chaos.nemesis import Nemesis
 from faultline.faults.kinds.crash import REACHED
 from faultline.history.recording import History
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
-from provision.reporting.exit_codes import UsageError
 from tests.faults.commands import run
 
 

@@ -10,8 +10,8 @@ import redis
 
 from faultline.faults.heal import heal
 from faultline.faults.network import reachability
+from faultline_common.reporting.result import Listener
 from provision.agent.programs import supervisord
-from provision.reporting.result import Listener
 from tests.end_to_end.support import admin
 from tests.faults.commands import active_faults, errors_of, run
 from tests.faults.worker import records, timers

@@ -5,7 +5,7 @@ import pytest
 from faultline.faults.answers import Answer
 from faultline.faults.injection import FaultReport
 from faultline.faults.network import reachability
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 
 
 @pytest.mark.parametrize("target", ["h1", "h1 redis"])

@@ -13,9 +13,9 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.kind import ANY
 from faultline.faults.kinds.crash import POINTS
 from faultline.faults.targets import select
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener
 from tests.netns import write_inventory
 from wc.worker.crash_points import NAMES
 

@@ -10,7 +10,7 @@ from faultline.grader import judge
 from faultline.grader.course_environment import Environment, prepare, with_greenlet
 from faultline.grader.input_data import Data
 from faultline.solution.tweets import make_data
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 from tests.machine import require_root
 
 

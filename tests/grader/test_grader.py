@@ -28,8 +28,8 @@ from faultline.grader.grading import grade, grade_all
 from faultline.grader.input_data import Data
 from faultline.grader.submissions import Submission
 from faultline.solution.tweets import make_data
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
 from tests import forked
 from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
 from tests.netns import CHECKOUT, FAB, FAB_SECONDS, poll

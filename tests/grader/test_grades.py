@@ -17,7 +17,7 @@ from faultline.grader.grades.terminal_output import common_failure
 from faultline.grader.judge import CORRECT, Result, RunVerdict
 from faultline.grader.sandbox.sandbox_messages import Outcome
 from faultline.grader.submissions import Submission
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 
 SETTINGS = Settings(
     faults=("none", "crash"),

@@ -15,7 +15,7 @@ from faultline.grader.grading import grade
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker
 from faultline.grader.sandbox.sandbox_messages import LAB_5, Outcome
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]

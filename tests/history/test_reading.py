@@ -7,7 +7,7 @@ import json
 import pytest
 
 from faultline.history.operation import Operation, read
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 
 START = 1_800_000_000
 LINE = {"process": 0, "kind": "write", "of": 7, "began": START, "ended": START + 1, "result": "ok"}

@@ -15,7 +15,7 @@ import pytest
 
 import faultline
 from faultline.history.operation import read
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 
 
 def test_a_write_is_recorded_as_unknown_if_it_raises_an_exception() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from faultline.jobs import start_job
 from faultline.jobs.progress.job_progress import Progress
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 
 from faultline.jobs import revise_job
 from faultline.replicas import merge_counters
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from faultline.jobs.input_patterns import is_same, joined, of_inventory
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.inventory_file import load
-from provision.reporting.exit_codes import UsageError
 from wc.inputs.expand import expand_all
 from wc.jobs.job_options import Reading
 

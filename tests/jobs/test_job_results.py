@@ -17,7 +17,7 @@ from faultline.jobs.progress.job_results import figures, summary_lines
 from faultline.jobs.progress.job_state import JobState
 from faultline.jobs.progress.top_words import word_table
 from faultline.wc_client.old_hosts import upgrade
-from provision.reporting.formats import format_duration, format_size
+from faultline_common.reporting.formats import format_duration, format_size
 from wc.jobs.spec import JobSpec
 
 

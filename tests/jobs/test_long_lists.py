@@ -13,8 +13,8 @@ from faultline.counts.words import replica_lines
 from faultline.jobs.progress.top_words import WordList, ask_top, table, tsv_stream
 from faultline.wc_client import local_fork_server
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.output import json_pieces
 from provision.connect.contract import CommandFailed, ShellResult
-from provision.reporting.output import json_pieces
 from tests.netns import unique_name, write_inventory
 from wc.core import tsv_chunks
 from wc.core.word_groups import grouped

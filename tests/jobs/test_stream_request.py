@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from faultline.jobs.job_request import stream_options
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from wc.jobs.manifests.schedule import Schedule
 
 

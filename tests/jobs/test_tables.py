@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from faultline.jobs.progress import top_words, workers
-from provision.reporting.output import print_text
+from faultline_common.reporting.output import print_text
 
 
 class Terminal(io.StringIO):

@@ -9,7 +9,7 @@ import pytest
 from faultline.jobs.progress.job_state import latest
 from faultline.observe import status_screen
 from faultline.observe.cluster_status import _job, _replica
-from provision.reporting.formats import short_digest
+from faultline_common.reporting.formats import short_digest
 from tests.jobs.test_job_state import OUTCOME, host_state
 
 

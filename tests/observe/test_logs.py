@@ -11,13 +11,13 @@ import pytest
 from faultline.faults import past_faults
 from faultline.observe import logs
 from faultline.runs.log_lines import split_time
+from faultline_common.reporting.result import Listener
 from provision.agent import history
 from provision.agent.programs.capture import stamped
 from provision.connect import hosts
 from provision.connect.contract import ConnectionFailed
 from provision.connect.local_connectors import LoopbackConnector
 from provision.inventory.inventory_file import load
-from provision.reporting.result import Listener
 from wc.backends.redis.start import say
 
 START = 1.8e9  # 08:00 UTC

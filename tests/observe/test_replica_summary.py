@@ -20,8 +20,8 @@ from faultline.dashboard.collector import FIRST_SECONDS, Collector
 from faultline.jobs.progress.job_state import job_state
 from faultline.observe import cluster_status, show_status, status_screen
 from faultline.observe.drift_explanation import explain
+from faultline_common.reporting.printer import Printer
 from provision.inventory.inventory_file import load
-from provision.reporting.printer import Printer
 from tests.jobs.test_job_state import answer, host_state, origin
 from tests.netns import CHECKOUT
 from wc.core import bitmap

@@ -8,11 +8,11 @@ import subprocess
 import pytest
 
 from cgroups import processes
+from faultline_common.reporting.exit_codes import ProvisionError
 from provision import exclusive
 from provision.agent.programs import lifecycle
 from provision.destroy import destroy
 from provision.host import namespaces
-from provision.reporting.exit_codes import ProvisionError
 from provision.step_reporter import Reporter
 from tests.netns import CHECKOUT, SECONDS, netns_cluster, poll
 from tests.provision.support import MINIMAL, provision, wait_for_programs

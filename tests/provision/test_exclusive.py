@@ -7,9 +7,9 @@ import time
 
 import pytest
 
+from faultline_common.reporting.exit_codes import ProvisionError
 from provision import exclusive, own_namespaces
 from provision.exclusive import cluster_lock
-from provision.reporting.exit_codes import ProvisionError
 from tests.netns import unique_name
 
 

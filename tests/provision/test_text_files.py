@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml, read_credentials, read_text
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from faultline.runs.run_folders import RunFolders
+from faultline_common.reporting.exit_codes import UsageError
 from provision import user_files
-from provision.reporting.exit_codes import UsageError
 from tests.machine import needs_root
 
 

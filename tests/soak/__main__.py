@@ -16,7 +16,7 @@ from faultline.chaos.scenario import Scenario, Step
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.experiments import generated_text
 from faultline.history.operation import UNKNOWN, read
-from provision.reporting.exit_codes import handle_interruptions
+from faultline_common.reporting.exit_codes import handle_interruptions
 from tests.netns import TestCluster, poll
 from tests.soak.leftovers import leftovers
 from tests.soak.options import options

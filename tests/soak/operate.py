@@ -22,8 +22,8 @@ from tempfile import TemporaryDirectory
 
 import toml
 
+from faultline_common.reporting.exit_codes import handle_interruptions
 from faultline_common.waiting import wait_until
-from provision.reporting.exit_codes import handle_interruptions
 from tests.end_to_end.old_versions import old_version
 from tests.netns import TestCluster, netns_cluster
 from tests.soak.options import options

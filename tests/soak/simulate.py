@@ -8,7 +8,7 @@ import sys
 import time
 from contextlib import suppress
 
-from provision.reporting.exit_codes import handle_interruptions
+from faultline_common.reporting.exit_codes import handle_interruptions
 from tests import random_examples
 from tests.soak.options import options
 from tests.wc.stepping.cluster import stepped_cluster

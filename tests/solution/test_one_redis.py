@@ -11,7 +11,7 @@ import faultline
 from faultline.experiments.questions.solution import before_reading
 from faultline.experiments.solution_lab import SolutionLab
 from faultline.solution.drivers import Drivers
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 from tests.netns import CHECKOUT, FAB, poll
 from tests.solution.conftest import edited, solution_cluster
 

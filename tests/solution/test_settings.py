@@ -11,10 +11,10 @@ from faultline.experiments import experiment_commands, report_pages
 from faultline.experiments.experiment_runner import Plan, answers
 from faultline.experiments.model import all_experiments
 from faultline.experiments.subject import subject
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
 from provision.host.solution_files import code
 from provision.inventory.inventory_file import InventoryError, load
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Listener
 from tests.experiments.test_report_pages import CRASHES
 from tests.netns import CHECKOUT
 

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from faultline.grader.course_environment import prepare, with_greenlet
+from faultline_common.reporting.result import Listener
 from provision.build import pip_bundles
 from provision.build.cache import cache
 from provision.build.wheels import Platform
 from provision.inventory.schema import SolutionSettings
-from provision.reporting.result import Listener
 from tests.docs.blocks import matches, tutorial_steps
 from tests.end_to_end.test_without_root import student  # noqa: F401
 from tests.netns import CHECKOUT, poll

@@ -17,9 +17,9 @@ import pytest
 import faultline
 from faultline.testing.reservation import Reservation, lock_path, obstacle, try_lock
 from faultline.testing.session_cluster import Clusters
+from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
-from provision.reporting.exit_codes import CommandError
 from tests import forked
 from tests.environments import preinstall
 from tests.faults.commands import run

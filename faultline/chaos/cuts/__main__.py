@@ -24,12 +24,12 @@ from faultline.experiments.experiment_runner import machine
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cut, Cuts, representative
 from faultline.history.verdict import INVALID, VALID
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from faultline_common.reporting.output import exit_on_broken_pipe
+from faultline_common.reporting.printer import AnyResult, Printer
+from faultline_common.reporting.result import Listener, Result
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
-from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.output import exit_on_broken_pipe
-from provision.reporting.printer import AnyResult, Printer
-from provision.reporting.result import Listener, Result
 
 #: Short lease and adoption timeouts let a partition outlast both within a few seconds.
 TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after": 2}}

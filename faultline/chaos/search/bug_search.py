@@ -35,10 +35,10 @@ from faultline.tasks.option_types import Duration
 from faultline.testing.clients.block import ClientPlan
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import run_name
+from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration, one_of
-from provision.reporting.exit_codes import UsageError
 
 #: The defaults, in seconds, for the length of a run and of a fault, and for shrinking.
 RUN_SECONDS, INTERVAL, SHRINK_SECONDS = 20.0, 2.5, 180.0

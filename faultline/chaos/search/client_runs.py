@@ -32,9 +32,9 @@ from faultline.testing.clients.block import Client, ClientError, ClientPlan, Cli
 from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import read_logs
+from faultline_common.reporting.formats import format_not_ready
 from provision.agent.programs.capture import stamped, unstamped
 from provision.inventory.schema import Inventory
-from provision.reporting.formats import format_not_ready
 
 #: After healing, the clients run for at least this long, so that they can see what was lost.
 AFTER_SECONDS = 1.0

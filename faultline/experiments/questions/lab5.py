@@ -14,8 +14,8 @@ from faultline.experiments.lab import HOSTS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural
-from provision.reporting.formats import format_size
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.transfer.state_file import Dots, read

@@ -9,12 +9,12 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import begin, end
 from faultline.faults.kind import FaultPlan, Firing, Kind, fork_rng
 from faultline.faults.targets import Target
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.agent.faults.word_count_faults import ArmCrashPoint
 from provision.connect.contract import Connector
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, one_of, share
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 POINTS = (
     "after-claim",

@@ -13,6 +13,8 @@ from faultline.faults.injection import LastingInjection, begin, end
 from faultline.faults.kind import HOST, FaultPlan, Kind
 from faultline.faults.past_faults import describe_losses
 from faultline.faults.targets import Target
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults import power
 from provision.agent.faults.engine import EndFaults
@@ -20,8 +22,6 @@ from provision.agent.faults.full_disk import FillDisk
 from provision.agent.history import summarize_losses
 from provision.host.disk_image import refusal
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 #: The deadline for a power cut without --for, so that power returns even if the controller dies.
 ONCE_SECONDS = 20.0

@@ -13,13 +13,13 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision import redis_queries
 from provision.agent.faults.program_faults import Kill, KillClient, Stop
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, duration
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 KILLED = "killed by SIGKILL"
 KILL = Kind("kill", "kills", loses_data=True, targets_clients=True, drawn_as="kill")

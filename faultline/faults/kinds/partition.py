@@ -26,6 +26,7 @@ from faultline.faults.network.addresses import Coverage
 from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
 from faultline.faults.network.partition_options import PartitionOptions, parse_partition, refusal
 from faultline.faults.network.topology import connected, pairs
+from faultline_common.reporting.result import Result
 from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.interfaces import ListInterfaces
@@ -34,7 +35,6 @@ from provision.agent.probe import TRIES
 from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.result import Result
 
 #: A link counts as down if a connection takes longer than this many seconds.
 CONNECT_TIMEOUT = 0.6

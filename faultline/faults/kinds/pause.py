@@ -7,8 +7,8 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import begin
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
+from faultline_common.reporting.result import Result
 from provision.agent.faults.program_faults import Pause, PauseClient
-from provision.reporting.result import Result
 
 PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, targets_clients=True, drawn_as="pause")
 PAUSE_WORKER = PAUSE.short("pause-worker", "worker", ends="resume-worker", drawn_as="pause")

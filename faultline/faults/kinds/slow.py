@@ -14,12 +14,12 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection, NoEffectError
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
 from provision.agent.faults.cpu import CpuShare, LimitCpu, MeasureCpu
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory import units
 from provision.inventory.units import QuantityOption
-from provision.reporting.exit_codes import UsageError
-from provision.reporting.result import Result
 
 SLOW = Kind("slow", "slows", ends="restore", lasts=True, drawn_as="slow", options="--cpu 10")
 SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_as="slow")

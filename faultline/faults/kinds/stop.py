@@ -8,9 +8,9 @@ from faultline.faults.answers import Begun
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection
 from faultline.faults.kind import FaultPlan, Kind
+from faultline_common.reporting.result import Result
 from provision.agent.faults.program_faults import Stop
 from provision.agent.programs.process_tree import STOP_SECONDS
-from provision.reporting.result import Result
 
 STOP = Kind("stop", "stops", ends="start", lasts=True, loses_data=True, drawn_as="stop")
 STOP_REDIS = STOP.short("stop-redis", "redis", ends="start-redis", drawn_as="stop-redis")

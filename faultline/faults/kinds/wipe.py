@@ -7,12 +7,12 @@ from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import Injection
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Result
 from provision import stored_results
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.word_count_faults import WipeRedis
 from provision.host import server_commands
-from provision.reporting.formats import format_list
-from provision.reporting.result import Result
 
 WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
 #: If a wipe is interrupted, its timer kills the paused Redis after this many seconds.

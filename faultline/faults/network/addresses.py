@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from faultline.faults.answers import LeftOpen
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
 from provision.agent.faults.interfaces import Device, Interfaces
 from provision.connect.ssh_config import target
 from provision.inventory.schema import Host, Inventory
-from provision.reporting.formats import format_list
 
 
 @dataclass

@@ -10,13 +10,13 @@ from faultline.faults.answers import Partitioned
 from faultline.faults.injection import FaultReport, NoEffectError
 from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
+from faultline_common.reporting.formats import format_list
 from provision.agent.faults.engine import ListFaults
 from provision.agent.probe import MeasureRoundTrips
 from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
 from provision.host.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.schema import Host
-from provision.reporting.formats import format_list
 
 #: The measurement times out after the expected delay plus SPARE_SECONDS, capped at LONGEST_SECONDS.
 #: The margin is under 1 s so that a retransmitted packet is not mistaken for a slow round trip.

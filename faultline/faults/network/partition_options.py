@@ -9,10 +9,10 @@ from faultline.faults.fault_call import seed_of
 from faultline.faults.network import stalls, topology
 from faultline.faults.network.iptables_rules import PartitionSpec
 from faultline.faults.network.topology import Cuts
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import units
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed
-from provision.reporting.exit_codes import UsageError
 
 PORT = units.count(1, 65535)
 RATE = r"[1-9]\d{0,5}(kbit|mbit|gbit)"

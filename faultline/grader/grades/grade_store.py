@@ -27,7 +27,7 @@ from faultline.grader.sandbox.sandbox_messages import (
 )
 from faultline.grader.submissions import Submission
 from faultline_common.files.file_locks import try_lock
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from wc.core.decoding import decodable
 
 RUNS = "runs.jsonl"

@@ -31,10 +31,10 @@ from faultline.grader.sandbox.sandbox_messages import (
     WORDS,
     WORDS_QUESTION,
 )
+from faultline_common.reporting.formats import format_list, format_size
+from faultline_common.reporting.output import with_program_name
 from faultline_common.wording import plural, sentence
 from provision import user_files
-from provision.reporting.formats import format_list, format_size
-from provision.reporting.output import with_program_name
 
 #: Characters and names that Windows does not allow in file names.
 UNSAFE = re.compile(r'[<>:"/\\|?*]')

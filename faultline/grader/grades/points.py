@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from faultline.grader.sandbox.sandbox_messages import FAULTS, SEARCH, WORDS
-from provision.reporting.exit_codes import UsageError
+from faultline_common.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml, read_text
 
 #: Shown in place of points that cannot be determined yet.

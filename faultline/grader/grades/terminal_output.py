@@ -16,9 +16,9 @@ from faultline.grader.grades.grade_store import GradedRun, GradeRecord
 from faultline.grader.grades.gradebook import describe_measurements, reproduce
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.trace import coverage, failure, story
+from faultline_common.reporting.formats import format_duration, format_size
+from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
-from provision.reporting.formats import format_duration, format_size
-from provision.reporting.result import Listener, Result, reasons
 
 #: How many lines to show from the end of the output.
 LINES = 3

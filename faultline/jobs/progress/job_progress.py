@@ -26,12 +26,12 @@ from faultline.jobs.progress.job_state import (
     silent_steps,
 )
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_duration, format_size
+from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
-from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration, format_size
-from provision.reporting.output import folded, with_program_name
 from wc.core.flow import pacing
 from wc.core.replies import COUNTING_PHASES, HostProgress, Phase
 from wc.jobs.spec import JobSpec

@@ -10,8 +10,8 @@ from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.job_state import events, losses
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.wording import plural
-from provision.reporting.formats import format_duration, format_list, format_size
 from wc.jobs.spec import JobSpec
 
 #: The summary mentions publishing if it took longer than this.

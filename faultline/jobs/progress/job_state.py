@@ -14,9 +14,9 @@ from typing import Any, TypedDict
 
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from provision.inventory.schema import Host
-from provision.reporting.formats import format_list
 from wc.core.replies import (
     COUNTING_PHASES,
     HostState,

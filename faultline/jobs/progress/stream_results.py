@@ -22,11 +22,11 @@ from faultline.runs.recorded import RunData
 from faultline.runs.seconds import PARTS, PERCENTILES, Row, merged, percentile, seconds
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import Answer, JobHosts
+from faultline_common.reporting.formats import format_duration, format_list, format_size, printable
+from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
-from provision.reporting.formats import format_duration, format_list, format_size, printable
-from provision.reporting.output import folded, with_program_name
 from wc.core.flow import pacing
 from wc.jobs.spec import JobSpec
 

@@ -16,10 +16,10 @@ from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from faultline.jobs.option_values import ALL_WORDS
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.reporting.formats import SHOWN_WORD, printable
+from faultline_common.reporting.output import LongList
+from faultline_common.reporting.result import Verbatim
 from provision.inventory.schema import Host
-from provision.reporting.formats import SHOWN_WORD, printable
-from provision.reporting.output import LongList
-from provision.reporting.result import Verbatim
 from wc.core.replies import TopWords
 from wc.core.word_groups import Group, grouped
 from wc.requests.word_requests import ReadTop, StreamTop, StreamTsv, WordGroup

@@ -9,7 +9,7 @@ from statistics import median
 from typing import NamedTuple, TextIO, TypedDict
 
 from faultline.runs.recorded import RunData
-from provision.reporting.formats import columns, format_size
+from faultline_common.reporting.formats import columns, format_size
 from wc.core.replies import Snapshot
 
 #: While a job is running, throughput is measured over this many seconds.

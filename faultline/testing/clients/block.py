@@ -39,6 +39,7 @@ from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.globals_snapshot import Modules, dumps, warning_of_changes
 from faultline.testing.fixture_environment import cluster_environment, current_test
 from faultline.testing.saved_runs import run_name, save_run
+from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.wording import sentence
 from provision.agent.faults.program_faults import MARKER
 from provision.agent.programs.capture import Capture, unstamped
@@ -47,7 +48,6 @@ from provision.connect.unnamed_file import unnamed_file
 from provision.host import isolation_prefix
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration
-from provision.reporting.exit_codes import CommandError
 
 #: How much of the end of each client's log is kept.
 KEPT_BYTES = 10 << 20

@@ -12,8 +12,8 @@ import faultline
 from faultline.faults.network import reachability, topology
 from faultline.faults.network.iptables_rules import affected_hosts
 from faultline.faults.network.partition_options import PartitionOptions, parse_partition
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
 from tests.netns import write_inventory
 
 HOSTS = ("h1", "h2", "h3")

@@ -14,10 +14,10 @@ import toml
 
 from faultline.chaos import scenario
 from faultline.faults.network.partition_options import PartitionOptions, parse_partition
+from faultline_common.reporting.exit_codes import UsageError
 from provision.connect import data_link, placement
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
-from provision.reporting.exit_codes import UsageError
 
 Place = Callable[..., Inventory]
 PROGRAM = {"name": "node", "command": "serve {address}:7000"}

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from faultline_common.reporting.exit_codes import ProvisionError
 from provision import exclusive, provisioning
 from provision.connect.contract import CommandFailed, CommandTimedOut, ConnectionFailed
 from provision.connect.hosts import Hosts
@@ -22,7 +23,6 @@ from provision.destroy import destroy
 from provision.exclusive import exclusive_hosts
 from provision.host.plan import Options
 from provision.host.redis_users import USERS
-from provision.reporting.exit_codes import ProvisionError
 from provision.step_reporter import Reporter
 from tests.netns import SECONDS, TestCluster, poll
 

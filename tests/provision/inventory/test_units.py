@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import units
-from provision.reporting.exit_codes import UsageError
 
 NAMES = st.sampled_from(sorted(units.SIZES))
 CASES = st.sampled_from([str.lower, str.upper, str.title])

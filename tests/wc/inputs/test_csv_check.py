@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from faultline.jobs import input_notes
-from provision.reporting.result import Listener
+from faultline_common.reporting.result import Listener
 from wc.inputs.csv_check import UNPACKED_BYTES
 from wc.inputs.expand import expand, expand_all
 from wc.jobs.findings import Findings

@@ -23,8 +23,8 @@ from faultline.grader.sandbox.replicated.driver_process import Driver, Reply
 from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
 from faultline.grader.sandbox.sandbox_messages import TIMED_OUT, Task
 from faultline.grader.sandbox.user_processes import descendants, is_alive, kill, processes, select
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
-from provision.reporting.formats import format_list
 
 HOSTS = tuple(ADDRESSES)
 #: The number of workers on each host, and of files that each host gets in one round.

@@ -29,8 +29,8 @@ from faultline.grader.sandbox.search.schedules import FAULT_FREE, Plan, play
 from faultline.grader.sandbox.search.servers import Server
 from faultline.grader.sandbox.search.story import NarratedWorld
 from faultline.grader.sandbox.search.world import Setup, World
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
-from provision.reporting.formats import format_list
 
 
 class Searcher:

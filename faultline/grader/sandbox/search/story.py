@@ -11,8 +11,8 @@ from faultline.grader.sandbox.search.processes import HOME, Failure, Process
 from faultline.grader.sandbox.search.scheduler import current
 from faultline.grader.sandbox.search.servers import Error, Request, pairs
 from faultline.grader.sandbox.search.world import Setup, World, repair
+from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
-from provision.reporting.formats import format_list, format_times
 
 #: The most characters to show of one value and of a whole command, and the most steps to show.
 WORD, LINE, STEPS = 60, 160, 150

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from faultline_common.reporting.exit_codes import ProvisionError
 from provision.host.secrets import certificates
-from provision.reporting.exit_codes import ProvisionError
 from tests.netns import ssh_cluster
 from tests.provision.support import MINIMAL, provision
 

@@ -11,9 +11,9 @@ from collections.abc import Callable
 
 import pytest
 
+from faultline_common.reporting.exit_codes import Declined, UsageError, exit_code
 from provision.connect.contract import ConnectionFailed
 from provision.inventory.inventory_file import InventoryError
-from provision.reporting.exit_codes import Declined, UsageError, exit_code
 
 
 def fails_with(error: BaseException) -> Callable[[], int]:
@@ -81,7 +81,7 @@ def test_ctrl_c_during_a_destructor_is_not_lost() -> None:
     """Python ignores exceptions that are raised in `__del__`, including KeyboardInterrupt."""
     program = """
 import signal, time
-from provision.reporting.exit_codes import exit_code
+from faultline_common.reporting.exit_codes import exit_code
 class Deleted:
     def __del__(self): signal.raise_signal(signal.SIGINT)
 def command():

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from provision.reporting.output import folded, print_text
-from provision.reporting.printer import Printer
+from faultline_common.reporting.output import folded, print_text
+from faultline_common.reporting.printer import Printer
 from tests.netns import CHECKOUT
 
 LINE = (
@@ -70,9 +70,9 @@ def test_control_characters_are_escaped_on_a_terminal() -> None:
 
 WORDS = """
 from faultline.jobs.progress.top_words import word_table
-from provision.reporting.printer import Printer
-from provision.reporting.result import Result
-from provision.reporting.output import exit_on_broken_pipe, print_text
+from faultline_common.reporting.printer import Printer
+from faultline_common.reporting.result import Result
+from faultline_common.reporting.output import exit_on_broken_pipe, print_text
 exit_on_broken_pipe()
 Printer().show(Result({}, [word_table([("caf\\xe9\\u738b", 2)])]))
 print_text("/in/\\udcff\\u738b")

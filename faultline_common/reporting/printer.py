@@ -9,9 +9,16 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from provision.reporting.exit_codes import DONE, FAILED, UNKNOWN, Declined, UsageError, exit_code
-from provision.reporting.output import print_json, print_text
-from provision.reporting.result import Listener, Result, Verbatim
+from faultline_common.reporting.exit_codes import (
+    DONE,
+    FAILED,
+    UNKNOWN,
+    Declined,
+    UsageError,
+    exit_code,
+)
+from faultline_common.reporting.output import print_json, print_text
+from faultline_common.reporting.result import Listener, Result, Verbatim
 
 if TYPE_CHECKING:
     from rich.status import Status

@@ -17,8 +17,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from faultline_common.reporting.output import print_json, print_text, with_program_name
 from faultline_common.wording import sentence
-from provision.reporting.output import print_json, print_text, with_program_name
 
 DONE, FAILED, UNKNOWN, INTERRUPTED = 0, 1, 2, 130
 #: Two interruptions within this many seconds count as one.

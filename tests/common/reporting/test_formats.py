@@ -2,7 +2,7 @@
 
 import pytest
 
-from provision.reporting.formats import format_age
+from faultline_common.reporting.formats import format_age
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """The interface between an operation and its caller.
 
 An operation reports progress to a `Listener` and returns a `Result`. Printing is left to
-`provision/reporting/printer.py`, so that `fab`, the Python API, chaos runs and the dashboard can
+`faultline_common/reporting/printer.py`, so that `fab`, the Python API, chaos runs and the dashboard can
 share the same operations.
 
 A result's data is a `TypedDict`, because it doubles as the JSON output.
@@ -14,8 +14,8 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Generic, TextIO, TypeVar
 
+from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import sentence
-from provision.reporting.exit_codes import UsageError
 
 A_co = TypeVar("A_co", bound=Mapping[str, object], covariant=True)
 T = TypeVar("T")
