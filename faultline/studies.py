@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
 from faultline.tasks.option_types import Duration, File, Names, Number, Text, Value, path_of
+from faultline_common.files import user_paths
 from faultline_common.reporting.result import Result
 from provision.inventory import units
-from wc.core.files import user_paths
 
 if TYPE_CHECKING:
     from faultline.chaos.chaos_commands import Checked, Judgements

@@ -28,7 +28,7 @@ from provision.host.plan import Options, Plan, Stage
 from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Reporter
 from provision.stored_results import Results, named_jobs
-from wc.core.holdings import Versions, lacking, newest
+from wc.protocol.holdings import Versions, lacking, newest
 
 LOST_MAJORITY = "recreate the Raft cluster, which has lost a majority of its nodes"
 

@@ -22,8 +22,8 @@ from provision.connect.hosts import Hosts, split_results
 from provision.host.supervision import REDIS
 from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Reporter
-from wc.core import holdings
-from wc.core.holdings import Holdings, lacking, newest
+from wc.protocol import holdings
+from wc.protocol.holdings import Holdings, lacking, newest
 
 #: How often to ask a host that is catching up, in seconds.
 POLL_SECONDS = 0.3

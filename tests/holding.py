@@ -1,4 +1,4 @@
-"""Pause real processes at hold points (wc/core/hold_points.py)."""
+"""Pause real processes at hold points (wc/hold_points.py)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from wc.core import hold_points
+from wc import hold_points
 from wc.worker import crash_points
 
 POINTS = (*crash_points.NAMES, *hold_points.NAMES)

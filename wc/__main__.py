@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from wc.cli import fork_client
-from wc.core.versions import controller_mismatch
+from wc.protocol.versions import controller_mismatch
 
 RUN_AN_APP = ("check-app", "begin-tasks", "expect-output")
 

@@ -20,7 +20,7 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.modes import open_replicas
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica
-from wc.core import config
+from wc.host import config
 
 POLL_SECONDS = 0.2
 

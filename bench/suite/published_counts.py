@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from wc.backends.modes import own_replica
-from wc.core import config
+from wc.host import config
 from wc.replication.merged_view import View
 
 

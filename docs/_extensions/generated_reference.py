@@ -40,7 +40,7 @@ from provision.build.cache import DATA
 from provision.inventory import fields, schema
 from provision.inventory.programs import ProgramKeys
 from wc.cli.main import parser as host_parser
-from wc.core.host_settings import HostSettings
+from wc.protocol.host_settings import HostSettings
 from wc.requests.word_count_request import COMMANDS as HOST_COMMANDS
 
 LOG = logging.getLogger(__name__)

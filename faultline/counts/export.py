@@ -24,7 +24,7 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
-from wc.core.word_groups import tsv_rows
+from wc.protocol.word_groups import tsv_rows
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop, StreamTsv
 

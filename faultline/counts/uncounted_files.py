@@ -8,12 +8,12 @@ from typing import TypedDict
 from faultline.history import verdict as verdicts
 from faultline.jobs.plan_files import is_remote
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.files.redaction import printable
 from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host
-from wc.core.files.redaction import printable
-from wc.core.replies import Uncounted
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import Uncounted
 from wc.requests.word_requests import FindUncounted
 
 #: How many files to name in a message.

@@ -38,8 +38,8 @@ from faultline_common.wording import plural, sentence
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import LOCAL, Host, Inventory
-from wc.core.replies import ComparisonReply, HostState
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import ComparisonReply, HostState
 from wc.requests.replica_requests import ListResults, TakeCheckpoint
 from wc.requests.word_requests import CompareCounts, DigestCounts, Recount
 from wc.verify import count_table

@@ -8,12 +8,12 @@ import time
 from faultline.counts.uncounted_files import UncountedFiles, grouped
 from faultline.counts.verify import Verdict, result_of, with_uncounted
 from faultline.history import verdict as verdicts
+from faultline_common.files.redaction import printable
+from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_duration, format_size, quote_word
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
-from wc.core.files.redaction import printable
-from wc.core.files.user_paths import absolute
 from wc.inputs import listing, storage
 from wc.mapreduce.formats.counted_input import INPUT_RECORD, CountedInput
 from wc.mapreduce.formats.output_directory import SUCCESS

@@ -18,7 +18,7 @@ from faultline_common.reporting.formats import format_list, quote_word
 from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
 from provision.inventory.schema import Host, Inventory
-from wc.core.replies import HostState, Words
+from wc.protocol.replies import HostState, Words
 from wc.requests.word_requests import CountWords
 
 

@@ -22,7 +22,7 @@ from faultline.wc_client.split_rows import SplitRows
 from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import ConnectorError
 from provision.inventory.schema import Host, Inventory
-from wc.core.replies import JobFacts, Snapshot
+from wc.protocol.replies import JobFacts, Snapshot
 
 SECONDS = 1.0
 #: How long a host can be silent before it is considered unreachable, and how long to wait before

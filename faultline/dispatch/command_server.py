@@ -17,9 +17,9 @@ from functools import partial
 from importlib import import_module
 
 from faultline.tasks.command import Command, Reply
+from faultline_common import forks
 from faultline_common.reporting.exit_codes import Interrupted, handle_interruptions
 from provision.connect import agent_fork
-from wc.core import forks
 
 #: Modules to preload in the background. Their commands run here when they need to switch users.
 OPERATIONS = (

@@ -17,11 +17,11 @@ from faultline.tasks.host_commands import HostCommands
 from faultline.tasks.job_commands import JobCommands
 from faultline.tasks.lasting import note_command
 from faultline.tasks.result_commands import ResultCommands
+from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import INTERRUPTED, CommandError
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
 from provision.user_files import other_owner
-from wc.core.files.user_paths import absolute
 
 
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):

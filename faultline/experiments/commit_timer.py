@@ -11,8 +11,8 @@ from pathlib import Path
 
 from wc.backends.backend_types import Claim
 from wc.backends.replica_set import ReplicaSet
-from wc.core.config import load
 from wc.counts.delta import pack
+from wc.host.config import load
 from wc.jobs.manifests.splits import FileSplit
 from wc.worker.commit_variants import Deltas
 from wc.worker.committer import Committer

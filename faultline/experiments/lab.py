@@ -40,7 +40,7 @@ from faultline_common.wording import plural
 from provision.build.cache import DATA, PACKAGES
 from provision.connect.hosts import Hosts
 from provision.named_inventory import open_inventory
-from wc.core.worker_files import live_workers
+from wc.host.worker_files import live_workers
 
 #: The CPU limit for each worker in a slow cluster, as a percentage of one core.
 SLOW = 5

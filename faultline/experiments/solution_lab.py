@@ -14,6 +14,7 @@ from faultline.experiments.theory import Expectations
 from faultline.solution.drivers import Drivers
 from faultline.solution.tweets import make_data
 from faultline.wc_client.job_hosts import Answer
+from faultline_common.files.archive import unpack
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from faultline_common.waiting import wait_until
@@ -21,7 +22,6 @@ from faultline_common.wording import plural
 from provision.host import solution_files
 from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
-from wc.core.files.archive import unpack
 
 #: The average size of a generated tweet, in bytes.
 TWEET_BYTES = 135

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from faultline.grader.sandbox.sandbox_messages import MIN_FILES
 from faultline.solution.miscounts import SERIAL, Expected, list_files, markers
+from faultline_common.files.user_paths import FILE, escape, is_literal, patterns, unescape
 from faultline_common.reporting.exit_codes import UsageError
-from wc.core.files.user_paths import FILE, escape, is_literal, patterns, unescape
 
 
 class Data:

@@ -19,6 +19,7 @@ import msgspec
 from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_request import JobRequest, job_request
 from faultline.jobs.progress.top_words import table
+from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import (
     FAILED,
     CommandError,
@@ -32,8 +33,7 @@ from faultline_common.wording import plural
 from provision.build import extension
 from provision.inventory.schema import Inventory
 from provision.inventory.units import count
-from wc.core.errors import AppError, CannotRunJob
-from wc.core.files.user_paths import absolute
+from wc.errors import AppError, CannotRunJob
 from wc.inputs.expand import InputError, expand_all
 from wc.jobs.findings import Findings, RecordNotes
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS

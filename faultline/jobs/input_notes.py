@@ -7,11 +7,11 @@ from typing import Any, TypedDict
 
 import msgspec
 
+from faultline_common.files.redaction import printable, without_secret
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener
 from faultline_common.wording import plural
-from wc.core.files.redaction import printable, without_secret
 from wc.jobs.findings import Findings, RecordNotes, SkippedRows
 from wc.jobs.job_options import Reading
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 
+from faultline_common.files.redaction import is_link, without_secrets
+from faultline_common.files.user_paths import escape, is_literal, pattern, patterns, unescape
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import SHOWN_INPUTS
 from provision.inventory.schema import Inventory
-from wc.core.files.redaction import is_link, without_secrets
-from wc.core.files.user_paths import escape, is_literal, pattern, patterns, unescape
 
 
 def joined(typed: Iterable[str]) -> str:

@@ -18,12 +18,12 @@ from msgspec import structs
 from faultline.jobs import input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.option_values import PUBLISH, SPLIT_SIZE, parse_options
+from faultline_common.files.user_paths import FILE, absolute, escape
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect.factory import capabilities
 from provision.host.layout import scales
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, count, duration, number, one_of
-from wc.core.files.user_paths import FILE, absolute, escape
 from wc.jobs.job_options import DEFAULT_PUBLISHED_WORDS, JOB_OPTIONS, JobOptions, Reading
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import NAME, POLICIES, JobSpec, Stream

@@ -15,7 +15,7 @@ from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
-from wc.core.replies import HostState, ListedJob, blank_state
+from wc.protocol.replies import HostState, ListedJob, blank_state
 from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
 
 

@@ -22,13 +22,13 @@ from faultline.jobs import input_notes, input_patterns
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.files.redaction import is_link, printable
+from faultline_common.files.user_paths import FILE
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural, sentence
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import Host, Inventory
-from wc.core.files.redaction import is_link, printable
-from wc.core.files.user_paths import FILE
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.tasks import Tasks

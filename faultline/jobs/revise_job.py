@@ -26,12 +26,12 @@ from faultline.jobs.job_request import (
 )
 from faultline.jobs.plan_files import SIZE, assign_files, files_per_split, plan
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.formats import format_inputs
 from faultline_common.reporting.result import Result
 from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host, Inventory
-from wc.core.files.redaction import without_secrets
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec

@@ -14,7 +14,7 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
 from provision.build.cache import DATA, PACKAGES
-from wc.core import errors
+from wc import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.mapreduce.apps.app_environment import missing_packages
 from wc.mapreduce.apps.app_source import AppSource

@@ -26,9 +26,9 @@ from faultline_common.reporting.exit_codes import Detached
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
-from wc.core.replies import Words
 from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import Words
 
 
 class JobResult(Figures, input_notes.InputNotes, total=False):

@@ -25,9 +25,9 @@ from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest, require_same, require_valid_name
 from faultline.jobs.plan_files import COMPRESSION, files_by_origin, files_per_split, size_of
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline_common.free_memory import free_memory
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host, Inventory
-from wc.core.free_memory import free_memory
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec, Stream

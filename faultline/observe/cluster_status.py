@@ -37,8 +37,8 @@ from provision.host.layout import program_names
 from provision.host.readiness import readiness_checks
 from provision.host.supervised_processes import parse_processes
 from provision.inventory.schema import Host, Inventory
-from wc.core.replies import COUNTING_PHASES, HostState, Snapshot, StreamFacts
-from wc.core.versions import FORMAT
+from wc.protocol.replies import COUNTING_PHASES, HostState, Snapshot, StreamFacts
+from wc.protocol.versions import FORMAT
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4

@@ -13,7 +13,7 @@ from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.inventory.schema import Inventory
-from wc.core.replies import RepairResult
+from wc.protocol.replies import RepairResult
 from wc.requests.replica_requests import AllowAdoption, ReadRepair
 
 T = TypeVar("T")

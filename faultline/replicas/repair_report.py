@@ -15,7 +15,7 @@ from faultline_common.reporting.formats import (
 )
 from faultline_common.reporting.result import Verbatim
 from faultline_common.wording import plural
-from wc.core.replies import RepairResult
+from wc.protocol.replies import RepairResult
 
 #: The width of the table in columns, and the fewest boxes that are worth drawing.
 WIDTH, FEWEST_BOXES = 80, 15

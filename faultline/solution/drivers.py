@@ -15,7 +15,7 @@ from provision.agent.solution import AskDriver
 from provision.connect.hosts import results_or_raise
 from provision.host import solution_files
 from provision.inventory.schema import Host, Inventory
-from wc.core.replies import HostState
+from wc.protocol.replies import HostState
 
 #: How long a solution may take for a call, or go without progress. The grader allows the same.
 PATIENCE_SECONDS = 30.0

@@ -20,13 +20,12 @@ from faultline.solution.drivers import PATIENCE_SECONDS, SETTLE_SECONDS, Drivers
 from faultline.solution.host.records import END, HOLD, PLAN, RUNNING, File, Kind, Plan, checksum
 from faultline.solution.miscounts import SERIAL, list_files, markers
 from faultline.solution.tweets import make_data
-from faultline_common.files import file_locks
+from faultline_common.files import file_locks, user_paths
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
 from provision.build.extras import install_command
-from wc.core.files import user_paths
-from wc.core.replies import HostState
+from wc.protocol.replies import HostState
 
 #: The number of tweets in a generated file, and the most files in a job.
 TWEETS, MAX_FILES = 20, 20_000

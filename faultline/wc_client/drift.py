@@ -11,11 +11,11 @@ from typing import Any
 from faultline.wc_client.job_hosts import Answer
 from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
-from wc.core import bitmap
-from wc.core.replies import JobFacts
+from wc.crdt import bitmap
 from wc.jobs.repair_logs import GAP_SECONDS
+from wc.protocol.replies import JobFacts
 
-#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/core/replies.py).
+#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/protocol/replies.py).
 #: "cut_off_from" lists the hosts whose workers cannot reach the replica.
 Dots = Mapping[str, Any]
 #: A bitmap of the splits in each state.

@@ -22,7 +22,7 @@ from provision.connect.contract import CommandFailed, Connector, ConnectorError,
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import require_counting
-from wc.core.versions import FORMAT
+from wc.protocol.versions import FORMAT
 from wc.requests.word_count_request import WordCountRequest
 
 if TYPE_CHECKING:  # slow to import

@@ -2,7 +2,7 @@
 
 This avoids starting a shell, `runuser` and a new interpreter, which together take longer than most
 commands do. Without this, a call to `top` takes three times as long (measured as described in
-wc/core/forks.py).
+faultline_common/forks.py).
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ import re
 from copy import deepcopy
 from typing import Any
 
-from wc.core.replies import blank_state
+from wc.protocol.replies import blank_state
 from wc.requests.word_count_request import WordCountRequest
 
 #: Defaults for the keys that old hosts leave out of their replies, by command.

@@ -16,7 +16,7 @@ from typing import TypedDict
 
 from faultline.wc_client.drift import Dots, compare
 from faultline_common.wording import plural
-from wc.core import bitmap
+from wc.crdt import bitmap
 
 #: How many boxes fit in an 80-column terminal, next to the other columns.
 TERMINAL_BOXES = 36

@@ -1,8 +1,8 @@
 """The interface between an operation and its caller.
 
 An operation reports progress to a `Listener` and returns a `Result`. Printing is left to
-`faultline_common/reporting/printer.py`, so that `fab`, the Python API, chaos runs and the dashboard can
-share the same operations.
+`faultline_common/reporting/printer.py`, so that `fab`, the Python API, chaos runs and the dashboard
+can share the same operations.
 
 A result's data is a `TypedDict`, because it doubles as the JSON output.
 """

@@ -16,12 +16,12 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import cached_property
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from provision.agent import accounts, history
 from provision.agent.faults.engine import CheckFaults, ListFaults
+from provision.agent.old_modules import import_installed
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord
 from provision.agent.programs.capture import unstamped
@@ -30,7 +30,7 @@ from provision.agent.protocol import Request
 
 if TYPE_CHECKING:
     from provision.agent.solution import AskDriver
-    from wc.core.replies import HostState, JobFacts, Snapshot
+    from wc.protocol.replies import HostState, JobFacts, Snapshot
 
 #: The minimum time between two readings of a running job, and how far back to report faults.
 BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
@@ -49,7 +49,7 @@ class TakeSnapshots(Request[Any]):
 
     If `every` is 0, yield a single snapshot. `job` names the job to describe, and defaults to the
     latest job. `format` is the format version that the controller uses for word count commands (see
-    wc/core/versions.py). If `word` is given, the snapshots include the replica's count of it.
+    wc/protocol/versions.py). If `word` is given, the snapshots include the replica's count of it.
     `state` is the request that reads the replica of a solution, if the host has one.
     """
 
@@ -166,9 +166,7 @@ class Observer:
             return cast("HostState", {"reachable": False, "job": None})
         path = self._folder / "etc/wc.json"
         try:
-            from wc.core.versions import controller_mismatch
-
-            if mismatch := controller_mismatch():
+            if mismatch := import_installed("wc.protocol.versions").controller_mismatch():
                 raise ValueError(mismatch)
             with accounts.acting_as(*self._worker):
                 # For a single snapshot, the fork server is faster than importing the Redis client.
@@ -176,14 +174,11 @@ class Observer:
                     return cast("HostState", json.loads(line))
                 from wc.backends.modes import own_replica
 
-                try:
-                    from wc.queries.host_status import status
-                except ImportError:  # this is the controller's agent, on an older host
-                    status = import_module("wc.cli.host_status").status
-                from wc.core.config import load
-
-                with closing(own_replica(config := load(path))) as replica:
-                    return status(config, replica, self._request.job, *self._word_count)
+                status = import_installed("wc.queries.host_status").status
+                config = import_installed("wc.host.config").load(path)
+                with closing(own_replica(config)) as replica:
+                    state: HostState = status(config, replica, self._request.job, *self._word_count)
+                    return state
         except Exception as error:  # still report the processes, which may show what is wrong
             return cast("HostState", {"reachable": False, "error": str(error), "job": None})
 
@@ -220,9 +215,7 @@ class Observer:
         Return None if the host runs an older version that does not keep these logs.
         """
         with suppress(ImportError):
-            from wc.core import work_log
-
-            return dict(work_log.read(self._folder / "jobs"))
+            return dict(import_installed("wc.host.work_log").read(self._folder / "jobs"))
         return None
 
     def _row(self, job: JobFacts | None) -> dict[str, Any]:

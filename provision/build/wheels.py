@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from provision.agent.old_modules import OLD_NAMES
 from provision.build.cache import DATA, PACKAGES, cache
 from provision.build.extension import extension, kernel_sources
 
@@ -103,7 +104,8 @@ def _sources() -> dict[str, bytes]:
     stub = "from provision.agent.legacy import main\nmain({!r})\n"
     sources |= {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
     sources["wc/driver/scaler.py"] = stub.format("scaler").encode()
-    sources["wc/cli/host_status.py"] = b"from wc.queries.host_status import status\n"  # old agents
+    for name, old_name in OLD_NAMES.items():
+        sources[f"{old_name.replace('.', '/')}.py"] = f"from {name} import *\n".encode()
     return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
 
 

@@ -4,7 +4,8 @@ Only the command server (faultline/dispatch/command_server.py) does this. The ag
 timer process to heal a fault, and that process inherits its parent's command line. If it were
 forked from a user's program, killing that program by name would also kill the timer.
 
-Without the fork, `pause_worker` takes twice as long (measured as described in wc/core/forks.py).
+Without the fork, `pause_worker` takes twice as long (measured as described in
+faultline_common/forks.py).
 """
 
 import io

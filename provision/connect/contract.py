@@ -30,7 +30,7 @@ ENVIRONMENT = {
     "PATH": PATH,
     "LANG": "C.UTF-8",
 }
-#: The only variable that hosts inherit from the controller (see wc/core/flow/host_speed.py).
+#: The only variable that hosts inherit from the controller (see faultline_common/host_speed.py).
 INHERITED = "FAULTLINE_TIMEOUT_SCALE"
 OUTPUT_CHARACTERS = 800  # how much trailing output to quote in an error
 COMMAND_CHARACTERS = 200  # how much of a command to quote in an error

@@ -14,7 +14,7 @@ from provision.connect.factory import capabilities
 from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
 from provision.host.redis_users import PROGRAMS
 from provision.inventory.schema import Host, Inventory
-from wc.core.versions import FORMAT
+from wc.protocol.versions import FORMAT
 
 #: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".
 SOONEST_CHECKPOINT = 10
@@ -36,7 +36,7 @@ def render(name: str, values: dict[str, Any]) -> bytes:
 
 
 def wc_json(inventory: Inventory, host: Host) -> bytes:
-    """Return the content of a host's wc.json (see wc/core/config.py). It contains no secrets."""
+    """Return the content of a host's wc.json (see wc/host/config.py). It contains no secrets."""
     folder, workers = inventory.folder(host), inventory.workers_of(host)
     redis, port = inventory.redis, inventory.redis.port
     by_cost = redis.checkpoint_seconds == "auto"

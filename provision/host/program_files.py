@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from faultline_common.files.archive import ArchiveError, pack
 from provision.agent.programs import prepare
 from provision.agent.programs.ready import NOT_FOUND
 from provision.build.wheels import Bundle
@@ -24,7 +25,6 @@ from provision.host.layout import ProgramPaths
 from provision.host.operations import Action, Command, PreconditionError
 from provision.inventory.programs import UserProgram, fill, split
 from provision.inventory.schema import Host, Inventory
-from wc.core.files.archive import ArchiveError, pack
 
 
 def install(

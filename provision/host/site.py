@@ -41,7 +41,7 @@ from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Reader, install_passwords
 from provision.host.supervision import DRIVER, REDIS, RELOAD, REPAIR, SENTINEL, UPDATE, WORKERS
 from provision.inventory.schema import Host, Inventory
-from wc.core.versions import FORMAT
+from wc.protocol.versions import FORMAT
 
 REDIS_WAIT_SECONDS = 60
 #: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.

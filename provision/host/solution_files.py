@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from zlib import crc32
 
+from faultline_common.files.archive import ArchiveError, pack
 from faultline_common.reporting.exit_codes import UsageError
 from provision.build.cache import PACKAGES
 from provision.connect.factory import capabilities
 from provision.host.layout import SOLUTION, ProgramPaths
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
-from wc.core.files.archive import ArchiveError, pack
 
 #: The files that belong to a solution. The others in its directory may be data or results.
 SUFFIXES = (".py", ".lua", ".json", ".ini", ".cfg", ".yaml", ".yml")

@@ -16,7 +16,7 @@ from typing import Any, get_type_hints
 
 from faultline_common.reporting.formats import format_list
 from provision.inventory import units
-from wc.core.host_settings import Key
+from wc.protocol.host_settings import Key
 
 REQUIRED = object()
 #: The pattern for the names of clusters, hosts and programs, and its description.
@@ -156,7 +156,7 @@ def size(minimum: int = 1, *, auto: bool = False) -> Field:
 
 
 def of_host_setting(key: Key, default: Any) -> Field:
-    """Return the field for a setting that is declared in wc/core/host_settings.py."""
+    """Return the field for a setting that is declared in wc/protocol/host_settings.py."""
     if key.between:
         field = number(*key.between)
     elif key.min_bytes:

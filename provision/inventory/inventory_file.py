@@ -30,7 +30,7 @@ from provision.inventory.schema import (
     switch_address,
 )
 from provision.text_files import parse_toml, read_credentials, read_text
-from wc.core.host_settings import HostSettings
+from wc.protocol.host_settings import HostSettings
 
 #: The number of local hosts to create if the inventory does not list any.
 DEFAULT_HOSTS = 3

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Annotated, Any
 
+from faultline_common.requirements import REQUIREMENT
 from provision.inventory import fields
-from wc.core.requirements import REQUIREMENT
 
 #: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
 BY_HOST = ("command", "init", "ready")

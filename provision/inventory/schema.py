@@ -2,8 +2,8 @@
 
 Each key is declared once, as `key: Annotated[TYPE, FIELD] = DEFAULT`, below a `#:` comment that
 becomes its entry in the manual. Keys that the word count reads on the hosts are declared in
-wc/core/host_settings.py instead, and are available as `Inventory.host_settings`. To also get one of
-them as an attribute of its table, give the table a plain annotation with the key's name.
+wc/protocol/host_settings.py instead, and are available as `Inventory.host_settings`. To also get
+one of them as an attribute of its table, give the table a plain annotation with the key's name.
 
 The cluster's name appears in the names of its directories, users and namespaces. faultline only
 removes resources that carry this name.
@@ -19,7 +19,7 @@ from provision.inventory.fields import absolute_path, boolean, choice, nearest, 
 from provision.inventory.programs import FILES, PIP, UserProgram
 from provision.own_namespaces import is_only_user
 from provision.text_files import read_credentials
-from wc.core.host_settings import HostSettings
+from wc.protocol.host_settings import HostSettings
 
 DEFAULT_DATA = "/var/lib/faultline"
 #: The connection types that run hosts on this machine.

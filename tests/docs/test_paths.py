@@ -97,7 +97,7 @@ def test_a_document_has_no_broken_references(document: Path) -> None:
 def test_the_reference_check_reports_only_broken_references() -> None:
     text = """
 Read [this](docs/nowhere.md), [that](docs/index.md#nothing), [here](docs/index.md#tutorials),
-`wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,
+`wc/host/config.py`, `wc/kernel/`, `wc.host.config`, `wc.config`,
 `faultline.jobs.submit_job.submit`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
 
     fab no-such-task --all

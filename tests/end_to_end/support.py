@@ -25,11 +25,11 @@ from redis.retry import Retry
 
 from faultline.jobs.progress.job_state import JobState, ask, job_state
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.files import json_lines
 from tests.holding import Hold
 from tests.netns import TestCluster, poll
 from wc.backends.redis.keys import JobKeys
 from wc.cli import fork_client
-from wc.core.files import json_lines
 
 CLONE_NEWNET = 0x40000000
 #: How long to wait for a job. The limit is generous, because the machine may be busy.

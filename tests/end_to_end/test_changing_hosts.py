@@ -9,7 +9,7 @@ import pytest
 from tests.end_to_end.support import admin, count_of, holding, host_names, write_texts
 from tests.netns import netns_cluster
 from tests.soak.operate import Operator
-from wc.core import holdings
+from wc.protocol import holdings
 
 pytestmark = pytest.mark.cluster
 

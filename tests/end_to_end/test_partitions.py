@@ -20,7 +20,7 @@ from tests.end_to_end.support import (
 )
 from tests.netns import poll
 from wc.backends.redis import replica
-from wc.core import config
+from wc.host import config
 
 pytestmark = [pytest.mark.cluster, shares_cluster]
 

@@ -9,6 +9,7 @@ from faultline.api import COMMANDS
 from faultline.jobs.progress.run_recording import csv_text
 from faultline.observe import timeline_html, timeline_png
 from faultline.runs.seconds import rows_since, seconds
+from faultline_common.files import json_lines
 from tests.end_to_end.support import (
     in_background,
     job_files,
@@ -19,7 +20,6 @@ from tests.end_to_end.support import (
     write_texts,
 )
 from tests.runs import streams
-from wc.core.files import json_lines
 
 pytestmark = pytest.mark.cluster
 

@@ -14,6 +14,7 @@ import pytest
 from faultline.jobs import run_stream
 from faultline.runs.events import DIVERGED_SECONDS
 from faultline.runs.seconds import rows_since, seconds
+from faultline_common.files import json_lines
 from tests.end_to_end.support import (
     JOB_SECONDS,
     admin,
@@ -34,7 +35,6 @@ from tests.end_to_end.support import (
     write_texts,
 )
 from tests.netns import CHECKOUT
-from wc.core.files import json_lines
 
 pytestmark = pytest.mark.cluster
 

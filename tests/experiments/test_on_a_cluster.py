@@ -31,7 +31,7 @@ from tests.end_to_end.support import holding
 from tests.environments import preinstall
 from tests.machine import require_root
 from tests.netns import SECONDS, TestCluster, poll, unique_name, write_inventory
-from wc.core.worker_files import live_workers
+from wc.host.worker_files import live_workers
 
 pytestmark = [
     pytest.mark.cluster,

@@ -16,9 +16,9 @@ from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.output import json_pieces
 from provision.connect.contract import CommandFailed, ShellResult
 from tests.netns import unique_name, write_inventory
-from wc.core import tsv_chunks
-from wc.core.word_groups import grouped
 from wc.counts import delta, kernel, python_kernel
+from wc.protocol import tsv_chunks
+from wc.protocol.word_groups import grouped
 from wc.requests.word_requests import StreamTsv
 
 ODD = ["", '"', '"a"', "a\tb", "\n", "a\r", "\r\n", "\\", "\\n", "nan", "NULL", "007", "é😀", "#"]

@@ -24,7 +24,7 @@ from faultline_common.reporting.printer import Printer
 from provision.inventory.inventory_file import load
 from tests.jobs.test_job_state import answer, host_state, origin
 from tests.netns import CHECKOUT
-from wc.core import bitmap
+from wc.crdt import bitmap
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 WITHOUT_ROOT = replace(INVENTORY, cluster=replace(INVENTORY.cluster, connection="loopback"))

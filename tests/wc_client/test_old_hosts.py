@@ -3,7 +3,7 @@
 from typing import NotRequired, get_origin, get_type_hints
 
 from faultline.wc_client.old_hosts import upgrade
-from wc.core.replies import HostState, JobFacts, ListedJob, OriginFacts
+from wc.protocol.replies import HostState, JobFacts, ListedJob, OriginFacts
 
 ORIGIN = {"total": 3, "applied": 3, "dead": 0, "folded": 0, "settled": True, "retracted": 1}
 JOB = {

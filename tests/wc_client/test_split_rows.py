@@ -8,7 +8,7 @@ import pytest
 
 from faultline.wc_client import drift, split_rows
 from faultline.wc_client.split_rows import SplitRows, totals_of
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets, encode
 
 

@@ -5,7 +5,7 @@ replica does not respond, or the subclass Rejected if it returns an error. In bo
 can carry on with the other replicas. Writes are idempotent, so calls are safe to retry.
 
 Sizes are in bytes and times are in seconds. A dot is an (origin, seq) pair that identifies a split,
-and sets of dots are stored as bitmaps (`wc.core.bitmap`). A delta holds a split's packed counts
+and sets of dots are stored as bitmaps (`wc.crdt.bitmap`). A delta holds a split's packed counts
 (docs/reference/formats.md).
 """
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from wc.core.errors import WordCountError
+from wc.errors import WordCountError
 from wc.jobs.manifests.splits import Split
 
 

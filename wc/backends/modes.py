@@ -14,7 +14,7 @@ from contextlib import suppress
 from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.replica import Replica, local_server, server
 from wc.backends.sentinel.sentinel_replica import SentinelReplica
-from wc.core.config import Config, ConfigError
+from wc.host.config import Config, ConfigError
 
 
 def _servers(config: Config, user: str) -> list[Replica]:

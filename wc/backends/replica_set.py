@@ -14,12 +14,13 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import TypeVar
 
+from faultline_common import host_speed
 from wc.backends.backend_types import Unavailable
 from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
-from wc.core.config import Config
-from wc.core.flow import host_speed, pacing
+from wc.host import pacing
+from wc.host.config import Config
 
 T = TypeVar("T")
 

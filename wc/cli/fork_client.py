@@ -11,9 +11,9 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
-from wc.core.flow import host_speed
-from wc.core.forks import LONGEST
-from wc.core.versions import FORMAT
+from faultline_common import host_speed
+from faultline_common.forks import LONGEST
+from wc.protocol.versions import FORMAT
 
 #: Name of the server's socket in the host's jobs directory.
 NAME = ".commands"

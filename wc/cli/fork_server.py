@@ -1,8 +1,8 @@
-"""A fork server (wc/core/forks.py) that speeds up `python -m wc` commands.
+"""A fork server (faultline_common/forks.py) that speeds up `python -m wc` commands.
 
 Commands run with the same code and privileges as they would on their own. Only the server's user
 and root can access the socket. If the server is down, commands run without it, and a call to `top`
-takes 17 times as long (measured as described in wc/core/forks.py).
+takes 17 times as long (measured as described in faultline_common/forks.py).
 """
 
 from __future__ import annotations
@@ -17,10 +17,11 @@ from pathlib import Path
 
 import msgspec
 
+from faultline_common import forks
 from wc import requests
 from wc.cli import fork_client, main
-from wc.core import forks, host_program
-from wc.core.config import Config
+from wc.host import host_program
+from wc.host.config import Config
 
 #: Maximum number of pending connections.
 BACKLOG = 64

@@ -18,8 +18,9 @@ from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
-from wc.core import config, hold_points
-from wc.core.errors import WordCountError
+from wc import hold_points
+from wc.errors import WordCountError
+from wc.host import config
 from wc.requests import (  # noqa: F401 - importing a request adds it to COMMANDS
     input_requests,
     job_requests,

@@ -14,8 +14,8 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.raft.membership import Member
 from wc.backends.redis import functions
 from wc.cli.redis_admin import run_admin_action
-from wc.core import host_program
-from wc.core.config import Config
+from wc.host import host_program
+from wc.host.config import Config
 
 POLL_SECONDS = 0.1
 

@@ -24,9 +24,9 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, functions, keys, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
-from wc.core import config as configuration
-from wc.core import host_program
-from wc.core.config import Config
+from wc.host import config as configuration
+from wc.host import host_program
+from wc.host.config import Config
 
 POLL_SECONDS = 0.05
 

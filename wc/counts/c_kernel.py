@@ -18,10 +18,10 @@ from functools import partial
 from itertools import groupby
 from operator import itemgetter
 
-from wc.core.word_groups import Group
 from wc.counts import _kernel
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
+from wc.protocol.word_groups import Group
 from wc.text.csv_header import COLUMN, Header
 from wc.text.csv_records import Consumed, Extracted
 from wc.text.tokenizers import tokenizer, words

@@ -11,9 +11,9 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from wc.core.word_groups import Group
 from wc.counts import python_kernel
 from wc.counts.delta import DeltaError
+from wc.protocol.word_groups import Group
 from wc.text.csv_header import COLUMN, BadRecord, Header
 from wc.text.csv_records import Extracted
 from wc.text.tweets_csv import Part

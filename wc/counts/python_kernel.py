@@ -12,9 +12,9 @@ from functools import partial
 from itertools import chain, islice, pairwise, repeat, starmap
 from operator import add
 
-from wc.core.word_groups import Group, grouped, tsv_rows
 from wc.counts import delta
 from wc.counts.composed import changed_words
+from wc.protocol.word_groups import Group, grouped, tsv_rows
 from wc.text import tokenizers, utf8_stream
 from wc.text.csv_header import COLUMN, Header
 from wc.text.csv_records import Extracted

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from hashlib import sha1
 
-from wc.core import bitmap
 from wc.counts import delta
+from wc.crdt import bitmap
 from wc.crdt.status import NO_DIGEST
 
 
@@ -46,7 +46,7 @@ class DotSets:
 
 
 def encode(dots: Mapping[str, DotSets]) -> dict[str, str]:
-    """Encode a replica's splits for the controller (see JobFacts in wc/core/replies.py)."""
+    """Encode a replica's splits for the controller (see JobFacts in wc/protocol/replies.py)."""
     bitmaps = {origin: bitmap.union([d.applied, d.retracted]) for origin, d in dots.items()}
     bitmaps |= {f"{origin}/retracted": d.retracted for origin, d in dots.items() if d.retracted}
     return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}

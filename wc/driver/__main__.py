@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 
-from wc.core import host_program
 from wc.driver import driver_daemon
 from wc.driver.driver_daemon import Driver
+from wc.host import host_program
 
 
 def main(argv: list[str] | None = None) -> int:

@@ -12,12 +12,12 @@ import time
 from collections.abc import Iterable, Sequence
 
 from faultline_common.wording import plural
-from wc.core import bitmap
-from wc.core.flow import pacing
+from wc.crdt import bitmap
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.queueing.outbox import Outbox
+from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest

@@ -26,13 +26,13 @@ from typing import Any
 from faultline_common.wording import plural
 from wc.backends.backend_types import Unavailable
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
-from wc.core.config import Config
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
+from wc.crdt import bitmap
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
 from wc.driver.publisher import publish_earlier_jobs
+from wc.host.config import Config
 from wc.jobs import tombstones, wakeup_pipe
 from wc.jobs.job_folder import JobFolder, folders
 from wc.jobs.manifests import manifest_file

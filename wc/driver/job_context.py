@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core.config import Config
+from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive

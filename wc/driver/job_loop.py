@@ -26,11 +26,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from faultline_common import host_speed
 from faultline_common.files import atomic_file
+from wc import hold_points
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.core import hold_points
-from wc.core.flow import host_speed, pacing
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
 from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
@@ -43,6 +43,7 @@ from wc.driver.queueing.adoption import Adoption
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.queueing.stream_outbox import StreamOutbox
 from wc.driver.replaced_files import ReplacedFiles
+from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError

@@ -15,12 +15,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
+from faultline_common import host_speed
 from faultline_common.waiting import wait_until
 from faultline_common.wording import plural
+from wc import hold_points
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
-from wc.core import hold_points
-from wc.core.flow import host_speed
 from wc.counts import kernel
 from wc.counts.kernel import DeltaError, Tally
 from wc.crdt.status import JobStatus

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.driver.job_context import JobContext
 from wc.inputs.split_reader import inode_changed_ns
 from wc.jobs.manifests.manifest import InputFile, Manifest

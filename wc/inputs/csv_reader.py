@@ -34,7 +34,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.inputs import encodings
 from wc.inputs.split_reader import SplitReader, inode_changed_ns, reading_at
 from wc.jobs.job_options import Reading

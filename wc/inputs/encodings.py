@@ -11,7 +11,7 @@ import codecs
 import re
 from collections.abc import Iterable, Iterator
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.jobs.job_options import Reading

@@ -18,10 +18,10 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
+from faultline_common.files.redaction import is_link, printable, without_secret
+from faultline_common.files.user_paths import FILE, escape, is_literal, unescape
 from faultline_common.wording import plural, sentence
-from wc.core.errors import WordCountError
-from wc.core.files.redaction import is_link, printable, without_secret
-from wc.core.files.user_paths import FILE, escape, is_literal, unescape
+from wc.errors import WordCountError
 from wc.inputs import beginning, globs, listing, s3, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.parallel_check import check_all

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from itertools import chain
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.counts import kernel
 from wc.inputs.csv_reader import RecordReader, holds_json
 from wc.inputs.encodings import HEAD_BYTES

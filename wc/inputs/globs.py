@@ -12,8 +12,8 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 
-from wc.core.files.redaction import is_link, without_secret
-from wc.core.files.user_paths import MAGIC, is_literal, unescape
+from faultline_common.files.redaction import is_link, without_secret
+from faultline_common.files.user_paths import MAGIC, is_literal, unescape
 
 #: Matches any number of non-hidden directories.
 FOLDERS = r"(?:[^./][^/]*/)*"

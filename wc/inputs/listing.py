@@ -6,7 +6,7 @@ import re
 from itertools import takewhile
 from typing import Any
 
-from wc.core.files.user_paths import is_literal, unescape
+from faultline_common.files.user_paths import is_literal, unescape
 from wc.inputs import globs, s3
 from wc.inputs.storage import OBJECT_STORES, REJECTED_KEY, filesystem, translate_errors
 

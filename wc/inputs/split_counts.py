@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.counts import kernel
 from wc.inputs.encodings import WrongEncoding, explain_invalid_utf8
 from wc.inputs.field_reader import FieldReader

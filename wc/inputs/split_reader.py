@@ -16,7 +16,7 @@ from io import BufferedReader
 from itertools import chain
 from typing import BinaryIO
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.inputs import encodings, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.window_guard import NotEnoughMemory

@@ -23,8 +23,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, cast
 
+from faultline_common.files.redaction import is_link, printable, without_secret
 from faultline_common.wording import sentence
-from wc.core.files.redaction import is_link, printable, without_secret
 
 #: Metadata fields that identify a file's version, in order of preference. They vary by store.
 VERSIONS = ("e_tag", "ETag", "etag", "mtime", "last_modified", "modificationTime", "created")

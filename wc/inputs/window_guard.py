@@ -13,7 +13,7 @@ import errno
 import re
 from typing import Any
 
-from wc.core.free_memory import free_memory
+from faultline_common.free_memory import free_memory
 
 MIB = 1 << 20
 #: Windows up to this size are not watched. It is also the minimum amount of memory to leave free.

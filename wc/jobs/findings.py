@@ -6,9 +6,9 @@ from typing import TypedDict
 
 import msgspec
 
+from faultline_common.files.redaction import printable
 from faultline_common.wording import plural
-from wc.core.decoding import decodable
-from wc.core.files.redaction import printable
+from wc.protocol.decoding import decodable
 
 
 class SkippedRows(TypedDict):

@@ -15,8 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from faultline_common.files import atomic_file
-from wc.core.files import json_lines
+from faultline_common.files import atomic_file, json_lines
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"

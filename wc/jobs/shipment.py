@@ -21,7 +21,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from faultline_common.files import atomic_file
-from wc.core.files.archive import unpack
+from faultline_common.files.archive import unpack
 from wc.jobs.tasks import Workspace
 
 

@@ -15,11 +15,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from wc.core.decoding import decodable
 from wc.jobs import old_formats
 from wc.jobs.job_options import COMMITS, JOB_OPTIONS, Reading
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.tasks import Tasks
+from wc.protocol.decoding import decodable
 from wc.text import tokenizers
 
 #: A job's name becomes part of Redis keys and file names.

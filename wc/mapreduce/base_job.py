@@ -26,9 +26,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, ClassVar, Self, cast
 
-from faultline_common.files import atomic_file
+from faultline_common.files import atomic_file, json_lines
 from faultline_common.wording import sentence
-from wc.core.files import json_lines
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.mapreduce.sorted_runs import DamagedRun

@@ -15,7 +15,7 @@ from typing import Any, Self
 from msgspec import structs
 
 from faultline_common.wording import sentence
-from wc.core.errors import AppError
+from wc.errors import AppError
 from wc.jobs.manifests.splits import Split
 from wc.jobs.tasks import VERSION, Workspace
 from wc.mapreduce import sorted_runs

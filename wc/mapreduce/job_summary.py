@@ -7,7 +7,7 @@ from statistics import median
 from typing import Any
 
 from faultline_common.wording import plural
-from wc.core.errors import AppError
+from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce.base_job import WARNING_PREFIX, Counters
 from wc.mapreduce.job import SKIPPED_PREFIX

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from wc.backends.replica_set import ReplicaSet
-from wc.core.errors import WordCountError
+from wc.errors import WordCountError
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.splits import Split
 from wc.jobs.shipment import Shipment

@@ -22,8 +22,8 @@ from pathlib import Path
 import msgspec
 
 from faultline_common.wording import plural
-from wc.core.errors import CannotRunJob
 from wc.counts import delta, kernel
+from wc.errors import CannotRunJob
 from wc.inputs import split_counts, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.jobs.findings import RecordNotes

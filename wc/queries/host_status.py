@@ -11,18 +11,18 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
-from wc.core.config import Config
-from wc.core.flow import pacing
-from wc.core.replies import HostState, JobFacts, ListedJob, blank_state
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.status import JobStatus
+from wc.host import pacing
+from wc.host.config import Config
 from wc.jobs import job_folder, plan_progress, repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import HostState, JobFacts, ListedJob, blank_state
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
 from wc.replication.progress_reader import ProgressReader

@@ -11,11 +11,12 @@ import time
 from collections.abc import Callable, Iterator
 from typing import cast
 
-from wc.core.config import Config
-from wc.core.flow import host_speed, pacing
-from wc.core.replies import HostProgress
+from faultline_common import host_speed
+from wc.host import pacing
+from wc.host.config import Config
 from wc.jobs import tombstones
 from wc.jobs.job_folder import JobFolder
+from wc.protocol.replies import HostProgress
 
 #: How often to read the progress and to check whether the job has finished, in seconds.
 POLL_SECONDS, END_SECONDS = 0.2, 0.01

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
-from wc.core.replies import TopWords, Words
-from wc.core.word_groups import Group, grouped, tsv_rows
 from wc.counts.kernel import Tally
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import TopWords, Words
+from wc.protocol.word_groups import Group, grouped, tsv_rows
 from wc.replication.merged_view import UnreadableCounts, View, WordsView
 from wc.text.tokenizers import compose
 

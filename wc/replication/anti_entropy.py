@@ -26,15 +26,15 @@ from typing import Any
 from faultline_common.wording import plural
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
-from wc.core import host_program
-from wc.core.config import Config, ConfigError
-from wc.core.flow.token_bucket import TokenBucket
+from wc.host import host_program
+from wc.host.config import Config, ConfigError
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
 from wc.replication.read_repair import Repairer, Report
+from wc.replication.token_bucket import TokenBucket
 
 log = logging.getLogger(__name__)
 

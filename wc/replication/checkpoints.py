@@ -21,15 +21,16 @@ from typing import Any
 
 import msgspec
 
+from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from faultline_common.files.file_locks import locked
 from wc.backends.backend_types import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
-from wc.core.config import Config
-from wc.core.decoding import decodable
-from wc.core.flow import host_speed, pacing
+from wc.host import pacing
+from wc.host.config import Config
+from wc.protocol.decoding import decodable
 
 log = logging.getLogger(__name__)
 

@@ -18,16 +18,17 @@ from functools import partial
 from itertools import islice
 from typing import NoReturn
 
+from wc import hold_points
 from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap, hold_points
-from wc.core.flow.delta_batches import batches
-from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import compressed, kernel
 from wc.counts.delta import DeltaError, pack
+from wc.crdt import bitmap
+from wc.crdt.delta_batches import batches
 from wc.crdt.dot_sets import DotSets, dot_digest, foldable, mark_digest, xor
+from wc.crdt.redis_limits import LARGEST_VALUE
 from wc.replication.damaged_counts import remove_damaged
 from wc.replication.delta_archive import Archive
 

@@ -13,9 +13,9 @@ from functools import partial
 
 from faultline_common.wording import plural
 from wc.backends.redis.result_store import ResultStore
-from wc.core import bitmap
-from wc.core.flow.delta_batches import Fetch, batches
 from wc.counts.compressed import is_damaged
+from wc.crdt import bitmap
+from wc.crdt.delta_batches import Fetch, batches
 from wc.crdt.dot_sets import DotSets
 
 log = logging.getLogger(__name__)

@@ -19,10 +19,10 @@ from faultline_common.files import atomic_file
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import holdings
 from wc.jobs import tombstones as on_disk
 from wc.jobs.spec import JobSpec
 from wc.jobs.tombstones import Tombstones
+from wc.protocol import holdings
 
 log = logging.getLogger(__name__)
 

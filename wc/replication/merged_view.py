@@ -12,17 +12,17 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 from typing import Generic, Protocol, TypeVar
 
+from faultline_common.background_call import BackgroundCall
 from wc.backends.redis.result_store import ResultStore
-from wc.core import bitmap
-from wc.core.errors import WordCountError
-from wc.core.flow.background_call import BackgroundCall
-from wc.core.flow.delta_batches import batches
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.counts.kernel import Tally
 from wc.counts.word_lookup import Lookup
+from wc.crdt import bitmap
+from wc.crdt.delta_batches import batches
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
+from wc.errors import WordCountError
 
 #: The maximum number of attempts per refresh. A refresh restarts if the base changes midway.
 TRIES = 10

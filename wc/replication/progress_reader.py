@@ -6,10 +6,10 @@ Byte counts are exact, because they are based on the actual size of each counted
 from __future__ import annotations
 
 from wc.backends.redis.result_store import ResultStore
-from wc.core import bitmap
-from wc.core.replies import HostProgress, Phase
+from wc.crdt import bitmap
 from wc.crdt.status import OriginStatus
 from wc.jobs.manifests.manifest import Manifest
+from wc.protocol.replies import HostProgress, Phase
 
 
 class ProgressReader:

@@ -24,17 +24,18 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
 from faultline_common.wording import plural
+from wc import hold_points
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ReplicaReading
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap, hold_points
-from wc.core.flow.delta_batches import BATCH_BYTES, batches
-from wc.core.flow.token_bucket import TokenBucket
+from wc.crdt import bitmap
+from wc.crdt.delta_batches import BATCH_BYTES, batches
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import OriginStatus
 from wc.replication.damaged_counts import verified_base, verified_deltas
 from wc.replication.delta_archive import Archive, search_deltas
+from wc.replication.token_bucket import TokenBucket
 
 log = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ import msgspec
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.jobs.findings import RecordNotes
 from wc.jobs.spec import JobSpec
 

@@ -18,22 +18,21 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from faultline_common import host_speed
+from faultline_common.files.redaction import without_secrets
 from faultline_common.waiting import attempts
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
-from wc.core.files.redaction import without_secrets
-from wc.core.flow import host_speed
-from wc.core.replies import RepairResult, Side
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
-from wc.crdt import dot_sets
+from wc.crdt import bitmap, dot_sets
 from wc.crdt.status import NO_DIGEST
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import RepairResult, Side
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
 from wc.replication.read_repair import Repairer, Report

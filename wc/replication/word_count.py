@@ -11,8 +11,8 @@ from itertools import islice
 
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
-from wc.core import bitmap
 from wc.counts.delta import DeltaError
+from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import WordsView

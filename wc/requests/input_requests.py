@@ -6,7 +6,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
 
-from wc.core.files.redaction import without_secrets
+from faultline_common.files.redaction import without_secrets
 from wc.requests.word_count_request import Job, WordCountRequest, fits_argument
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
     def run(self, host: "LocalHost") -> PlanReply:
         import msgspec
 
-        from wc.core.files.redaction import printable
+        from faultline_common.files.redaction import printable
         from wc.inputs import expand
         from wc.inputs.csv_reader import record_batches
         from wc.inputs.decompress import DECOMPRESSORS

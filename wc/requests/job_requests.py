@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from wc.core.replies import HostProgress, HostState, ListedJob
+from wc.protocol.replies import HostProgress, HostState, ListedJob
 from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
@@ -97,7 +97,7 @@ class ReadState(WordCountRequest[HostState], command="state"):
 class WorkReply(TypedDict):
     """What a host has measured during a job.
 
-    - ``work``: each worker's totals (see wc/core/work_log.py).
+    - ``work``: each worker's totals (see wc/host/work_log.py).
     - ``memory``: each running worker's memory in bytes.
     - ``recorded``: the files in ``recorded_files``, joined with newlines. Old hosts send None.
     """
@@ -122,7 +122,7 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
     job: Job
 
     def run(self, host: "LocalHost") -> WorkReply:
-        from wc.core import work_log, worker_files
+        from wc.host import work_log, worker_files
 
         live = worker_files.live_workers(host.config.jobs)
         memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
@@ -278,7 +278,7 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
 
     def _require_unchanged(self, file: "InputFile") -> None:
         """Raise InputError if a file that must be recounted has been changed or deleted."""
-        from wc.core.files.redaction import printable
+        from faultline_common.files.redaction import printable
         from wc.inputs import split_reader
         from wc.inputs.expand import InputError
 

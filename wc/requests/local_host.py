@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from faultline_common.waiting import attempts
-from wc.core.config import Config
+from wc.host.config import Config
 from wc.jobs import job_folder, tombstones
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec, SpecError

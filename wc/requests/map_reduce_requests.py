@@ -10,7 +10,7 @@ from typing import Annotated, Any, NotRequired, TypedDict
 
 import msgspec
 
-from wc.core.errors import AppError
+from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.shipment import Shipment
 from wc.jobs.tasks import VERSION, Tasks

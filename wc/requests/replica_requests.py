@@ -4,8 +4,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, TypedDict, cast
 
-from wc.core.holdings import Holdings
-from wc.core.replies import ExportReply, ImportReply, RepairResult
+from wc.protocol.holdings import Holdings
+from wc.protocol.replies import ExportReply, ImportReply, RepairResult
 from wc.requests.word_count_request import JobOrAll, Stdin, WordCountRequest
 
 if TYPE_CHECKING:

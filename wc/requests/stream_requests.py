@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from wc.core.files.redaction import without_secret
+from faultline_common.files.redaction import without_secret
 from wc.requests.word_count_request import Job, JobOrLatest, WordCountRequest
 
 if TYPE_CHECKING:

@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, TypedDict
 
-from wc.core.replies import ComparisonReply, RecountReply, TopWords, Uncounted, Words
+from wc.protocol.replies import ComparisonReply, RecountReply, TopWords, Uncounted, Words
 from wc.requests.replica_requests import ReadRepair
 from wc.requests.word_count_request import JobOrLatest, R, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
-    from wc.core.tsv_chunks import TsvChunk
     from wc.jobs.manifests.manifest import Manifest
+    from wc.protocol.tsv_chunks import TsvChunk
     from wc.requests.local_host import LocalHost
 
 Limit = Annotated[int, "Number of words, or 0 for all (default: 10)."]
@@ -71,7 +71,7 @@ class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk | bytes"]], command="
     raw: Annotated[bool, "With --tsv, write each chunk uncompressed, after its size."] = False
 
     def run(self, host: "LocalHost") -> Iterator["TopHeader | TsvChunk | bytes"]:
-        from wc.core import tsv_chunks
+        from wc.protocol import tsv_chunks
         from wc.queries.word_counts import top_tsv
 
         store, spec = host.job(self.job)

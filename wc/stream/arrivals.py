@@ -19,9 +19,9 @@ from pathlib import Path
 
 from watchdog.observers.inotify import InotifyObserver
 
+from faultline_common.files import json_lines
+from faultline_common.files.redaction import printable
 from faultline_common.waiting import attempts
-from wc.core.files import json_lines
-from wc.core.files.redaction import printable
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError, failure_reason, inspect
 from wc.jobs.job_options import Reading

@@ -18,12 +18,12 @@ from contextlib import suppress
 from math import inf
 from typing import Any
 
+from faultline_common import host_speed
 from faultline_common.wording import plural
 from wc.backends.backend_types import DueSplit, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
-from wc.core.flow import host_speed
+from wc.crdt import bitmap
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
 from wc.stream.arrivals import POLL_SECONDS, Arrivals

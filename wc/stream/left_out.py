@@ -11,8 +11,8 @@ import re
 from pathlib import Path
 from typing import Any
 
-from wc.core.files import json_lines
-from wc.core.files.redaction import printable
+from faultline_common.files import json_lines
+from faultline_common.files.redaction import printable
 
 log = logging.getLogger(__name__)
 

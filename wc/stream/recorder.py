@@ -17,11 +17,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from faultline_common.files import atomic_file
+from faultline_common.files import atomic_file, json_lines
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.core import work_log, worker_files
-from wc.core.files import json_lines
+from wc.host import work_log, worker_files
 from wc.jobs.job_folder import JobFolder
 
 log = logging.getLogger(__name__)

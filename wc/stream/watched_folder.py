@@ -20,7 +20,7 @@ from pathlib import Path
 from watchdog import events
 from watchdog.observers.inotify import InotifyObserver
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.inputs.expand import InputError
 from wc.stream.left_out import is_temporary
 

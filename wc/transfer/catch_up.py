@@ -12,14 +12,14 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import holdings
-from wc.core.config import Config
-from wc.core.holdings import Holdings, Versions
+from wc.host.config import Config
 from wc.jobs import job_folder, repair_logs, tombstones
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec
+from wc.protocol import holdings
+from wc.protocol.holdings import Holdings, Versions
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
 from wc.replication.read_repair import Repairer

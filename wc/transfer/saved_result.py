@@ -23,17 +23,19 @@ import msgspec
 
 from faultline_common.files import atomic_file
 from faultline_common.wording import plural, sentence
+from wc import hold_points
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap, hold_points, holdings
-from wc.core.decoding import decodable
-from wc.core.holdings import Version
 from wc.counts.delta import pack
+from wc.crdt import bitmap
 from wc.crdt.status import JobStatus
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
+from wc.protocol import holdings
+from wc.protocol.decoding import decodable
+from wc.protocol.holdings import Version
 from wc.replication.damaged_counts import remove_damaged
 from wc.transfer import state_export, state_file, state_merge
 from wc.transfer.state_file import Extra, StateError

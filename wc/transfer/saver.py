@@ -18,10 +18,11 @@ from typing import Any
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
-from wc.core import holdings, host_program
-from wc.core.config import Config
+from wc.host import host_program
+from wc.host.config import Config
 from wc.jobs import tombstones
 from wc.jobs.spec import JobSpec, SpecError
+from wc.protocol import holdings
 from wc.replication.job_deletion import JobDeletion
 from wc.transfer.saved_result import PARTIAL, SavedResult, saved_jobs
 

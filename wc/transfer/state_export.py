@@ -17,12 +17,12 @@ from pathlib import Path
 from faultline_common.files import atomic_file
 from faultline_common.wording import plural
 from wc.backends.redis.replica import Replica
-from wc.core import bitmap
-from wc.core.flow.delta_batches import batches
-from wc.core.replies import ExportReply
 from wc.counts.compressed import is_damaged
+from wc.crdt import bitmap
+from wc.crdt.delta_batches import batches
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import ExportReply
 from wc.transfer.state_file import (
     Base,
     DeadSplit,

@@ -25,9 +25,9 @@ from typing import Any, NamedTuple
 
 import xxhash
 
-from wc.core.flow.delta_batches import BATCH_BYTES, BATCH_DOTS
-from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import compressed, kernel
+from wc.crdt.delta_batches import BATCH_BYTES, BATCH_DOTS
+from wc.crdt.redis_limits import LARGEST_VALUE
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError

@@ -15,11 +15,11 @@ from pathlib import Path
 from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
-from wc.core.replies import ImportedSplits, ImportReply
 from wc.counts import kernel
+from wc.crdt import bitmap
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import ImportedSplits, ImportReply
 from wc.replication.delta_archive import Archive, search_deltas
 from wc.transfer import state_file
 

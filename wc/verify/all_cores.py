@@ -25,8 +25,8 @@ from tempfile import TemporaryFile
 from threading import Lock
 from typing import IO
 
+from faultline_common.files.redaction import without_secret
 from faultline_common.wording import sentence
-from wc.core.files.redaction import without_secret
 from wc.inputs import storage
 from wc.jobs.job_options import Reading
 from wc.verify import count_table, serial_count

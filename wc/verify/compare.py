@@ -19,17 +19,17 @@ from typing import Any
 
 import msgspec
 
+from faultline_common.files.redaction import printable
 from faultline_common.wording import sentence
 from wc.backends.backend_types import Extent
 from wc.backends.redis.result_store import ResultStore
-from wc.core.errors import WordCountError
-from wc.core.files.redaction import printable
-from wc.core.replies import ComparisonReply, RecountReply
 from wc.counts.kernel import Tally
+from wc.errors import WordCountError
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import ComparisonReply, RecountReply
 from wc.replication.merged_view import View
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv

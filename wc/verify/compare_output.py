@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import NamedTuple
 
-from wc.core.files.redaction import is_link, printable
+from faultline_common.files.redaction import is_link, printable
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce.formats.counted_input import CountedInput

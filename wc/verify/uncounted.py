@@ -16,8 +16,8 @@ from functools import cache, partial
 from pathlib import PurePath
 from typing import NamedTuple
 
-from wc.core.replies import Uncounted
 from wc.inputs import listing, storage
+from wc.protocol.replies import Uncounted
 
 #: Wildcards do not lead into these directories.
 WORKING_DIRECTORIES = ("_temporary", "_spark_metadata")

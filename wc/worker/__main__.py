@@ -6,9 +6,10 @@ import logging
 import signal
 import sys
 
-from wc.core import config as configuration
-from wc.core import hold_points, host_program, worker_files
+from wc import hold_points
 from wc.counts import kernel
+from wc.host import config as configuration
+from wc.host import host_program, worker_files
 from wc.worker import worker_daemon
 from wc.worker.worker_daemon import Worker
 

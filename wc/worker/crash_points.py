@@ -7,7 +7,7 @@ The worker reads its crash settings from a file at startup and on SIGUSR1. A dis
 costs one comparison. The worker kills itself with SIGKILL, so no signal handlers or `finally`
 blocks run, just as in a power cut.
 
-Tests can also pause a worker at any crash point (wc/core/hold_points.py).
+Tests can also pause a worker at any crash point (wc/hold_points.py).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import signal
 import threading
 from pathlib import Path
 
-from wc.core import hold_points
+from wc import hold_points
 
 log = logging.getLogger(__name__)
 

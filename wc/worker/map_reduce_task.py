@@ -17,11 +17,11 @@ from contextlib import suppress
 from multiprocessing import get_context
 from typing import cast
 
+from faultline_common.files.redaction import printable
 from wc.backends.backend_types import Claim
 from wc.backends.replica_set import ReplicaSet
-from wc.core.config import Config
-from wc.core.files.redaction import printable
 from wc.counts import delta
+from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.spec import JobSpec

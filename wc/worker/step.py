@@ -26,17 +26,17 @@ from importlib import import_module
 from operator import methodcaller
 from typing import NamedTuple
 
+from faultline_common import host_speed
+from faultline_common.background_call import BackgroundCall
+from wc import hold_points
 from wc.backends.backend_types import Claim, Commit, Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
-from wc.core import hold_points
-from wc.core.config import Config
-from wc.core.flow import host_speed
-from wc.core.flow.background_call import BackgroundCall
-from wc.core.work_log import Work, WorkLog
 from wc.counts.compressed import compress
+from wc.host.config import Config
+from wc.host.work_log import Work, WorkLog
 from wc.inputs.split_counts import notes_of
 from wc.jobs import repair_logs
 from wc.jobs.findings import RecordNotes

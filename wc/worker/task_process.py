@@ -17,8 +17,8 @@ from contextlib import suppress
 from multiprocessing import parent_process
 from multiprocessing.connection import Connection
 
-from wc.core.errors import AppError
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
+from wc.errors import AppError
 from wc.inputs.split_reader import BadInput, InputChanged
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.sorted_runs import DamagedRun

@@ -15,12 +15,12 @@ import os
 import time
 from contextlib import suppress
 
+from faultline_common import host_speed
 from wc.backends.backend_types import Unavailable
 from wc.backends.replica_set import ReplicaSet
-from wc.core import worker_files
-from wc.core.config import Config
-from wc.core.flow import host_speed, pacing
 from wc.counts import kernel
+from wc.host import pacing, worker_files
+from wc.host.config import Config
 from wc.jobs.spec import JobSpec
 from wc.worker.crash_points import CrashPoints
 from wc.worker.step import Stepper

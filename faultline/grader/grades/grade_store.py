@@ -28,7 +28,7 @@ from faultline.grader.sandbox.sandbox_messages import (
 from faultline.grader.submissions import Submission
 from faultline_common.files.file_locks import try_lock
 from faultline_common.reporting.exit_codes import UsageError
-from wc.core.decoding import decodable
+from wc.protocol.decoding import decodable
 
 RUNS = "runs.jsonl"
 #: The names of the grade table and the feedback directory within the output directory.

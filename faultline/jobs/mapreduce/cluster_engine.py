@@ -32,6 +32,7 @@ from faultline.jobs.run_map_reduce import Output
 from faultline.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline_common.files.redaction import printable
 from faultline_common.reporting.exit_codes import FAILED, CommandError, Detached
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
@@ -40,8 +41,7 @@ from provision.connect.contract import CommandFailed, ConnectionFailed, Connecto
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host, Inventory
-from wc.core.errors import AppError
-from wc.core.files.redaction import printable
+from wc.errors import AppError
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile

@@ -12,11 +12,11 @@ from faultline.jobs import input_patterns, job_lookup
 from faultline.jobs.job_request import JobRequest, require_valid_name
 from faultline.jobs.mapreduce.job_output import is_output_local
 from faultline.jobs.option_values import parse_options
+from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Inventory
-from wc.core import errors
-from wc.core.files.user_paths import absolute
+from wc import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.jobs.spec import NAME
 from wc.jobs.tasks import VERSION, Tasks

@@ -9,5 +9,5 @@ There are two views of a job, because they have different sources and costs:
   they agree and what the job is waiting for, so `status`, `top`, `verify` and `jobs` use it. It
   queries every replica, so the progress bar only asks for it when the job has stalled.
 
-Both records, and the phases that they share, are declared in wc/core/replies.py.
+Both records, and the phases that they share, are declared in wc/protocol/replies.py.
 """

@@ -32,9 +32,9 @@ from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
-from wc.core.flow import pacing
-from wc.core.replies import COUNTING_PHASES, HostProgress, Phase
+from wc.host import pacing
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import COUNTING_PHASES, HostProgress, Phase
 from wc.requests.job_requests import ReadProgress, WatchJob
 
 #: The intervals between connection attempts and between progress reports, in seconds.

@@ -17,7 +17,7 @@ from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from provision.inventory.schema import Host
-from wc.core.replies import (
+from wc.protocol.replies import (
     COUNTING_PHASES,
     HostState,
     JobFacts,

@@ -28,12 +28,12 @@ from faultline.runs.recorded import RunData
 from faultline.runs.run_folders import SHED, VERDICT, RunError, RunFolders
 from faultline.runs.seconds import PARTS, Row, csv_text, merged, seconds
 from faultline.wc_client.job_hosts import JobHosts
+from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from provision.build.cache import version
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
-from wc.core.files.redaction import without_secrets
 from wc.jobs.spec import JobSpec
 from wc.requests.stream_requests import ListDropped
 

@@ -27,7 +27,7 @@ from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
-from wc.core.flow import pacing
+from wc.host import pacing
 from wc.jobs.spec import JobSpec
 
 #: The interval between checks for active faults, in seconds.

@@ -20,8 +20,8 @@ from faultline_common.reporting.formats import SHOWN_WORD, printable
 from faultline_common.reporting.output import LongList
 from faultline_common.reporting.result import Verbatim
 from provision.inventory.schema import Host
-from wc.core.replies import TopWords
-from wc.core.word_groups import Group, grouped
+from wc.protocol.replies import TopWords
+from wc.protocol.word_groups import Group, grouped
 from wc.requests.word_requests import ReadTop, StreamTop, StreamTsv, WordGroup
 
 #: Lists with more words than this are streamed from the host, and printed without borders.
@@ -95,7 +95,7 @@ def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[W
 @contextmanager
 def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[WordStream[bytes]]:
     """Like `word_stream`, but receive chunks of TSV rows."""
-    from wc.core import tsv_chunks  # noqa: PLC0415 - slow to import
+    from wc.protocol import tsv_chunks  # noqa: PLC0415 - slow to import
 
     def chunks() -> Iterator[bytes]:
         try:

@@ -1,4 +1,4 @@
-"""Compute per-worker statistics from the batch logs (see wc/core/work_log.py)."""
+"""Compute per-worker statistics from the batch logs (see wc/host/work_log.py)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import NamedTuple, TextIO, TypedDict
 
 from faultline.runs.recorded import RunData
 from faultline_common.reporting.formats import columns, format_size
-from wc.core.replies import Snapshot
+from wc.protocol.replies import Snapshot
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0

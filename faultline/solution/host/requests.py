@@ -83,7 +83,7 @@ class Requests:
         self.state(has_counts=False)
 
     def state(self, word: str | None = None, *, has_counts: bool = True) -> None:
-        """Describe the replica and the job, as `HostState` in wc/core/replies.py does."""
+        """Describe the replica and the job, as `HostState` in wc/protocol/replies.py does."""
         site, plan = self._site, self._plan
         self.reply["problems"] = self._notes("problem") | self._notes("hang")
         try:

@@ -71,7 +71,7 @@ class WipeRedis(Fault):
         process_tree.of(program_faults.target(record), with_children=True).pause()
         system_commands.empty_folder(f"{folder}/redis/", *accounts.ids(self.user))
         system_commands.run("sync", f"{folder}/redis/")
-        if os.path.isdir(saved := f"{folder}/jobs/.results"):  # see wc/core/holdings.py
+        if os.path.isdir(saved := f"{folder}/jobs/.results"):  # see wc/protocol/holdings.py
             owner = os.stat(f"{folder}/jobs")
             system_commands.empty_folder(saved, owner.st_uid, owner.st_gid)
             system_commands.run("sync", saved)

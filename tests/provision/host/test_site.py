@@ -20,8 +20,8 @@ from provision.host.redis_users import USERS
 from provision.host.secrets.secret_files import Key, Survey, choose_passwords
 from provision.host.site import Site, check_format
 from provision.inventory.inventory_file import load
-from wc.core.config import load as load_config
-from wc.core.versions import FORMAT
+from wc.host.config import load as load_config
+from wc.protocol.versions import FORMAT
 
 PASSWORDS = dict.fromkeys(USERS, Key.of(b"password"))
 INVENTORY = """

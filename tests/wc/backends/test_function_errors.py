@@ -19,8 +19,8 @@ from wc.backends.backend_types import Commit, DueSplit
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import LARGE_BYTES, ResultStore
 from wc.backends.redis.work_queue import WorkQueue
-from wc.core import bitmap
 from wc.counts import delta
+from wc.crdt import bitmap
 from wc.crdt.dot_sets import dot_digest, xor
 from wc.jobs.manifests.splits import FileSplit
 from wc.replication.merged_view import View

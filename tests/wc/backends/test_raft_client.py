@@ -14,8 +14,8 @@ from wc.backends.backend_types import Commit, Rejected, Unavailable
 from wc.backends.raft import nodes
 from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.result_store import LARGE_BYTES
-from wc.core.config import ReplicaAddress
 from wc.counts import delta
+from wc.host.config import ReplicaAddress
 
 DELTA = delta.pack({"a": 2})
 DOWN = b"-CLUSTERDOWN No raft leader\r\n"

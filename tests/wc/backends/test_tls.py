@@ -18,7 +18,7 @@ from wc.backends.backend_types import Unavailable
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
 from wc.cli import redis_admin
-from wc.core import config
+from wc.host import config
 
 pytestmark = pytest.mark.cluster
 

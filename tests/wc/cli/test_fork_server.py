@@ -126,7 +126,7 @@ def test_a_command_keeps_running_after_the_fork_server_stops(host, server):
 def test_a_process_answers_further_requests_until_it_exits(monkeypatch):
     monkeypatch.setattr(fork_client, "GREETING_SECONDS", 600)
     code = (
-        "import socket, sys; from wc.core import forks;"
+        "import socket, sys; from faultline_common import forks;"
         " run = lambda request: print(sys.stdin.read()) or 0;"
         " forks.serve(socket.socket(), [socket.socket(fileno=int(sys.argv[1]))], run, b'1', 9, 600)"
     )

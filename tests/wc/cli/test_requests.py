@@ -8,7 +8,7 @@ import pytest
 
 from faultline.wc_client import old_hosts
 from wc.cli.main import main
-from wc.core import config
+from wc.host import config
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.tasks import Tasks
 from wc.requests.input_requests import ListFiles, PlanFiles
@@ -31,7 +31,7 @@ def send(monkeypatch, tmp_path):
     monkeypatch.setattr(
         config, "load", lambda _: type("Config", (), {"host": "", "jobs": tmp_path})
     )
-    monkeypatch.setattr("wc.core.hold_points.enable", lambda _: None)
+    monkeypatch.setattr("wc.hold_points.enable", lambda _: None)
     monkeypatch.setattr("gc.disable", lambda: None)
 
     def send(words, stdin):

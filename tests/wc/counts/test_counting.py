@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from tests.machine import skip
 from tests.wc.support import strategies
-from wc.core.word_groups import tsv_rows
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting
+from wc.protocol.word_groups import tsv_rows
 from wc.text import split_boundaries
 
 

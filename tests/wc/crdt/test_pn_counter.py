@@ -15,8 +15,8 @@ from tests.wc.support.cluster import Cluster
 from tests.wc.support.lockstep import Lockstep
 from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, packed
 from wc.backends.redis.result_store import ResultStore
-from wc.core import bitmap
 from wc.counts import delta
+from wc.crdt import bitmap
 from wc.crdt.pn_counter import Conflict, Dot, PNCounter, apply, retract
 
 pytestmark = pytest.mark.cluster

@@ -8,7 +8,7 @@ import pytest
 
 from tests.wc.support.cluster import eventually
 from wc.backends.modes import own_server
-from wc.core import config
+from wc.host import config
 from wc.replication import checkpoints
 from wc.replication.checkpoints import MEASURED_BYTES, CheckpointLoop
 

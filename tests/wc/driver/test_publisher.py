@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from faultline_common import host_speed
 from tests.wc.support.cluster import eventually
 from tests.wc.support.sample_job import submit_job
 from wc.backends.backend_types import Extent
 from wc.backends.redis import keys, sum_offer
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
-from wc.core.flow import host_speed
 from wc.counts import delta, kernel
 from wc.driver import publisher
 from wc.driver.job_context import JobContext

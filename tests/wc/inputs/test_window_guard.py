@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from wc.core.free_memory import free_memory
+from faultline_common.free_memory import free_memory
 from wc.inputs import window_guard
 from wc.inputs.decompress import decompressed, zstd
 from wc.inputs.window_guard import MIB, NotEnoughMemory, window_size

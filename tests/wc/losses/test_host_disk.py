@@ -10,8 +10,8 @@ from faultline.jobs.progress.job_state import job_state
 from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.disk import no_room, record_syncs
 from tests.wc.support.sample_job import change, submit_job
-from wc.core import config, worker_files
 from wc.counts.delta import pack
+from wc.host import config, worker_files
 from wc.jobs import plan_progress, tombstones
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.on_cluster import job_of

@@ -7,8 +7,8 @@ import pytest
 
 from faultline.jobs.progress.job_state import job_state
 from tests.wc.support.sample_job import change, submit_job
-from wc.core import holdings
 from wc.driver import job_loop
+from wc.protocol import holdings
 from wc.transfer import saved_result
 
 pytestmark = pytest.mark.cluster

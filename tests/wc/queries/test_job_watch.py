@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.wc.support.sample_job import submit_job
-from wc.core import config
+from wc.host import config
 from wc.jobs import tombstones
 from wc.queries import job_watch
 

@@ -14,11 +14,11 @@ from wc.backends.backend_types import Commit
 from wc.backends.redis import result_store
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
-from wc.core import config
 from wc.counts.delta import DeltaError
 from wc.driver import mid_job_compaction
 from wc.driver.job_context import JobContext
 from wc.driver.mid_job_compaction import MidJobCompaction
+from wc.host import config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import compaction

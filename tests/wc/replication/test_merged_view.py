@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from faultline_common.background_call import BackgroundCall
 from tests.wc.support.replicated_job import ORIGINS, packed, total
-from wc.core.flow.background_call import BackgroundCall
 from wc.counts.delta import DeltaError
 from wc.replication import merged_view
 from wc.replication.merged_view import View

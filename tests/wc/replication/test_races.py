@@ -12,7 +12,7 @@ from tests.wc.support.lockstep import Lockstep
 from tests.wc.support.steps import Died
 from tests.wc.support.texts import write_files
 from tests.wc.support.twin import NAMES, dots
-from wc.core import hold_points
+from wc import hold_points
 from wc.crdt.pn_counter import Dot
 from wc.driver.progress_report import ProgressReport
 from wc.jobs.job_folder import JobFolder

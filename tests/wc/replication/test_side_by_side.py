@@ -11,8 +11,8 @@ from faultline.replicas.repair_report import repair_lines
 from tests.wc.support.steps import SteppedReplicas
 from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
-from wc.core import config
 from wc.counts import delta
+from wc.host import config
 from wc.jobs.spec import JobSpec
 from wc.queries import host_status
 from wc.queries.word_counts import count, top, top_groups

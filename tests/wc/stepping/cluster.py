@@ -24,6 +24,7 @@ import pytest
 
 from faultline.grader.sandbox.search.clock import UPTIME, Clock, build_redis_clock
 from faultline.grader.sandbox.search.scheduler import PATIENCE, Lock, Task, current
+from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from tests.holding import POINTS
 from tests.machine import skip
@@ -31,10 +32,10 @@ from tests.wc.stepping import scheduler
 from tests.wc.stepping.network import Network
 from tests.wc.stepping.scheduler import Process, redirect
 from tests.wc.support.cluster import Cluster, Node
+from wc import hold_points
 from wc.cli.main import main
-from wc.core import config, hold_points
-from wc.core.flow import host_speed
 from wc.driver import driver_daemon as driver
+from wc.host import config
 from wc.jobs import wakeup_pipe
 from wc.replication import anti_entropy
 from wc.stream import recorder

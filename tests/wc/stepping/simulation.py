@@ -19,9 +19,9 @@ from tests.wc.stepping.scheduler import Process
 from tests.wc.support.lockstep import describe_change
 from tests.wc.support.twin import NAMES, Memory, Twin, counts, dots
 from wc.backends.replica_set import ReplicaSet
-from wc.core.config import Config
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.status import JobStatus
+from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
 from wc.replication.read_repair import Repairer
 

@@ -7,7 +7,7 @@ import pytest
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest

@@ -13,8 +13,8 @@ from unittest import mock
 import pytest
 from watchdog.events import FileClosedEvent
 
+from faultline_common.files import json_lines
 from wc.backends.redis.keys import JobKeys
-from wc.core.files import json_lines
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
 from wc.replication.compaction import compact

@@ -38,8 +38,8 @@ from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.cli import fork_client, redis_admin
-from wc.core import config
 from wc.crdt.status import JobStatus
+from wc.host import config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
 

@@ -2,7 +2,7 @@
 
 import json
 
-from wc.core import config
+from wc.host import config
 
 SETTINGS = {
     "cluster": "lab",

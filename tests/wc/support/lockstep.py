@@ -31,7 +31,7 @@ from tests.wc.support.twin import (
 from wc.backends.backend_types import Claim
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.pn_counter import Dot, PNCounter, apply, retract
 from wc.jobs.manifests.splits import FileSplit

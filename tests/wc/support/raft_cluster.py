@@ -15,7 +15,7 @@ from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import functions
 from wc.cli import raft_admin
-from wc.core import config
+from wc.host import config
 
 SERVER, MODULE = "FAULTLINE_RAFT_SERVER", "FAULTLINE_RAFT_MODULE"
 

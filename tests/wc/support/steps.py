@@ -16,7 +16,7 @@ from tests.wc.support.cluster import Cluster
 from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.replica_set import ReplicaSet
-from wc.core import config
+from wc.host import config
 
 #: A function that rewrites a Redis command's arguments before they are sent.
 Words = Callable[[Sequence[Any]], Sequence[Any]]

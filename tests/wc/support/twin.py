@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from tests.wc.support.cluster import Cluster
 from tests.wc.support.steps import SteppedRedis, Steps, client
 from wc.backends.redis.result_store import ResultStore
-from wc.core import bitmap
 from wc.counts import delta
+from wc.crdt import bitmap
 from wc.crdt.dot_sets import NO_DIGEST
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.status import JobStatus

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from wc.core.files.user_paths import escape
+from faultline_common.files.user_paths import escape
 from wc.inputs.expand import InputError, expand
 from wc.jobs.job_options import Reading
 from wc.verify import uncounted

@@ -14,7 +14,7 @@ from tests.wc.support.cluster import REPOSITORY
 WORKER = """
 import logging, sys, threading, time
 from pathlib import Path
-from wc.core import host_program
+from wc.host import host_program
 from wc.worker.crash_points import CrashPoints
 
 class Slow(logging.StreamHandler):

@@ -8,7 +8,7 @@ import redis
 
 from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.replica import error_message
-from wc.core.config import Config, ConfigError
+from wc.host.config import Config, ConfigError
 
 
 class Member:

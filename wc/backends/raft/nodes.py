@@ -17,7 +17,7 @@ import redis
 from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import keys
 from wc.backends.redis.tls_connection import CertificateError, Connection
-from wc.core.config import ReplicaAddress
+from wc.host.config import ReplicaAddress
 
 T = TypeVar("T")
 

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import redis
 
+from faultline_common import host_speed
 from faultline_common.waiting import attempts
 from wc.backends.raft.nodes import NodeClient, Nodes
 from wc.backends.raft.timed_calls import timed
@@ -27,8 +28,7 @@ from wc.backends.redis.replica import (
     options,
 )
 from wc.backends.redis.work_queue import WorkQueue
-from wc.core.config import ReplicaAddress, TLSFiles
-from wc.core.flow import host_speed
+from wc.host.config import ReplicaAddress, TLSFiles
 
 T = TypeVar("T")
 

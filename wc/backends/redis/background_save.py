@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import redis
 
-from wc.core.flow import host_speed
+from faultline_common import host_speed
 
 POLL_SECONDS = 0.02
 

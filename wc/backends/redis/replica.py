@@ -27,6 +27,7 @@ from redis.backoff import NoBackoff
 from redis.client import Pipeline
 from redis.retry import Retry
 
+from faultline_common import host_speed
 from wc.backends import breaker
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.breaker import Breaker
@@ -40,10 +41,9 @@ from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.sum_offer import SumOffer
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.redis.work_queue import WorkQueue
-from wc.core.config import ReplicaAddress, TLSFiles
-from wc.core.flow import host_speed
 from wc.crdt import status
 from wc.crdt.status import JobStatus
+from wc.host.config import ReplicaAddress, TLSFiles
 from wc.jobs.spec import JobSpec
 
 T = TypeVar("T")

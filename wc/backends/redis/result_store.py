@@ -24,9 +24,8 @@ from wc.backends.backend_types import Commit, Extent, Rejected, Unavailable
 from wc.backends.redis.job_registry import batches
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.publication import Publication
-from wc.core import bitmap
 from wc.counts import compressed, kernel
-from wc.crdt import status
+from wc.crdt import bitmap, status
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, JobStatus
 

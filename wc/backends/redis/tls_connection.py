@@ -12,7 +12,7 @@ from typing import Any
 
 import redis
 
-from wc.core.config import TLSFiles
+from wc.host.config import TLSFiles
 
 _FIX = "Run `fab provision` to update the certificates, and check the hosts' clocks."
 

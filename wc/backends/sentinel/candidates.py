@@ -30,8 +30,8 @@ from wc.backends.redis import keys
 from wc.backends.redis.start import say
 from wc.backends.sentinel import sentinels
 from wc.backends.sentinel.sentinels import Login, Setup
-from wc.core import host_program
-from wc.core.config import ReplicaAddress
+from wc.host import host_program
+from wc.host.config import ReplicaAddress
 
 #: The event that Sentinel emits when it finds no eligible replica.
 NO_CANDIDATE_EVENT = "-failover-abort-no-good-slave"

@@ -21,7 +21,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.sentinel import sentinels
 from wc.backends.sentinel.sentinels import Login, Sentinels
-from wc.core.config import Config
+from wc.host.config import Config
 
 #: How many seconds a commit waits for replication. This must be less than the client timeout.
 WAIT_SECONDS = 2.0

@@ -13,7 +13,7 @@ import redis
 
 from wc.backends.redis.replica import options
 from wc.backends.redis.tls_connection import CertificateError, Connection
-from wc.core.config import ReplicaAddress, TLSFiles
+from wc.host.config import ReplicaAddress, TLSFiles
 
 #: How many seconds to wait for one Sentinel before trying the next.
 ANSWER_SECONDS = 1.0

@@ -27,8 +27,8 @@ from wc.backends.redis.start import repair_files, say
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.candidates import Infos
 from wc.backends.sentinel.sentinels import Login, Setup
-from wc.core import host_program
-from wc.core.config import ReplicaAddress
+from wc.host import host_program
+from wc.host.config import ReplicaAddress
 
 #: How often to poll the other servers, and to repeat a message while waiting, in seconds.
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0

@@ -1,4 +1,4 @@
-/* Format words and their counts as rows of TSV, exactly as tsv_rows() in wc/core/word_groups.py does. */
+/* Format words and their counts as rows of TSV, exactly as tsv_rows() in wc/protocol/word_groups.py does. */
 #ifndef FAULTLINE_TSV_H
 #define FAULTLINE_TSV_H
 

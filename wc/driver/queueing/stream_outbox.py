@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox

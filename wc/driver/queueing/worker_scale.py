@@ -12,7 +12,7 @@ import os
 import time
 from contextlib import suppress
 
-from wc.core.config import Config
+from wc.host.config import Config
 
 #: The driver writes this to standard output, and supervisord forwards it to the scaler.
 TOKEN = "<!--XSUPERVISOR:BEGIN-->workers {}<!--XSUPERVISOR:END-->"  # noqa: S105 - not a secret

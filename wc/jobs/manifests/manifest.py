@@ -17,7 +17,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from wc.core.errors import WordCountError
+from wc.errors import WordCountError
 from wc.jobs.manifests.splits import Compression, FileSplit, SharedFile, SharedSplit, Split
 
 #: Maximum size of a shared split, unless the job's split size is smaller. Larger files never share

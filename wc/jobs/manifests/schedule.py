@@ -14,7 +14,7 @@ from itertools import count
 
 import msgspec
 
-from wc.core.decoding import decodable
+from wc.protocol.decoding import decodable
 
 #: The length of a tick in seconds. Every split has a fixed cost, so a tick's small files share one.
 TICK = 0.02

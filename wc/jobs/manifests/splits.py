@@ -10,7 +10,7 @@ import json
 from dataclasses import dataclass
 from typing import ClassVar, Literal, NamedTuple
 
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 
 #: "mark" is uncompressed text with a byte order mark. "records" is a batch of records from an
 #: uncompressed CSV file (wc/inputs/csv_reader.py).

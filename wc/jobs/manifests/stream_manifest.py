@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from copy import copy
 
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.jobs.manifests.manifest import SHARED_BYTES, Manifest
 from wc.jobs.manifests.schedule import TICK, Schedule
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
-from wc.core.errors import AppError
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
+from wc.errors import AppError
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
 from wc.mapreduce.apps.app_source import AppSource

@@ -23,8 +23,8 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
-from wc.core.errors import AppError
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
+from wc.errors import AppError
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import app_environment, neighbours
 from wc.mapreduce.apps.app_source import AppSource

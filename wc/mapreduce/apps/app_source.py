@@ -22,11 +22,11 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from wc.core.errors import AppError, CannotRunJob
-from wc.core.files import archive
-from wc.core.files.redaction import printable
-from wc.core.files.user_paths import absolute
-from wc.core.requirements import REQUIREMENT
+from faultline_common.files import archive
+from faultline_common.files.redaction import printable
+from faultline_common.files.user_paths import absolute
+from faultline_common.requirements import REQUIREMENT
+from wc.errors import AppError, CannotRunJob
 from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
 

@@ -16,8 +16,8 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, TypeVar
 
-from wc.core.errors import AppError
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
+from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.manifests.splits import Split
 from wc.mapreduce.apps.loaded_app import FAILURES, App

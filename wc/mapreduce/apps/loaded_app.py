@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from wc.core.errors import AppError
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
+from wc.errors import AppError
 from wc.mapreduce.apps.reduce_values import Loops, Values
 from wc.mapreduce.ordered_encoding import NotEncodable, encode_typed
 

@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from importlib import import_module
 from typing import Any, cast
 
-from wc.core.errors import AppError, CannotRunJob
+from wc.errors import AppError, CannotRunJob
 from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.pool import Pool, Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT

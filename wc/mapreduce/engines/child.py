@@ -13,7 +13,7 @@ from importlib import import_module
 from multiprocessing.connection import Connection
 from typing import Any
 
-from wc.core.errors import AppError, CannotRunJob
+from wc.errors import AppError, CannotRunJob
 from wc.mapreduce.engines.pool import Outcome, Request
 
 #: The directories in a job's archive for the app's files, and for packages that a worker may lack.

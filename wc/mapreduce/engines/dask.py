@@ -15,7 +15,7 @@ from typing import Any
 
 from distributed import KilledWorker, SchedulerPlugin, WorkerPlugin
 
-from wc.core.errors import AppError, CannotRunJob
+from wc.errors import AppError, CannotRunJob
 from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import PoolEngine, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request

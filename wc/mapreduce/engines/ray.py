@@ -13,7 +13,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any
 
-from wc.core.errors import AppError
+from wc.errors import AppError
 from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import PoolEngine
 from wc.mapreduce.engines.pool import Reply, Request

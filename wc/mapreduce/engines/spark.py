@@ -19,7 +19,7 @@ from importlib import import_module
 from threading import Thread
 from typing import Any
 
-from wc.core.errors import AppError, CannotRunJob
+from wc.errors import AppError, CannotRunJob
 from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import PoolEngine, UnusableWorker, WorkerWatch, quiet
 from wc.mapreduce.engines.pool import Reply, Request

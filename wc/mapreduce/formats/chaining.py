@@ -6,8 +6,8 @@ import os
 import re
 from contextlib import suppress
 
-from wc.core.files.redaction import is_link, printable
-from wc.core.files.user_paths import is_literal, unescape
+from faultline_common.files.redaction import is_link, printable
+from faultline_common.files.user_paths import is_literal, unescape
 from wc.inputs import listing, storage
 from wc.inputs.expand import InputError
 from wc.mapreduce.formats.contents import Contents

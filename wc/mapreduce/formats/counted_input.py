@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from faultline_common.files import atomic_file
-from wc.core.files.redaction import without_secret, without_secrets
+from faultline_common.files.redaction import without_secret, without_secrets
 from wc.inputs import storage
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile

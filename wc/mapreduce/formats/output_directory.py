@@ -22,7 +22,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from faultline_common.files.atomic_file import replacing, sync
-from wc.core.files.redaction import printable
+from faultline_common.files.redaction import printable
 from wc.inputs import listing, s3, storage
 from wc.mapreduce.formats.contents import is_record
 from wc.mapreduce.formats.counted_input import INPUT_RECORD

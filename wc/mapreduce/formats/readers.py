@@ -24,7 +24,7 @@ from io import BufferedReader, BytesIO
 from itertools import accumulate, count, islice
 from typing import Any, BinaryIO, NamedTuple
 
-from wc.core.files.redaction import printable, without_secret
+from faultline_common.files.redaction import printable, without_secret
 from wc.inputs import encodings
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.encodings import Decoder, WrongEncoding, explain_invalid_utf8, line_end, line_range

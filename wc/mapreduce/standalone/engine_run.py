@@ -12,7 +12,7 @@ from tempfile import gettempdir
 from typing import NamedTuple, TypeVar
 
 from faultline_common.wording import plural, sentence
-from wc.core.errors import CannotRunJob
+from wc.errors import CannotRunJob
 from wc.inputs import storage
 from wc.mapreduce.base_job import Job
 from wc.mapreduce.engines.base import Engine, start_engine

@@ -13,7 +13,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from wc.core.files.redaction import without_secret
+from faultline_common.files.redaction import without_secret
 from wc.jobs.manifests.splits import FileSplit
 from wc.mapreduce import sorted_runs
 from wc.mapreduce.formats.output_directory import PART

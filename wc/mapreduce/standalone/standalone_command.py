@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from wc.core.errors import AppError, CannotRunJob
-from wc.core.files import archive
-from wc.core.files.user_paths import absolute, patterns
+from faultline_common.files import archive
+from faultline_common.files.user_paths import absolute, patterns
+from wc.errors import AppError, CannotRunJob
 from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
 from wc.jobs.findings import Findings

@@ -10,7 +10,7 @@ import redis
 from msgspec.structs import replace
 
 from wc.backends.sentinel import start
-from wc.core.config import ReplicaAddress
+from wc.host.config import ReplicaAddress
 
 SERVERS = tuple(ReplicaAddress(f"h{i}", f"10.0.0.{i}", 6379) for i in (1, 2, 3))
 SENTINELS = tuple(ReplicaAddress(f"h{i}", f"10.0.0.{i}", 26379) for i in (1, 2, 3))

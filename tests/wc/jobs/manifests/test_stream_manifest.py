@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wc.core import bitmap
+from wc.crdt import bitmap
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit, SharedSplit

@@ -7,7 +7,7 @@ from functools import reduce
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wc.core import bitmap
+from wc.crdt import bitmap
 
 numbers = st.sets(st.integers(0, 70))
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from wc.core.flow.background_call import BackgroundCall
+from faultline_common.background_call import BackgroundCall
 
 
 @pytest.fixture

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from faultline_common.files import json_lines
 from tests.wc.support.disk import no_room, record_syncs
-from wc.core.files import json_lines
 
 
 def test_no_rows_are_appended_if_the_disk_fills_up_partway(tmp_path: Path) -> None:

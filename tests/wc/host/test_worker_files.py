@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from wc.core import worker_files
+from wc.host import worker_files
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Iterator
 
-from wc.core.flow import host_speed
+from faultline_common import host_speed
 
 #: Intervals are scaled up only in clusters with more replicas than this.
 FEW_REPLICAS = 3

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.wc.support.texts import write_files
-from wc.core import hold_points
+from wc import hold_points
 
 
 @pytest.mark.cluster

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from faultline_common import host_speed
 from wc.backends.redis.replica import CONNECT_SECONDS, options
-from wc.core.flow import host_speed, pacing
+from wc.host import pacing
 
 
 @pytest.fixture(autouse=True)

@@ -3,7 +3,7 @@
 import logging
 from types import SimpleNamespace
 
-from wc.core import host_program
+from wc.host import host_program
 
 
 def test_a_repeated_warning_is_dropped_until_the_quiet_period_is_over(monkeypatch):

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
-from wc.core import hold_points
-from wc.core.config import Config, ConfigError, load
+from wc import hold_points
+from wc.host.config import Config, ConfigError, load
 
 #: How long to suppress repeats of a warning or error.
 QUIET_SECONDS = 300.0

@@ -6,8 +6,8 @@ import pytest
 
 from tests.wc.support.host_config import load_config
 from wc.__main__ import main
-from wc.core import config
-from wc.core.config import ConfigError, ReplicaAddress
+from wc.host import config
+from wc.host.config import ConfigError, ReplicaAddress
 
 
 def test_settings_are_loaded_as_typed_values(tmp_path):

@@ -13,9 +13,9 @@ from pathlib import Path
 import msgspec
 
 from faultline_common.wording import sentence
-from wc.core.errors import WordCountError
-from wc.core.host_settings import HostSettings
-from wc.core.versions import FORMAT
+from wc.errors import WordCountError
+from wc.protocol.host_settings import HostSettings
+from wc.protocol.versions import FORMAT
 
 
 class ConfigError(WordCountError):

@@ -14,7 +14,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator
 
-from wc.core.files.redaction import without_secret
+from faultline_common.files.redaction import without_secret
 
 #: A wildcard: `*`, `?` or a character class.
 MAGIC = re.compile(r"\*|\?|\[!?\]?[^\]/]*\]")

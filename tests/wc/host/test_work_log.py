@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from wc.core import work_log, worker_files
-from wc.core.work_log import BATCHES, Work, WorkLog
+from wc.host import work_log, worker_files
+from wc.host.work_log import BATCHES, Work, WorkLog
 
 
 def test_the_work_log_keeps_its_totals_despite_restarts_and_partial_lines(

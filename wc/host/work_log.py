@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from faultline_common.files import atomic_file
-from wc.core import worker_files
+from wc.host import worker_files
 
 #: How many individual batches and per-job totals to keep.
 BATCHES, JOBS = 200, 100

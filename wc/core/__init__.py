@@ -1,1 +1,0 @@
-"""Configuration and shared utilities for hosts. The controller also imports some of them."""

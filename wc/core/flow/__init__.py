@@ -1,1 +1,0 @@
-"""Rate limiting, batching and background calls for code that runs on hosts."""

@@ -1,0 +1,1 @@
+"""What every program on a host needs: its configuration, its logs and its files."""

@@ -1,0 +1,1 @@
+"""The settings, replies and formats that the controller and the hosts agree on."""
