@@ -34,10 +34,10 @@ from faultline.grader.sandbox.captured_output import (
     read_as,
     stacks,
 )
+from faultline.grader.sandbox.lab5 import scenarios
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.paused_writes import Writes
 from faultline.grader.sandbox.redis_service import Entries, RedisService, TooLarge
-from faultline.grader.sandbox.replicated import scenarios
 from faultline.grader.sandbox.sandbox_messages import (
     MISSED,
     ON_HOSTS,

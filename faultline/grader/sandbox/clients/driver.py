@@ -1,7 +1,7 @@
 """The grader's driver for lab 5, which calls a submission on one host.
 
 Its standard input is a socket, on which it receives requests and sends replies as lines of JSON
-(see sandbox/replicated/driver_process.py). Its argument is the name of the host.
+(see sandbox/lab5/driver_process.py). Its argument is the name of the host.
 """
 
 import json

@@ -14,9 +14,9 @@ import msgspec
 
 from faultline.grader.sandbox import installation
 from faultline.grader.sandbox.captured_output import Output
+from faultline.grader.sandbox.lab5.network import ADDRESSES
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.redis_service import FOLDER, RedisService
-from faultline.grader.sandbox.replicated.network import ADDRESSES
 from faultline.grader.sandbox.sandbox_messages import FILES, Outcome, Search, Task
 from faultline.grader.sandbox.search.clock import Clock, build_redis_clock
 from faultline.grader.sandbox.user_processes import give_access, kill_all, processes

@@ -18,7 +18,7 @@ from redis.exceptions import RedisError
 
 from faultline.faults.network.topology import Cuts, at_random, isolate
 from faultline.grader.sandbox.captured_output import Output, explain_missing, stacks
-from faultline.grader.sandbox.replicated.cluster import (
+from faultline.grader.sandbox.lab5.cluster import (
     BATCH,
     HOSTS,
     TOP,

@@ -17,10 +17,10 @@ import psutil
 
 from faultline.faults.network.topology import Cuts, isolate
 from faultline.grader.sandbox import installation, load
+from faultline.grader.sandbox.lab5.driver_process import Driver, Reply
+from faultline.grader.sandbox.lab5.network import ADDRESSES, SWITCH, Network
 from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.redis_service import STREAM, Entries, RedisService
-from faultline.grader.sandbox.replicated.driver_process import Driver, Reply
-from faultline.grader.sandbox.replicated.network import ADDRESSES, SWITCH, Network
 from faultline.grader.sandbox.sandbox_messages import TIMED_OUT, Task
 from faultline.grader.sandbox.user_processes import descendants, is_alive, kill, processes, select
 from faultline_common.reporting.formats import format_list
