@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, overload
 
 from faultline.dispatch import command_process
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.studies import StudyCommands
 from faultline.tasks.command import Error
+from faultline.tasks.tool_commands import ToolCommands
 from faultline.testing import host_network
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import CommandError
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout", "allow")
 
 
-class Cluster(CoreCluster, StudyCommands):
+class Cluster(CoreCluster, ToolCommands):
     """A cluster described by an inventory file.
 
     If you do not pass an inventory, the default is the same as for `fab`.
@@ -270,6 +270,6 @@ class Cluster(CoreCluster, StudyCommands):
 
 
 #: The classes that declare commands, and all commands by name.
-GROUPS, COMMANDS = (*CoreCluster.__bases__, StudyCommands), Cluster.commands()
+GROUPS, COMMANDS = (*CoreCluster.__bases__, ToolCommands), Cluster.commands()
 if not IN_CHECKOUT:
     output.ProgramName.called("faultline", COMMANDS)

@@ -1,5 +1,4 @@
 """Command declarations, including their options and help. Runs on the controller.
 
-A single declaration defines both a `fab` task and a `faultline.Cluster` method. Commands that are
-built from other commands, such as `chaos`, are declared one layer up, in faultline/studies.py.
+A single declaration defines both a `fab` task and a `faultline.Cluster` method.
 """

@@ -1,6 +1,6 @@
 """Commands built on top of other commands: experiments, chaos, grading and the dashboard.
 
-Declaring them in faultline/tasks/ would create an import cycle.
+These tools run the basic commands themselves, so no other module in this package imports this one.
 """
 
 from pathlib import Path
@@ -33,7 +33,7 @@ def _plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
     return Plan(Path(folder or ""), quick, number, order, runs is not None, seed is not None)
 
 
-class StudyCommands(Commands):
+class ToolCommands(Commands):
     """Chaos, labs and dashboard"""
 
     @no_cluster
