@@ -15,7 +15,7 @@ from wc.crdt import bitmap
 from wc.jobs.repair_logs import GAP_SECONDS
 from wc.protocol.replies import JobFacts
 
-#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (see wc/protocol/replies.py).
+#: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (wc/protocol/replies.py).
 #: "cut_off_from" lists the hosts whose workers cannot reach the replica.
 Dots = Mapping[str, Any]
 #: A bitmap of the splits in each state.

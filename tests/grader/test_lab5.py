@@ -23,11 +23,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 LAB = REFERENCE.parent / "lab5"
 DESIGNS = Path(__file__).with_name("designs")
 #: Sandbox edits for solutions that would otherwise be given time to recover.
-IMPATIENT = (("replicated/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
+IMPATIENT = (("lab5/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
 IMPATIENT_WHEN_CUT_OFF = (
-    ("replicated/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
+    ("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
 )
-IMPATIENT_WITH_WORKERS = (("replicated/cluster.py", "self.wait(left)", "self.wait(left, 3)"),)
+IMPATIENT_WITH_WORKERS = (("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3)"),)
 
 # These lines are replaced in several variants.
 APPLY = "    server.eval(APPLY, 0, path, value)\n"
@@ -316,7 +316,7 @@ def test_a_wrong_top_list_fails_the_words_test(run, more_edits, result):
 
 
 def test_the_verdict_is_unknown_if_the_replicas_never_diverged(run):
-    no_partition = ("replicated/network.py", "in sorted(cuts)", "in ()")
+    no_partition = ("lab5/network.py", "in sorted(cuts)", "in ()")
     graded = run("partition", sandbox_edits=[no_partition])
     assert graded.verdict.result == "unknown", details(graded)
     assert "never diverged" in graded.verdict.cause
