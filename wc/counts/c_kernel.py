@@ -12,16 +12,15 @@ in C depends on the tokenizer:
 With errors="replace", the text is decoded in Python first.
 """
 
-import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
 
-from wc.counts import _kernel
+from wc.counts import _kernel, c_tally
+from wc.counts.c_tally import ROWS, new_table
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
-from wc.protocol.word_groups import Group
 from wc.text.csv_header import COLUMN, Header
 from wc.text.csv_records import Consumed, Extracted
 from wc.text.tokenizers import tokenizer, words
@@ -30,22 +29,15 @@ from wc.text.utf8_stream import BadEncoding, decode_stream, valid_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong, is_too_long
 
 KERNEL = "c"
+Tally = c_tally.Tally
 valid_length = _kernel.valid_length
 
 #: Caches at most one empty table, so that its memory (up to 16 MiB) can be reused.
 _spare: list[_kernel.Table] = []
 
-#: The number of table rows to fetch at a time.
-ROWS = 4096
-
 #: Non-ASCII runs are split into words once they use this many bytes, so that an oversized word is
 #: detected soon after it is read.
 WIDE_BYTES = LONGEST_WORD
-
-
-def _table(parts: int = 1) -> _kernel.Table:
-    # Seed the fallback hash randomly so that an attacker cannot craft colliding words.
-    return _kernel.Table(int.from_bytes(os.urandom(8), "little"), parts)
 
 
 def count(
@@ -60,7 +52,7 @@ def count(
     try:
         table = _spare.pop()
     except IndexError:
-        table = _table()
+        table = new_table()
     if kind.is_csv:
         reader = ColumnReader(kind.rules, column, part, partial(_count_column, table))
         for values in reader.read(valid_stream(pieces, errors, valid_length)):
@@ -125,12 +117,12 @@ def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None
 
 
 def _count_letters(table: _kernel.Table, pieces: Iterable[bytes], name: str) -> None:
-    wide = _table()
+    wide = new_table()
     for piece in pieces:
         table.feed(piece, wide)
         if wide.memory > WIDE_BYTES:
             _cut_runs(table, wide, name)
-            wide = _table()
+            wide = new_table()
     table.finish(wide)
     _cut_runs(table, wide, name)
 
@@ -176,67 +168,3 @@ def divide(packed: bytes, parts: int) -> list[bytes]:
         return _kernel.divide(packed, parts)
     except _kernel.BadDelta as error:
         raise DeltaError(str(error)) from None
-
-
-class Tally:
-    """See wc.counts.kernel.Tally."""
-
-    def __init__(self, parts: int = 1) -> None:
-        self._table = _table(parts)
-        self.get = self._table.get  # `verify` calls this for every word
-
-    def __len__(self) -> int:
-        return len(self._table)
-
-    @property
-    def total(self) -> int:
-        return self._table.total
-
-    def add(self, *packed: bytes) -> None:
-        self.prepare(*packed)()
-
-    def prepare(self, *packed: bytes) -> Callable[[], None]:
-        try:
-            return partial(self._table.add, _kernel.check(*packed))
-        except _kernel.BadDelta as error:
-            raise DeltaError(str(error)) from None
-
-    def subtract(self, packed: bytes) -> None:
-        try:
-            self._table.subtract(packed)
-        except _kernel.BadDelta as error:
-            raise DeltaError(str(error)) from None
-
-    def top(self, k: int) -> list[tuple[str, int]]:
-        return [(word, times) for times, words in self.groups(k) for word in words]
-
-    def groups(self, k: int) -> Iterator[Group]:
-        return iter(partial(_kernel.next_group, self._ranking(k)), (0, []))
-
-    def tsv(self, k: int) -> Iterator[bytes]:
-        return iter(partial(_kernel.next_rows, self._ranking(k)), b"")
-
-    def resp(self, k: int, size: int) -> Iterator[tuple[int, bytes]]:
-        return iter(partial(_kernel.next_pairs, self._ranking(k), size), (0, b""))
-
-    def _ranking(self, k: int) -> object:
-        if k < 0:
-            raise ValueError(f"The number of top words cannot be negative, got {k}.")
-        return self._table.rank(min(k or len(self), len(self)))
-
-    def first(self, k: int) -> "Tally":
-        tally = Tally()
-        for times, group in self.groups(k):
-            tally._table.count(group, times)
-        return tally
-
-    def items(self) -> Iterator[tuple[str, int]]:
-        first = 0
-        while True:
-            first, rows = self._table.rows(first, ROWS)
-            yield from rows
-            if not first:
-                return
-
-    def pack(self) -> bytes:
-        return self._table.pack()

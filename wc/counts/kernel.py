@@ -6,14 +6,12 @@ so all kernels produce identical output and hosts with different kernels can sha
 import from this module rather than from a specific kernel.
 """
 
-import importlib
-import os
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Protocol
 
 from wc.counts import python_kernel
 from wc.counts.delta import DeltaError
-from wc.protocol.word_groups import Group
+from wc.counts.tally import Tally, fastest
 from wc.text.csv_header import COLUMN, BadRecord, Header
 from wc.text.csv_records import Extracted
 from wc.text.tweets_csv import Part
@@ -34,80 +32,6 @@ __all__ = [
     "release_memory",
     "valid_length",
 ]
-
-
-class Tally(Protocol):
-    """Running word counts, built by summing deltas."""
-
-    def add(self, *packed: bytes) -> None:
-        """Add one or more deltas. Passing them in a single call is faster.
-
-        If any delta is invalid, raise DeltaError and leave the tally unchanged.
-        """
-
-    def prepare(self, *packed: bytes) -> Callable[[], None]:
-        """Return a function that adds the deltas. Either step may raise DeltaError.
-
-        This step does not use the tally, so it can run while another thread is adding to it.
-        """
-
-    def subtract(self, packed: bytes, /) -> None:
-        """Subtract a delta, removing words whose count drops to 0.
-
-        Raises DeltaError if the delta is invalid, or ValueError if a count would become negative.
-        In both cases the tally is left unchanged.
-        """
-
-    def top(self, k: int, /) -> list[tuple[str, int]]:
-        """Return the k most frequent words with their counts, or all words if k is 0.
-
-        Like ZREVRANGE, this sorts in descending order by count and then by UTF-8 bytes. Raises
-        ValueError if k is negative.
-        """
-
-    def groups(self, k: int, /) -> Iterable[Group]:
-        """Yield the same words as `top`, in small groups that share a count.
-
-        Use this for long lists. Do not modify the tally while iterating.
-        """
-
-    def tsv(self, k: int, /) -> Iterable[bytes]:
-        """Yield the same words as `top`, as chunks of whole TSV rows without a header.
-
-        The kernel formats the rows because creating a Python string for each word would take most
-        of an export's time.
-
-        Kernels may end their chunks at different rows. Do not modify the tally while iterating.
-        """
-
-    def resp(self, k: int, size: int, /) -> Iterable[tuple[int, bytes]]:
-        """Yield the same words as `top`, as arguments for ZADD in the Redis protocol (RESP).
-
-        Each item is a number of words, at most `size`, and their encoded (count, word) pairs. Do
-        not modify the tally while iterating.
-        """
-
-    def first(self, k: int, /) -> "Tally":
-        """Return a new tally with the k most frequent words, or all words if k is 0."""
-
-    def items(self) -> Iterable[tuple[str, int]]:
-        """Yield (word, count) pairs in any order.
-
-        Do not modify the tally or call `pack` while iterating.
-        """
-
-    def get(self, word: str, /) -> int:
-        """Return the count for `word`, or 0 if it is not in the tally."""
-
-    def __len__(self) -> int:
-        """Return the number of distinct words."""
-
-    @property
-    def total(self) -> int:
-        """The sum of all counts."""
-
-    def pack(self) -> bytes:
-        """Encode all of the tally's counts as a single delta."""
 
 
 class Kernel(Protocol):
@@ -167,17 +91,7 @@ class Kernel(Protocol):
         """
 
 
-def _load() -> Kernel:
-    """Return the compiled kernel if it is installed, unless FAULTLINE_KERNEL is "python"."""
-    if os.environ.get("FAULTLINE_KERNEL") == "python":
-        return python_kernel
-    try:
-        return importlib.import_module("wc.counts.c_kernel")
-    except ImportError:
-        return python_kernel
-
-
-_kernel = _load()
+_kernel: Kernel = fastest("wc.counts.c_kernel", python_kernel)
 KERNEL, count, divide, new_tally = _kernel.KERNEL, _kernel.count, _kernel.divide, _kernel.Tally
 extract, valid_length = _kernel.extract, _kernel.valid_length
 release_memory = _kernel.release_memory

@@ -22,7 +22,8 @@ from wc import hold_points
 from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.counts import kernel
-from wc.counts.kernel import DeltaError, Tally
+from wc.counts.kernel import DeltaError
+from wc.counts.tally import Tally
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
-from wc.counts.kernel import Tally
+from wc.counts.tally import Tally
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import TopWords, Words

@@ -23,8 +23,9 @@ from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.counts import compressed, kernel
+from wc.counts import compressed
 from wc.counts.delta import DeltaError, pack
+from wc.counts.tally import new_tally
 from wc.crdt import bitmap
 from wc.crdt.delta_batches import batches
 from wc.crdt.dot_sets import DotSets, dot_digest, foldable, mark_digest, xor
@@ -299,7 +300,7 @@ class _NextBase:
 
     def __init__(self, store: ResultStore, origin: str, archive: Archive) -> None:
         self._store, self._origin, self._archive = store, origin, archive
-        self._tally = kernel.new_tally()
+        self._tally = new_tally()
         dots, base = store.base(origin)
         self.through, self.excluded, self.digest = dots.base
         if self.through:

@@ -14,9 +14,8 @@ from typing import Generic, Protocol, TypeVar
 
 from faultline_common.background_call import BackgroundCall
 from wc.backends.redis.result_store import ResultStore
-from wc.counts import kernel
 from wc.counts.delta import DeltaError
-from wc.counts.kernel import Tally
+from wc.counts.tally import Tally, new_tally
 from wc.counts.word_lookup import Lookup
 from wc.crdt import bitmap
 from wc.crdt.delta_batches import batches
@@ -235,7 +234,7 @@ class View(Fold[Tally]):
     """The merged counts for one job on one replica."""
 
     def __init__(self, origins: Sequence[str]) -> None:
-        super().__init__(origins, kernel.new_tally)
+        super().__init__(origins, new_tally)
 
 
 class WordsView(Fold[Lookup]):

@@ -26,8 +26,8 @@ from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.counts import kernel
 from wc.counts.delta import DeltaError
+from wc.counts.tally import new_tally
 from wc.crdt import bitmap, dot_sets
 from wc.crdt.status import NO_DIGEST
 from wc.jobs import repair_logs
@@ -300,7 +300,7 @@ class _SideBySide:
         This is normally the top word in the job's published results. If there are no results yet,
         the word is taken from a host's compacted counts or from its first split.
         """
-        top, tally = store.published_top(1), kernel.new_tally()
+        top, tally = store.published_top(1), new_tally()
         for origin in self._spec.origins:
             if not top and store.base_bytes(origin) <= MAX_LOOKUP_BYTES:
                 first = store.base(origin)[1] or store.deltas(origin, [1])[0]

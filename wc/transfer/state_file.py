@@ -25,7 +25,8 @@ from typing import Any, NamedTuple
 
 import xxhash
 
-from wc.counts import compressed, kernel
+from wc.counts import compressed
+from wc.counts.tally import new_tally
 from wc.crdt.delta_batches import BATCH_BYTES, BATCH_DOTS
 from wc.crdt.redis_limits import LARGEST_VALUE
 from wc.jobs.manifests import manifest_file
@@ -299,7 +300,7 @@ def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
         case "manifests":
             manifest_file.unpack(rest[0])
         case "deltas" | "negatives" | "bases":
-            kernel.new_tally().add(compressed.expand(rest[-1]))
+            new_tally().add(compressed.expand(rest[-1]))
         case "dead":
             json.loads(rest[-1])
     if table == "bases" and not re.fullmatch("[0-9a-f]{40}", rest[2]):

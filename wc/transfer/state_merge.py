@@ -15,7 +15,7 @@ from pathlib import Path
 from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.counts import kernel
+from wc.counts.tally import new_tally
 from wc.crdt import bitmap
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
@@ -210,7 +210,7 @@ class _Merge:
         elif record.name == "notes" and (notes := json.loads(record.value)):
             store.keep_notes(notes)
         elif record.name == "totals":  # the job has no counts per split, so these are the result
-            tally = kernel.new_tally()
+            tally = new_tally()
             tally.add(record.value)
             store.publish(self._target.name, tally, store.status(self._origins[record.job]).digest)
 

@@ -23,7 +23,7 @@ from faultline_common.files.redaction import printable
 from faultline_common.wording import sentence
 from wc.backends.backend_types import Extent
 from wc.backends.redis.result_store import ResultStore
-from wc.counts.kernel import Tally
+from wc.counts.tally import Tally
 from wc.errors import WordCountError
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest

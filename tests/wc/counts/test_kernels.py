@@ -124,7 +124,7 @@ def test_the_c_hash_table_can_count_a_list_of_arbitrary_words(
     compiled: ModuleType, words: list[str], times: int
 ) -> None:
     words = [word for word in words if word.isprintable()] + ["", "a b\n", "x" * 16, "\0"]
-    table = compiled._table()
+    table = compiled.new_table()
     table.count(words)
     table.count(words, times)
     expected = {word: (times + 1) * number for word, number in Counter(words).items()}
@@ -133,7 +133,7 @@ def test_the_c_hash_table_can_count_a_list_of_arbitrary_words(
 
 
 def test_the_c_hash_table_rejects_invalid_arguments(compiled: ModuleType) -> None:
-    table = compiled._table()
+    table = compiled.new_table()
     with pytest.raises(TypeError, match="Table"):
         table.feed(b"a b ", "no table")
     with pytest.raises(RuntimeError, match="in use"):
@@ -293,7 +293,7 @@ def test_a_ranking_cannot_be_read_after_its_tally_changes(compiled: ModuleType) 
 
 
 def test_the_c_hash_table_uses_at_most_64_bytes_per_short_word(compiled: ModuleType) -> None:
-    table = compiled._table()
+    table = compiled.new_table()
     for start in range(0, 1_000_000, 10_000):
         table.feed(" ".join(f"w{n}" for n in range(start, start + 10_000)).encode() + b" ")
     table.finish()

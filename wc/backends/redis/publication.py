@@ -15,7 +15,7 @@ import redis
 from wc.backends.backend_types import Extent
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.packer import Encoded
-from wc.counts.kernel import Tally
+from wc.counts.tally import Tally
 
 #: Members per ZADD. This takes Redis under 1 ms, or under 5 ms just after a large hash table has
 #: doubled and new members touch fresh memory.

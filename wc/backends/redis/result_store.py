@@ -24,7 +24,8 @@ from wc.backends.backend_types import Commit, Extent, Rejected, Unavailable
 from wc.backends.redis.job_registry import batches
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.publication import Publication
-from wc.counts import compressed, kernel
+from wc.counts import compressed
+from wc.counts.tally import new_tally
 from wc.crdt import bitmap, status
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, JobStatus
@@ -119,10 +120,10 @@ class ResultStore(Publication):
         This makes one atomic call per split. An empty placeholder is stored instead of the split's
         own counts. See docs/how-to/experiments.md.
         """
-        names, empty = [*self.keys.commit(origin), self.keys.counts], kernel.new_tally().pack()
+        names, empty = [*self.keys.commit(origin), self.keys.counts], new_tally().pack()
         new = []
         for seq, entry, delta in commits:
-            tally = kernel.new_tally()
+            tally = new_tally()
             tally.add(delta)
             args: list[Any] = [origin, seq, entry if settle else "", empty]
             for word, count in tally.items():

@@ -1,4 +1,4 @@
-/* Encode words and their counts for Redis, exactly as resp_pair() in python_kernel.py does. */
+/* Encode words and their counts for Redis, exactly as resp_pair() in python_tally.py does. */
 #ifndef FAULTLINE_RESP_H
 #define FAULTLINE_RESP_H
 

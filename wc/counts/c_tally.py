@@ -1,0 +1,81 @@
+"""The C extension's tally. Importing this raises ImportError if it has not been built."""
+
+import os
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from wc.counts import _kernel
+from wc.counts.delta import DeltaError
+from wc.protocol.word_groups import Group
+
+#: The number of table rows to fetch at a time.
+ROWS = 4096
+
+
+def new_table(parts: int = 1) -> _kernel.Table:
+    # Seed the fallback hash randomly so that an attacker cannot craft colliding words.
+    return _kernel.Table(int.from_bytes(os.urandom(8), "little"), parts)
+
+
+class Tally:
+    """See wc.counts.tally.Tally."""
+
+    def __init__(self, parts: int = 1) -> None:
+        self._table = new_table(parts)
+        self.get = self._table.get  # `verify` calls this for every word
+
+    def __len__(self) -> int:
+        return len(self._table)
+
+    @property
+    def total(self) -> int:
+        return self._table.total
+
+    def add(self, *packed: bytes) -> None:
+        self.prepare(*packed)()
+
+    def prepare(self, *packed: bytes) -> Callable[[], None]:
+        try:
+            return partial(self._table.add, _kernel.check(*packed))
+        except _kernel.BadDelta as error:
+            raise DeltaError(str(error)) from None
+
+    def subtract(self, packed: bytes) -> None:
+        try:
+            self._table.subtract(packed)
+        except _kernel.BadDelta as error:
+            raise DeltaError(str(error)) from None
+
+    def top(self, k: int) -> list[tuple[str, int]]:
+        return [(word, times) for times, words in self.groups(k) for word in words]
+
+    def groups(self, k: int) -> Iterator[Group]:
+        return iter(partial(_kernel.next_group, self._ranking(k)), (0, []))
+
+    def tsv(self, k: int) -> Iterator[bytes]:
+        return iter(partial(_kernel.next_rows, self._ranking(k)), b"")
+
+    def resp(self, k: int, size: int) -> Iterator[tuple[int, bytes]]:
+        return iter(partial(_kernel.next_pairs, self._ranking(k), size), (0, b""))
+
+    def _ranking(self, k: int) -> object:
+        if k < 0:
+            raise ValueError(f"The number of top words cannot be negative, got {k}.")
+        return self._table.rank(min(k or len(self), len(self)))
+
+    def first(self, k: int) -> "Tally":
+        tally = Tally()
+        for times, group in self.groups(k):
+            tally._table.count(group, times)
+        return tally
+
+    def items(self) -> Iterator[tuple[str, int]]:
+        first = 0
+        while True:
+            first, rows = self._table.rows(first, ROWS)
+            yield from rows
+            if not first:
+                return
+
+    def pack(self) -> bytes:
+        return self._table.pack()
