@@ -16,11 +16,14 @@ from pathlib import Path
 
 from redis import RedisError
 
-from wc.backends.backend_types import Unavailable
 from wc.backends.modes import open_replicas
 from wc.backends.redis.keys import JobKeys
-from wc.backends.redis.replica import Replica
-from wc.host import config
+from wc.backends.redis.replica import Replica, Unavailable
+
+try:
+    from wc.host import config
+except ImportError:  # an older checkout
+    from wc.core import config
 
 POLL_SECONDS = 0.2
 

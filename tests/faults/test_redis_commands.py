@@ -16,7 +16,7 @@ from tests.end_to_end.support import admin
 from tests.faults.commands import active_faults, errors_of, run
 from tests.faults.worker import records, timers
 from tests.netns import poll
-from wc.backends.redis import functions
+from wc.crdt.library import NAME
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("faults")]
 
@@ -130,7 +130,7 @@ def test_wiping_redis_deletes_the_data_even_during_a_background_save(cluster):
     assert client.exists("{job}:0") == 0
     assert users_of(client) == users
     libraries = [dict(zip(row[::2], row[1::2], strict=True)) for row in client.function_list()]
-    assert [library[b"library_name"] for library in libraries] == [functions.NAME.encode()]
+    assert [library[b"library_name"] for library in libraries] == [NAME.encode()]
     assert not records(cluster)
 
 

@@ -1,36 +1,10 @@
-"""Types and exceptions shared by the Redis, Sentinel and Raft backends.
-
-Each backend call makes one or a few round trips to a single replica. It raises Unavailable if the
-replica does not respond, or the subclass Rejected if it returns an error. In both cases the caller
-can carry on with the other replicas. Writes are idempotent, so calls are safe to retry.
-
-Sizes are in bytes and times are in seconds. A dot is an (origin, seq) pair that identifies a split,
-and sets of dots are stored as bitmaps (`wc.crdt.bitmap`). A delta holds a split's packed counts
-(docs/reference/formats.md).
-"""
+"""Types shared by the Redis, Sentinel and Raft backends. See wc/crdt/ for the terms."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from wc.errors import WordCountError
 from wc.jobs.manifests.splits import Split
-
-
-class Unavailable(WordCountError):
-    """A replica did not respond, so a write may or may not have taken effect."""
-
-    def __init__(self, replica: str, reason: str) -> None:
-        super().__init__(f"replica {replica}: {reason}")
-        self.replica = replica
-        self.reason = reason
-
-
-class Rejected(Unavailable):
-    """A replica returned an error, whose message is in ``reason``.
-
-    For example, the replica may be out of memory or read-only, or the call may be invalid.
-    """
 
 
 class Claim(NamedTuple):

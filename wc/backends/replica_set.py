@@ -15,10 +15,10 @@ from contextlib import suppress
 from typing import TypeVar
 
 from faultline_common import host_speed
-from wc.backends.backend_types import Unavailable
 from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
+from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
 

@@ -10,10 +10,11 @@ from functools import partial
 from typing import Any
 
 from faultline_common.waiting import attempts
-from wc.backends.backend_types import Unavailable
 from wc.backends.raft.membership import Member
 from wc.backends.redis import functions
 from wc.cli.redis_admin import run_admin_action
+from wc.crdt.library import loaded_version
+from wc.errors import Unavailable
 from wc.host import host_program
 from wc.host.config import Config
 
@@ -28,7 +29,7 @@ def check(config: Config) -> dict[str, Any]:
     if missing := member.missing():
         return answer | {"error": missing}
     try:
-        library = functions.loaded_version(member.cluster.client)
+        library = loaded_version(member.cluster.client)
     except Unavailable as error:
         return answer | {"error": str(error)}
     return answer | {"ping": True, "library": library}

@@ -20,10 +20,11 @@ from pathlib import Path
 from typing import Any
 
 from faultline_common.waiting import wait_until
-from wc.backends.backend_types import Unavailable
 from wc.backends.modes import admin_server, open_replicas, own_server
-from wc.backends.redis import background_save, functions, keys, running_settings
+from wc.backends.redis import background_save, keys, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
+from wc.crdt.library import loaded_version
+from wc.errors import Unavailable
 from wc.host import config as configuration
 from wc.host import host_program
 from wc.host.config import Config
@@ -39,7 +40,7 @@ def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
     replica = admin_server(config)
     answer: dict[str, Any] = {"ping": False, "library": None, "needed": replica.library.version}
     try:
-        answer["library"] = functions.loaded_version(replica.client)
+        answer["library"] = loaded_version(replica.client)
         answer["ping"] = True
         if redis_config:
             answer["changed"] = running_settings.changed(replica.client, redis_config)

@@ -24,7 +24,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from faultline_common.wording import plural
-from wc.backends.backend_types import Unavailable
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
@@ -32,6 +31,7 @@ from wc.crdt import bitmap
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
 from wc.driver.publisher import publish_earlier_jobs
+from wc.errors import Unavailable
 from wc.host.config import Config
 from wc.jobs import tombstones, wakeup_pipe
 from wc.jobs.job_folder import JobFolder, folders

@@ -29,7 +29,6 @@ from typing import Any
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from wc import hold_points
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
@@ -43,6 +42,7 @@ from wc.driver.queueing.adoption import Adoption
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.queueing.stream_outbox import StreamOutbox
 from wc.driver.replaced_files import ReplacedFiles
+from wc.errors import Unavailable
 from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from faultline_common.wording import plural
-from wc.backends.backend_types import Rejected
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext
+from wc.errors import Rejected
 from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
 
 log = logging.getLogger(__name__)

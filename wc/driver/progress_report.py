@@ -6,10 +6,10 @@ import logging
 from contextlib import suppress
 from typing import Any
 
-from wc.backends.backend_types import Unavailable
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
+from wc.errors import Unavailable
 from wc.protocol.replies import HostProgress, Phase
 from wc.replication.progress_reader import ProgressReader
 from wc.stream.recorder import Recorder

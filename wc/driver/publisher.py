@@ -19,7 +19,6 @@ from faultline_common import host_speed
 from faultline_common.waiting import wait_until
 from faultline_common.wording import plural
 from wc import hold_points
-from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.counts import kernel
 from wc.counts.kernel import DeltaError
@@ -28,6 +27,7 @@ from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
+from wc.errors import Rejected, Unavailable
 from wc.replication.merged_view import View
 
 log = logging.getLogger(__name__)

@@ -7,13 +7,14 @@ from contextlib import suppress
 from typing import Any
 
 from wc.backends import error_counts
-from wc.backends.backend_types import Unavailable
-from wc.backends.redis.job_registry import BATCH_JOBS, batches
+from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
 from wc.crdt import dot_sets
+from wc.crdt.batching import slices
 from wc.crdt.status import JobStatus
+from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
 from wc.jobs import job_folder, plan_progress, repair_logs
@@ -162,7 +163,7 @@ def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobSta
 def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
     """Return this host's jobs, oldest first."""
     jobs: list[ListedJob] = []
-    for specs in batches(job_folder.current_jobs(config.jobs, replica.registry.jobs()), BATCH_JOBS):
+    for specs in slices(job_folder.current_jobs(config.jobs, replica.registry.jobs()), BATCH_JOBS):
         statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
         for spec, memory in zip(specs, sizes, strict=True):
             facts = _job_facts(replica.job(spec.name), spec, config, statuses[spec.name])

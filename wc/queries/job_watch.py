@@ -65,8 +65,8 @@ def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], HostProgr
 
     If the replica does not respond, the function reports the error and the phase "unreachable".
     """
-    from wc.backends.backend_types import Unavailable
     from wc.backends.modes import own_replica
+    from wc.errors import Unavailable
     from wc.replication.progress_reader import ProgressReader
 
     store = own_replica(config).job(folder.name)

@@ -24,8 +24,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from faultline_common.wording import plural
-from wc.backends.redis.job_registry import BATCH_JOBS, batches
+from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt.batching import slices
 from wc.host import host_program
 from wc.host.config import Config, ConfigError
 from wc.jobs import repair_logs
@@ -102,7 +103,7 @@ class AntiEntropy:
         specs: list[JobSpec] = []
         with self._attempt("listing jobs"):
             specs = self._jobs()
-        for batch in batches(specs, BATCH_JOBS):
+        for batch in slices(specs, BATCH_JOBS):
             different = self._different(batch)
             for spec in batch:
                 if self._stop.is_set():

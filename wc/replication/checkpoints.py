@@ -24,10 +24,10 @@ import msgspec
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from faultline_common.files.file_locks import locked
-from wc.backends.backend_types import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
+from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
 from wc.protocol.decoding import decodable

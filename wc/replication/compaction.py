@@ -19,7 +19,6 @@ from itertools import islice
 from typing import NoReturn
 
 from wc import hold_points
-from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
@@ -27,9 +26,9 @@ from wc.counts import compressed
 from wc.counts.delta import DeltaError, pack
 from wc.counts.tally import new_tally
 from wc.crdt import bitmap
-from wc.crdt.delta_batches import batches
+from wc.crdt.batching import LARGEST_VALUE, batches
 from wc.crdt.dot_sets import DotSets, dot_digest, foldable, mark_digest, xor
-from wc.crdt.redis_limits import LARGEST_VALUE
+from wc.errors import Rejected
 from wc.replication.damaged_counts import remove_damaged
 from wc.replication.delta_archive import Archive
 

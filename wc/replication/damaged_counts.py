@@ -15,7 +15,7 @@ from faultline_common.wording import plural
 from wc.backends.redis.result_store import ResultStore
 from wc.counts.compressed import is_damaged
 from wc.crdt import bitmap
-from wc.crdt.delta_batches import Fetch, batches
+from wc.crdt.batching import Fetch, batches
 from wc.crdt.dot_sets import DotSets
 
 log = logging.getLogger(__name__)

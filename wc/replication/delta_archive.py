@@ -14,10 +14,10 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.compressed import expand, is_damaged
+from wc.errors import Unavailable
 
 NAME = "archive.sqlite"
 #: How many seconds to wait for another process to finish writing.

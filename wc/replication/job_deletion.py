@@ -16,9 +16,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from faultline_common.files import atomic_file
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.errors import Unavailable
 from wc.jobs import tombstones as on_disk
 from wc.jobs.spec import JobSpec
 from wc.jobs.tombstones import Tombstones

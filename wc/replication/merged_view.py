@@ -18,7 +18,7 @@ from wc.counts.delta import DeltaError
 from wc.counts.tally import Tally, new_tally
 from wc.counts.word_lookup import Lookup
 from wc.crdt import bitmap
-from wc.crdt.delta_batches import batches
+from wc.crdt.batching import batches
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
 from wc.errors import WordCountError

@@ -11,7 +11,7 @@ concurrently with workers or another repair.
 
 ``Repairer.run`` is called for `fab read-repair` (repair_jobs.py), by the background daemon
 (anti_entropy.py) and by drivers (wc/driver/convergence.py). It writes each missing split with
-``ResultStore.apply`` (wc/backends/redis/result_store.py), which calls wc/backends/lua/merge.lua.
+``ResultStore.apply`` (wc/backends/redis/result_store.py), which calls wc/crdt/lua/merge.lua.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from typing import Any
 
 from faultline_common.wording import plural
 from wc import hold_points
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ReplicaReading
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
-from wc.crdt.delta_batches import BATCH_BYTES, batches
+from wc.crdt.batching import BATCH_BYTES, batches
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import OriginStatus
+from wc.errors import Unavailable
 from wc.replication.damaged_counts import verified_base, verified_deltas
 from wc.replication.delta_archive import Archive, search_deltas
 from wc.replication.token_bucket import TokenBucket

@@ -18,10 +18,10 @@ from typing import Any
 
 import msgspec
 
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
+from wc.errors import Unavailable
 from wc.jobs.findings import RecordNotes
 from wc.jobs.spec import JobSpec
 

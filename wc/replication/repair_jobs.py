@@ -21,7 +21,6 @@ from typing import NamedTuple
 from faultline_common import host_speed
 from faultline_common.files.redaction import without_secrets
 from faultline_common.waiting import attempts
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
@@ -30,6 +29,7 @@ from wc.counts.delta import DeltaError
 from wc.counts.tally import new_tally
 from wc.crdt import bitmap, dot_sets
 from wc.crdt.status import NO_DIGEST
+from wc.errors import Unavailable
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import RepairResult, Side

@@ -9,11 +9,11 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.counts.delta import DeltaError
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
+from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import WordsView
 from wc.text.tokenizers import compose

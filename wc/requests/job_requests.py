@@ -196,7 +196,7 @@ class DeleteJobs(WordCountRequest[DeleteReply], command="delete"):
     origins: Annotated[dict[str, list[str]], Stdin.JSON]
 
     def run(self, host: "LocalHost") -> DeleteReply:
-        from wc.backends.backend_types import Unavailable
+        from wc.errors import Unavailable
         from wc.jobs.spec import SpecError
         from wc.replication.job_deletion import delete
 
@@ -221,7 +221,7 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
     job: JobOrLatest = ""
 
     def run(self, host: "LocalHost") -> RetryReply:
-        from wc.backends.backend_types import Unavailable
+        from wc.errors import Unavailable
 
         job = host.job(self.job)[1].name
         statuses = host.replicas.ask_all(lambda replica: replica.job(job).status([host.name]))

@@ -93,7 +93,7 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
     offline: Annotated[bool, "Do not connect to Redis."] = False
 
     def run(self, host: "LocalHost") -> Holdings:
-        from wc.backends.backend_types import Unavailable
+        from wc.errors import Unavailable
         from wc.transfer import catch_up
         from wc.transfer.saved_result import set_aside_corrupt
         from wc.transfer.saver import Saver
@@ -122,7 +122,7 @@ class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
     running: Annotated[bool, "Also copy the splits of jobs that have not finished."] = False
 
     def run(self, host: "LocalHost") -> Holdings:
-        from wc.backends.backend_types import Unavailable
+        from wc.errors import Unavailable
         from wc.jobs import tombstones
         from wc.replication.job_deletion import delete
         from wc.transfer import catch_up

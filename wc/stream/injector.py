@@ -20,10 +20,11 @@ from typing import Any
 
 from faultline_common import host_speed
 from faultline_common.wording import plural
-from wc.backends.backend_types import DueSplit, Unavailable
+from wc.backends.backend_types import DueSplit
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
+from wc.errors import Unavailable
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
 from wc.stream.arrivals import POLL_SECONDS, Arrivals

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from faultline_common.files import atomic_file, json_lines
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
+from wc.errors import Unavailable
 from wc.host import work_log, worker_files
 from wc.jobs.job_folder import JobFolder
 

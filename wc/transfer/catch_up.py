@@ -8,10 +8,11 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
-from wc.backends.backend_types import Unavailable
-from wc.backends.redis.job_registry import BATCH_JOBS, batches
+from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt.batching import slices
+from wc.errors import Unavailable
 from wc.host.config import Config
 from wc.jobs import job_folder, repair_logs, tombstones
 from wc.jobs.job_folder import JobFolder
@@ -69,7 +70,7 @@ def _read_replica(config: Config, replica: Replica, found: Holdings) -> None:
     found["deleted"] |= replica.registry.deleted()
     for name in replica.registry.unreadable():
         found["jobs"].setdefault(name, 0)
-    for specs in batches(replica.registry.jobs(), BATCH_JOBS):
+    for specs in slices(replica.registry.jobs(), BATCH_JOBS):
         statuses = replica.statuses(specs)
         for spec in specs:
             name, status = spec.name, statuses[spec.name]
@@ -97,7 +98,7 @@ def copy_from_peers(config: Config, replicas: ReplicaSet, *, running: bool) -> N
     specs = distinct_jobs(known_jobs(replicas)) if peers else []
     registered = {spec.name for spec in own.registry.jobs()}
     own.registry.register(spec for spec in specs if spec.name not in registered)
-    for batch in batches(specs, BATCH_JOBS):
+    for batch in slices(specs, BATCH_JOBS):
         answers = replicas.ask_all(lambda replica, batch=batch: replica.statuses(batch))  # type: ignore[misc]
         for spec in batch if own.name in answers else ():
             mine = answers[own.name][spec.name].comparable

@@ -24,13 +24,13 @@ import msgspec
 from faultline_common.files import atomic_file
 from faultline_common.wording import plural, sentence
 from wc import hold_points
-from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
 from wc.crdt import bitmap
 from wc.crdt.status import JobStatus
+from wc.errors import Rejected, Unavailable
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.protocol import holdings

@@ -15,9 +15,10 @@ from collections.abc import Container
 from contextlib import suppress
 from typing import Any
 
-from wc.backends.backend_types import Unavailable
-from wc.backends.redis.job_registry import BATCH_JOBS, batches
+from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt.batching import slices
+from wc.errors import Unavailable
 from wc.host import host_program
 from wc.host.config import Config
 from wc.jobs import tombstones
@@ -84,7 +85,7 @@ class Saver:
             for spec in specs
         }
         self._is_waiting = False
-        for batch in batches(specs, BATCH_JOBS):
+        for batch in slices(specs, BATCH_JOBS):
             statuses = self._own.statuses(batch)
             worked -= time.thread_time()
             for spec in batch:

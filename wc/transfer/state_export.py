@@ -19,7 +19,7 @@ from faultline_common.wording import plural
 from wc.backends.redis.replica import Replica
 from wc.counts.compressed import is_damaged
 from wc.crdt import bitmap
-from wc.crdt.delta_batches import batches
+from wc.crdt.batching import batches
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ExportReply

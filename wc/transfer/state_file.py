@@ -27,8 +27,7 @@ import xxhash
 
 from wc.counts import compressed
 from wc.counts.tally import new_tally
-from wc.crdt.delta_batches import BATCH_BYTES, BATCH_DOTS
-from wc.crdt.redis_limits import LARGEST_VALUE
+from wc.crdt.batching import BATCH_BYTES, BATCH_DOTS, LARGEST_VALUE
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError

@@ -12,11 +12,11 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from wc.backends.backend_types import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.tally import new_tally
 from wc.crdt import bitmap
+from wc.errors import Rejected
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ImportedSplits, ImportReply

@@ -13,9 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from wc.backends.backend_types import Commit, Unavailable
+from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
+from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
 from wc.text import tokenizers
 from wc.text.tweets_csv import Part

@@ -16,7 +16,7 @@ from typing import Any
 from faultline_common.files.redaction import without_secret
 from faultline_common.wording import plural, sentence
 from wc.backends.backend_types import Claim
-from wc.crdt.redis_limits import LARGEST_VALUE
+from wc.crdt.batching import LARGEST_VALUE
 from wc.inputs import split_counts
 from wc.inputs.split_counts import Pieces
 from wc.inputs.split_counts import csv_part as csv_part  # noqa: PLC0414 - goes with `reader`

@@ -13,8 +13,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from faultline_common.wording import plural
-from wc.backends.backend_types import Claim, Unavailable
+from wc.backends.backend_types import Claim
 from wc.backends.replica_set import ReplicaSet
+from wc.errors import Unavailable
 
 log = logging.getLogger(__name__)
 

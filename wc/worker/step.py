@@ -29,12 +29,13 @@ from typing import NamedTuple
 from faultline_common import host_speed
 from faultline_common.background_call import BackgroundCall
 from wc import hold_points
-from wc.backends.backend_types import Claim, Commit, Rejected, Unavailable
+from wc.backends.backend_types import Claim, Commit
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.compressed import compress
+from wc.errors import Rejected, Unavailable
 from wc.host.config import Config
 from wc.host.work_log import Work, WorkLog
 from wc.inputs.split_counts import notes_of

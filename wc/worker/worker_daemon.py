@@ -16,9 +16,9 @@ import time
 from contextlib import suppress
 
 from faultline_common import host_speed
-from wc.backends.backend_types import Unavailable
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
+from wc.errors import Unavailable
 from wc.host import pacing, worker_files
 from wc.host.config import Config
 from wc.jobs.spec import JobSpec

@@ -34,9 +34,7 @@ def project_files(content: bytes) -> set[str]:
 def test_the_bundle_is_reproducible() -> None:
     first, second = bundle(this_machine()), bundle(this_machine())
     assert (first.name, first.content) == (second.name, second.content)
-    assert {"wc/worker/worker_daemon.py", "wc/backends/lua/merge.lua"} <= project_files(
-        first.content
-    )
+    assert {"wc/worker/worker_daemon.py", "wc/crdt/lua/merge.lua"} <= project_files(first.content)
     if not extension.extension(platform.machine()):
         skip("needs a C compiler, and Python's headers")
     assert set(extension.LIBRARIES) <= project_files(first.content)

@@ -10,11 +10,12 @@ import pytest
 from tests.wc.support.cluster import SECONDS, eventually
 from tests.wc.support.raft_cluster import PlainRaft
 from tests.wc.support.resp_proxy import RespProxy
-from wc.backends.backend_types import Commit, Rejected, Unavailable
+from wc.backends.backend_types import Commit
 from wc.backends.raft import nodes
 from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis.result_store import LARGE_BYTES
 from wc.counts import delta
+from wc.errors import Rejected, Unavailable
 from wc.host.config import ReplicaAddress
 
 DELTA = delta.pack({"a": 2})

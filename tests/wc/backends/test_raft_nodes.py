@@ -10,8 +10,8 @@ import pytest
 
 from tests.wc.support.cluster import SECONDS, Node, eventually
 from tests.wc.support.raft_cluster import RaftCluster
-from wc.backends.backend_types import Unavailable
 from wc.cli import raft_admin
+from wc.errors import Unavailable
 from wc.host import config
 from wc.jobs.job_folder import JobFolder
 

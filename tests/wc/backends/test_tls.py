@@ -14,10 +14,10 @@ import pytest
 
 from provision.host.secrets import certificates
 from tests.wc.support.cluster import Cluster, eventually
-from wc.backends.backend_types import Unavailable
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
 from wc.cli import redis_admin
+from wc.errors import Unavailable
 from wc.host import config
 
 pytestmark = pytest.mark.cluster

@@ -8,8 +8,8 @@ import pytest
 
 from tests.wc.support.cluster import Port, eventually
 from tests.wc.support.sample_job import submit_job
-from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.redis.keys import JobKeys
+from wc.errors import Rejected, Unavailable
 from wc.worker.committer import WRITE_TIMEOUT
 
 pytestmark = pytest.mark.cluster

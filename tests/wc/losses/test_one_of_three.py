@@ -10,7 +10,7 @@ from tests.wc.support.cluster import eventually
 from tests.wc.support.false_server import FalseServer
 from tests.wc.support.sample_job import submit_job
 from wc.backends import error_counts
-from wc.backends.backend_types import Unavailable
+from wc.errors import Unavailable
 
 APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "always")
 #: Replies from a faulty server, keyed by the kind of error that the client should record.

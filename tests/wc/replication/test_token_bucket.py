@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wc.crdt.delta_batches import batches
+from wc.crdt.batching import batches
 from wc.replication.token_bucket import TokenBucket
 
 #: The bucket's refill rate in bytes per second, and its capacity in bytes.

@@ -16,10 +16,11 @@ from hypothesis.stateful import (
 from tests.wc.support.lockstep import SPLIT, Lockstep
 from tests.wc.support.machine import Machine, one, some
 from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, join, packed
-from wc.backends.backend_types import Claim, Commit, Unavailable
+from wc.backends.backend_types import Claim, Commit
 from wc.backends.redis import result_store
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.pn_counter import Dot, apply
+from wc.errors import Unavailable
 
 #: Strategies for the start and length of a range of splits. The numbers are mostly small, so that
 #: ranges overlap, but some are large enough to use a bitmap's fourth byte.

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis import functions
+from wc.errors import Unavailable
 
 
 @dataclass(frozen=True)

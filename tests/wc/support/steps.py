@@ -13,9 +13,9 @@ from typing import Any
 import redis
 
 from tests.wc.support.cluster import Cluster
-from wc.backends.backend_types import Unavailable
-from wc.backends.redis.replica import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt.guarded_client import Guard, GuardedPipeline, GuardedRedis
+from wc.errors import Unavailable
 from wc.host import config
 
 #: A function that rewrites a Redis command's arguments before they are sent.

@@ -11,9 +11,9 @@ import pytest
 
 from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, ReplicatedJob, packed, total
 from tests.wc.support.texts import write_files
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.job_registry import JobRegistry
 from wc.cli.main import main
+from wc.errors import Unavailable
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec

@@ -15,11 +15,11 @@ local function timed(callback)
   end
 end
 
+-- These two replace the functions of the same names in wc/crdt/lua/schema.lua.
 local function register(name, callback)
   redis.register_function(name, timed(with_types(callback)))
 end
 
--- Registers a read-only function.
 local function register_reader(name, callback)
   redis.register_function({ function_name = name, callback = timed(with_types(callback)), flags = { 'no-writes' } })
 end

@@ -2,24 +2,6 @@
 -- origins that the host has adopted. A split stays queued until it is settled (applied, retracted
 -- or dead). Storage is implemented in queue_streams.lua and queue_sorted_sets.lua.
 
--- Returns true if a dot is applied or retracted, in which case it does not need counting and cannot
--- be marked as dead. Older versions do not pass `applied`.
-local function is_settled(applied, retracted, seq)
-  return (applied and redis.call('GETBIT', applied, seq) == 1) or redis.call('GETBIT', retracted, seq) == 1
-end
-
--- Returns how many times an origin's dead splits have been retried. Failures from earlier attempts
--- are ignored. Older versions do not pass `manifest`.
-local function attempt_of(manifest, origin)
-  return manifest and tonumber(redis.call('HGET', manifest, origin .. '/attempt') or 0) or 0
-end
-
--- Extracts the attempt number from the start of a `dead` value. It is omitted for the first
--- attempt.
-local function died_in(text)
-  return tonumber(string.match(text, '^{"attempt": (%d+)') or 0)
-end
-
 local function give_up(dead, manifest, origin, seq, text)
   local attempt = attempt_of(manifest, origin)
   if attempt > 0 then

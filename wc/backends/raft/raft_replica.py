@@ -18,16 +18,9 @@ from wc.backends.raft.nodes import NodeClient, Nodes
 from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import functions, keys
 from wc.backends.redis.job_registry import JobRegistry
-from wc.backends.redis.replica import (
-    ANSWER_SECONDS,
-    Guard,
-    GuardedPipeline,
-    GuardedRedis,
-    Replica,
-    error_message,
-    options,
-)
+from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
 from wc.backends.redis.work_queue import WorkQueue
+from wc.crdt.guarded_client import Guard, GuardedPipeline, GuardedRedis
 from wc.host.config import ReplicaAddress, TLSFiles
 
 T = TypeVar("T")

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from functools import cache
 from itertools import chain, islice
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 
 from wc.backends.redis import keys
 from wc.backends.redis.keys import JobKeys
+from wc.crdt.batching import slices
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.tombstones import Tombstones
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 #: The length of the wake-up stream. Workers also poll, so a missed wake-up is harmless.
 WAKE_LENGTH = 16
@@ -110,7 +110,7 @@ class JobRegistry:
         """Remove all keys that belong to deleted jobs, even keys written after the deletion."""
         # Deleting keys that do not exist does not trigger a checkpoint. Avoid a transaction,
         # because Redis refuses to queue one when it is out of memory.
-        for batch in batches(list(tombstones.items()), BATCH_JOBS):
+        for batch in slices(list(tombstones.items()), BATCH_JOBS):
             pipe = self._redis.pipeline(transaction=False)
             pipe.hdel(keys.REGISTRY, *(name for name, _ in batch))
             pipe.srem(keys.OPEN, *(name for name, _ in batch))
@@ -148,12 +148,6 @@ class JobRegistry:
         """Store a host's JSON repair statistics if they have changed."""
         if self._redis.hget(keys.REPAIR, host) != text.encode():
             self._redis.hset(keys.REPAIR, host, text)
-
-
-def batches(values: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    """Yield the values in batches of up to ``size``."""
-    for start in range(0, len(values), size):
-        yield values[start : start + size]
 
 
 def _read(texts: Mapping[bytes, bytes]) -> list[JobSpec]:

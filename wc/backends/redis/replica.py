@@ -24,12 +24,10 @@ from typing import Any, TypeVar
 
 import redis
 from redis.backoff import NoBackoff
-from redis.client import Pipeline
 from redis.retry import Retry
 
 from faultline_common import host_speed
 from wc.backends import breaker
-from wc.backends.backend_types import Rejected, Unavailable
 from wc.backends.breaker import Breaker
 from wc.backends.error_counts import ErrorCounts
 from wc.backends.redis import functions
@@ -42,14 +40,15 @@ from wc.backends.redis.sum_offer import SumOffer
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt import status
+from wc.crdt.guarded_client import NO_ANSWER, GuardedRedis
 from wc.crdt.status import JobStatus
+from wc.errors import Rejected, Unavailable
 from wc.host.config import ReplicaAddress, TLSFiles
 from wc.jobs.spec import JobSpec
 
 T = TypeVar("T")
 #: A connection pool factory that takes the response timeout in seconds.
 Pools = Callable[[float], redis.ConnectionPool]
-Guard = Callable[[Callable[[], Any]], Any]
 
 CONNECT_SECONDS = 1.0
 ANSWER_SECONDS = 4.0
@@ -64,8 +63,6 @@ REFUSAL_SECONDS = 3.0
 #: A replica that rejects a write again within this many seconds has not recovered in between.
 RELAPSE_SECONDS = 5.0
 
-#: Exceptions that mean the server did not respond. Any other RedisError is a response.
-_NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
 #: Matches the source location that Redis appends to errors raised in a function.
 _IN_FUNCTION = re.compile(r"\.? script: (\w+), on @user_function:\d+\.$")
 USERS_CHANGED = "The Redis users have been modified. Run `fab provision` to restore them."
@@ -251,7 +248,7 @@ class Replica:
             return
         try:
             self._timed(self._watched.ping)
-        except _NO_ANSWER as error:
+        except NO_ANSWER as error:
             self.errors.add(error, error_message(error))
             self._breaker.failed(error_message(error))
         except redis.RedisError:
@@ -296,7 +293,7 @@ class Replica:
             raise Unavailable(self.name, reason)
         try:
             return self._with_library(round_trip)
-        except _NO_ANSWER as error:
+        except NO_ANSWER as error:
             self.errors.add(error, error_message(error))
             self._breaker.failed(error_message(error))
             raise Unavailable(self.name, error_message(error)) from error
@@ -329,56 +326,3 @@ def error_message(error: Exception) -> str:
         text = f"{text.rstrip('.')}. {USERS_CHANGED}"
     code = getattr(error, "status_code", None)
     return f"{code} {text}" if code and not text.startswith(code) else text
-
-
-class GuardedPipeline(Pipeline):
-    """A pipeline that passes through the guard function once, rather than once per command."""
-
-    guard: Guard
-
-    def execute(self, raise_on_error: bool = True) -> list[Any]:
-        commands = self.command_stack
-
-        def attempt() -> list[Any]:
-            self._prepare(commands)
-            return Pipeline.execute(self, raise_on_error)
-
-        return self.guard(attempt)  # type: ignore[no-any-return]
-
-    def _prepare(self, commands: list[Any]) -> None:
-        self.command_stack = list(commands)  # each attempt clears the stack
-
-
-class GuardedRedis(redis.Redis):
-    """A client that passes each round trip through ``guard`` for retries and error handling.
-
-    The guard decides whether to send a call, and translates any errors. It normally checks each
-    command or pipeline separately. Use ``guarded`` to check a sequence of round trips just once, so
-    that the sequence cannot be blocked halfway through.
-    """
-
-    pipelines = GuardedPipeline
-
-    def __init__(self, guard: Guard, pool: redis.ConnectionPool) -> None:
-        self.guard = guard
-        super().__init__(connection_pool=pool)
-        self.auto_close_connection_pool = True
-        self.unguarded = redis.Redis(connection_pool=pool)
-
-    def guarded(self, work: Callable[[redis.Redis], T]) -> T:
-        """Run all of ``work`` through the guard function once, rather than once per command.
-
-        ``work`` receives a client that bypasses the guard.
-        """
-        return self.guard(lambda: work(self.unguarded))  # type: ignore[no-any-return]
-
-    def execute_command(self, *args: Any, **options: Any) -> Any:
-        attempt: Any = super().execute_command
-        return self.guard(lambda: attempt(*args, **options))
-
-    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> GuardedPipeline:
-        pipeline = self.pipelines(
-            self.connection_pool, self.response_callbacks, transaction, shard_hint
-        )
-        pipeline.guard = self.guard
-        return pipeline

@@ -14,13 +14,15 @@ from typing import Any
 import redis
 from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
 
-from wc.backends.backend_types import Commit, Unavailable
+from wc.backends.backend_types import Commit
 from wc.backends.redis import keys
-from wc.backends.redis.replica import GuardedRedis, Replica
+from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.sentinel import sentinels
 from wc.backends.sentinel.sentinels import Login, Sentinels
+from wc.crdt.guarded_client import GuardedRedis
+from wc.errors import Unavailable
 from wc.host.config import Config
 
 #: How many seconds a commit waits for replication. This must be less than the client timeout.

@@ -17,11 +17,11 @@ from typing import Any
 
 from faultline_common.wording import plural
 from wc import hold_points
-from wc.backends.backend_types import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.crdt import bitmap
 from wc.driver.job_context import JobContext
+from wc.errors import Unavailable
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split

@@ -18,7 +18,7 @@ import msgspec
 
 from faultline_common.files import atomic_file
 from faultline_common.wording import plural, sentence
-from wc.crdt.redis_limits import LARGEST_VALUE
+from wc.crdt.batching import LARGEST_VALUE
 from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError, is_retracted
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit

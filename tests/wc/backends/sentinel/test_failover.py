@@ -11,11 +11,12 @@ import redis
 from tests.wc.support.cluster import eventually
 from tests.wc.support.sentinel_cluster import DOWN_AFTER, SERVICE, SentinelCluster
 from tests.wc.support.texts import write_files
-from wc.backends.backend_types import Commit, Rejected, Unavailable
+from wc.backends.backend_types import Commit
 from wc.backends.redis.keys import JobKeys
 from wc.backends.sentinel import candidates, sentinel_replica
 from wc.backends.sentinel.sentinels import Setup
 from wc.counts import delta
+from wc.errors import Rejected, Unavailable
 
 pytestmark = pytest.mark.cluster
 

@@ -1,6 +1,8 @@
--- Repairs a replica's own data. A dot is removed from P if its counts are disputed or lost, or if
--- its file was replaced, so that it will be copied or recounted. It is removed from N if its
--- negative is lost. These are the only exceptions to the rule that P and N never shrink.
+-- The only exceptions to the rule that P and N never shrink.
+--
+-- A dot leaves P if its counts are lost or cannot be trusted. Its counts leave with it, so it can
+-- safely be copied or counted again. A dot leaves N if its negative is lost, so that the retraction
+-- is merged again.
 
 -- KEYS deltas; ARGV seqs. Returns each delta's content checksum, or '' if the delta is missing.
 local function checksums(keys, args)

@@ -1,4 +1,22 @@
--- Job-level state on a replica: totals, manifests and dead splits.
+-- Metadata shows whether the counts are complete, and never changes them (see metadata_repair.py).
+
+-- Returns true if a dot is applied or retracted, in which case it does not need counting and cannot
+-- be marked as dead. Older versions do not pass `applied`.
+local function is_settled(applied, retracted, seq)
+  return (applied and redis.call('GETBIT', applied, seq) == 1) or redis.call('GETBIT', retracted, seq) == 1
+end
+
+-- Returns how many times an origin's dead splits have been retried. Failures from earlier attempts
+-- are ignored. Older versions do not pass `manifest`.
+local function attempt_of(manifest, origin)
+  return manifest and tonumber(redis.call('HGET', manifest, origin .. '/attempt') or 0) or 0
+end
+
+-- Extracts the attempt number from the start of a `dead` value. It is omitted for the first
+-- attempt.
+local function died_in(text)
+  return tonumber(string.match(text, '^{"attempt": (%d+)') or 0)
+end
 
 -- KEYS manifest; ARGV origin, revision, total, number of retracted dots.
 -- Marks a revision of the origin's manifest as complete. Older revisions are ignored.

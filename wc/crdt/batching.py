@@ -1,13 +1,25 @@
-"""Fetch per-split counts in batches, adjusting the batch size to limit memory use."""
+"""Keep calls to Redis small, so that they use little memory and do not block other clients."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from typing import TypeVar
 
+T = TypeVar("T")
+
+#: Maximum size of a value in bytes (`proto-max-bulk-len`). Redis disconnects clients that exceed
+#: it, which looks like a server failure, so callers must check the size first.
+LARGEST_VALUE = 512 << 20
 #: Target batch size in bytes, and the maximum number of deltas per batch.
 BATCH_BYTES, BATCH_DOTS = 8 << 20, 256
 
 Fetch = Callable[[list[int]], Sequence[bytes | None]]
+
+
+def slices(values: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+    """Yield the values in slices of up to ``size``."""
+    for start in range(0, len(values), size):
+        yield values[start : start + size]
 
 
 def batches(

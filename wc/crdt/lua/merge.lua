@@ -1,6 +1,6 @@
 -- Merging adds dots to P (applied) and N (retracted). The only other functions that change these
 -- bitmaps are `rebase`, which sets the bits that a base covers, and `forget` and `recheck` in
--- repair.lua.
+-- removal.lua.
 
 -- First and last byte of the content checksum in a delta's header (docs/reference/formats.md).
 local SUM_FIRST, SUM_LAST = 5, 20
@@ -53,8 +53,9 @@ end
 
 -- Adds dots to P, given parallel lists of seqs and deltas. Returns true for each new dot and false
 -- for each duplicate. All counts are stored before any dot is marked as applied.
--- Arguments are copied twice on their way into Lua, so callers write large deltas directly to the
--- `deltas` hash in the same transaction and pass only the header.
+--
+-- A caller may pass only a delta's header, after writing the delta to `deltas` with HSETNX in the
+-- same transaction. This is faster for large deltas, which Redis would copy twice to pass to Lua.
 local function merge(r, origin, seqs, deltas)
   local retractions = redis.call('EXISTS', r.retracted) == 1
   local deaths = redis.call('EXISTS', r.dead) == 1
@@ -118,7 +119,7 @@ local function as_numbers(truths)
   return truths
 end
 
--- KEYS results; ARGV origin, then pairs (seq, delta). Applies dots copied from another replica.
+-- KEYS results; ARGV origin, then pairs (seq, delta). Applies dots.
 -- Returns 1 (applied) or 0 (duplicate) for each dot.
 local function apply(keys, args)
   local seqs, deltas = {}, {}

@@ -1,0 +1,282 @@
+"""Read and write a counter on one replica.
+
+This is a thin layer over the functions in lua/. Every method is safe to retry. It raises
+Unavailable if the replica does not respond, or the subclass Rejected if it returns an error.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, islice
+from typing import Any
+
+import redis
+
+from wc.counts import compressed
+from wc.crdt import status
+from wc.crdt.batching import slices
+from wc.crdt.counter_keys import CounterKeys
+from wc.crdt.dot_sets import DotSets
+from wc.crdt.status import NO_DIGEST, JobStatus
+from wc.errors import Rejected, Unavailable
+
+#: The number of compacted deltas to delete per call.
+TRIM_DOTS = 200
+#: The number of checksums to read per call. Redis copies the whole delta to read each one.
+CHECKSUMS = 100
+
+#: Pairs of a sequence number and that dot's delta.
+Deltas = Iterable[tuple[int, bytes]]
+
+
+class CounterStore:
+    """The copy of a job's counter that one replica holds."""
+
+    def __init__(self, client: redis.Redis, job: str) -> None:
+        self._redis: Any = client
+        self.job = job
+        self.keys = CounterKeys(job)
+
+    # Merging (lua/merge.lua).
+
+    def apply(self, origin: str, deltas: Deltas) -> list[bool]:
+        """Add dots to P. Return True for each new dot, and False for each duplicate."""
+        reply = self._call("wc_apply", self.keys.results(origin), origin, *chain(*deltas))
+        return [bool(new) for new in reply]
+
+    def retract(self, origin: str, deltas: Deltas) -> list[int]:
+        """Add dots to N. A dot's delta may be empty, unless the base covers the dot.
+
+        For each dot, return 1 if this call retracted it, 0 if it was already retracted, or -1 if it
+        cannot be retracted without its delta.
+        """
+        return list(self._call("wc_retract", self.keys.results(origin), origin, *chain(*deltas)))
+
+    # Reading dots.
+
+    def dot_sets(self, origin: str) -> DotSets:
+        """Return an origin's applied, retracted and compacted dots."""
+        return self._read_dots(origin)[0]
+
+    def digest(self, origin: str) -> tuple[DotSets, str]:
+        """Return an origin's dots and their digest, as of the same moment."""
+        dots, (digest,) = self._read_dots(origin, ("HGET", self.keys.digest, origin))
+        return dots, digest.decode() if digest else NO_DIGEST
+
+    def base(self, origin: str) -> tuple[DotSets, bytes | None]:
+        """Return an origin's dots and its base, as of the same moment."""
+        dots, (base,) = self._read_dots(origin, ("GET", self.keys.base(origin)))
+        return dots, base
+
+    def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
+        pipe = self._redis.pipeline(transaction=True)
+        self._queue_dots(pipe, origin)
+        for command in more:
+            pipe.execute_command(*command)
+        replies = iter(pipe.execute())
+        return self._take_dots(replies), list(replies)
+
+    def _queue_dots(self, pipe: Any, origin: str) -> None:
+        """Add the commands whose replies ``_take_dots`` consumes to a pipeline."""
+        keys = self.keys
+        pipe.hget(keys.bases, origin)
+        for key in (keys.applied(origin), keys.retracted(origin), keys.taken(origin)):
+            pipe.get(key)
+
+    def _take_dots(self, replies: Iterator[Any]) -> DotSets:
+        base, applied, retracted, excluded = islice(replies, 4)
+        return DotSets(applied or b"", retracted or b"", excluded or b"", *_parse_through(base))
+
+    # Reading counts. The lists contain None for each delta that the replica does not have.
+
+    def stored_deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
+        """Return deltas as they are stored, which may be compressed."""
+        return self._hmget(self.keys.deltas(origin), seqs)
+
+    def deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
+        """Return deltas, ready to be added up."""
+        return [stored and compressed.expand(stored) for stored in self.stored_deltas(origin, seqs)]
+
+    def negatives(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
+        """Return the deltas of retracted dots that must be subtracted from the base."""
+        found = self._hmget(self.keys.negatives(origin), seqs)
+        return [stored and compressed.expand(stored) for stored in found]
+
+    def contents(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
+        """Return deltas from either place, trying ``negatives`` first and then ``deltas``."""
+        pairs = zip(self.negatives(origin, seqs), self.deltas(origin, seqs), strict=True)
+        return [inside if inside is not None else outside for inside, outside in pairs]
+
+    def base_part(self, origin: str, start: int, end: int) -> bytes:
+        """Return the bytes ``[start:end]`` of an origin's base."""
+        # GETRANGE's end index is inclusive, and -1 means the end of the value.
+        return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
+
+    def base_bytes(self, origin: str) -> int:
+        """Return the size of an origin's base in bytes."""
+        return int(self._redis.strlen(self.keys.base(origin)))
+
+    # Compaction (lua/compaction.lua).
+
+    def rebase(
+        self,
+        origin: str,
+        base: bytes,
+        through: int,
+        excluded: bytes,
+        digest: str,
+        negatives: Deltas = (),
+    ) -> bool:
+        """Replace an origin's base. Return False if the current one is the same or longer.
+
+        ``base`` is the sum of dots 1 to ``through``, except those in the bitmap ``excluded``.
+        ``digest`` covers the whole range.
+
+        If the base includes dots that this replica has retracted, the replica needs their deltas to
+        subtract them. Raises Rejected with the code BEHIND if one of these deltas is neither in
+        ``negatives`` nor on the replica.
+        """
+        staged = self.keys.staged(origin)
+        names = [*self.keys.results(origin), staged]
+        args = [origin, through, excluded, digest, *chain(*negatives)]
+        try:
+            # Stage the base in a key to avoid copying it into Lua. The transaction prevents another
+            # client from overwriting it before it is installed.
+            pipe = self._redis.pipeline(transaction=True)
+            pipe.set(staged, base)
+            pipe.fcall("wc_rebase", len(names), *names, *args)
+            return bool(pipe.execute()[1])
+        except (Rejected, redis.ResponseError):
+            with suppress(Unavailable):
+                self._redis.unlink(staged)
+            raise
+
+    def delta_seqs(self, origin: str) -> list[int]:
+        """List the stored deltas in order, including any that are compacted but not yet trimmed."""
+        return sorted(map(int, self._redis.hkeys(self.keys.deltas(origin))))
+
+    def trim(self, origin: str, seqs: Sequence[int]) -> None:
+        """Delete these deltas, provided that the base covers them."""
+        for batch in slices(seqs, TRIM_DOTS):
+            self._call("wc_trim", self.keys.results(origin), origin, *batch)
+
+    def archived(self, origin: str) -> tuple[int, str]:
+        """Return how many of an origin's dots this replica's host has archived, and their digest.
+
+        Compacted dots count as archived, even if ``note_archived`` has not recorded them.
+        """
+        notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
+        return max(map(_parse_through, notes))
+
+    def note_archived(self, origin: str, through: int, digest: str) -> None:
+        """Record that this replica's host has archived dots 1 to ``through``, and their digest."""
+        self._redis.hset(self.keys.archived, origin, f"{through} {digest}")
+
+    def forget_archived(self, origin: str) -> None:
+        """Forget which dots were archived, so that the uncompacted ones are archived again."""
+        self._redis.hdel(self.keys.archived, origin)
+
+    # Finding and removing bad counts (lua/removal.lua).
+
+    def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
+        """Return the checksum of each delta, or b"" if the replica does not have it."""
+        key, checksums = self.keys.deltas(origin), []
+        for batch in slices(seqs, CHECKSUMS):
+            checksums += self._redis.fcall_ro("wc_checksums", 1, key, *batch)
+        return checksums
+
+    def unapply(self, origin: str, seqs: Sequence[int]) -> int:
+        """Remove dots from P unless they are compacted, and return how many were removed."""
+        names = [*self.keys.results(origin), self.keys.stats]
+        return int(self._call("wc_forget", names, origin, *seqs))
+
+    def recheck(self, origin: str) -> int:
+        """Rebuild P, N and the digest from the stored counts. Return how many dots were lost."""
+        return int(self._call("wc_recheck", self.keys.results(origin), origin))
+
+    def discard(
+        self,
+        origin: str,
+        deltas: Sequence[int] = (),
+        negatives: Sequence[int] = (),
+        *,
+        base: bool = False,
+    ) -> None:
+        """Delete corrupt deltas, negatives or the base. Call ``recheck`` afterwards."""
+        pipe = self._redis.pipeline(transaction=True)
+        if deltas:
+            pipe.hdel(self.keys.deltas(origin), *deltas)
+        if negatives:
+            pipe.hdel(self.keys.negatives(origin), *negatives)
+        if base:
+            pipe.unlink(self.keys.base(origin))
+        pipe.execute()
+
+    # Metadata (lua/metadata.lua).
+
+    def status(self, origins: Sequence[str]) -> JobStatus:
+        """Return a summary of this replica, including its digests and its numbers of dots."""
+        return status.parse(self._redis.fcall_ro(*self.status_call(origins)))
+
+    def status_call(self, origins: Sequence[str]) -> tuple[Any, ...]:
+        """Build the FCALL arguments for wc_status."""
+        keys = self.keys
+        names = [keys.manifest, keys.files, keys.digest, keys.dead, keys.stats, keys.published]
+        names += [keys.voids, keys.bases]
+        for origin in origins:
+            names += [keys.applied(origin), keys.retracted(origin)]
+        for origin in origins:
+            names += [keys.deltas(origin), keys.negatives(origin)]
+            names += [keys.taken(origin), keys.base(origin)]
+        names += [keys.counts, keys.extent]
+        return "wc_status", len(names), *names, *origins
+
+    def seal(self, origin: str, revision: int, total: int, retracted: int) -> None:
+        """Record how many splits a revision of a manifest has, and how many of them it retracts.
+
+        Raises Rejected if the revision was already sealed with a different total.
+        """
+        self._call("wc_seal", [self.keys.manifest], origin, revision, total, retracted)
+
+    def keep_manifest(self, origin: str, revision: int, packed: bytes) -> None:
+        """Store a copy of an origin's manifest, replacing only an older revision."""
+        self._call("wc_keep", [self.keys.files], origin, revision, packed)
+
+    def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
+        """Return the revision and contents of an origin's manifest, or None if there is no copy."""
+        packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
+        return None if packed is None else (int(revision), packed)
+
+    def dead(self) -> dict[str, Any]:
+        """Return the error for each failed split, keyed by "ORIGIN/seq"."""
+        raw = self._redis.hgetall(self.keys.dead)
+        return {dot.decode(): json.loads(error) for dot, error in raw.items()}
+
+    def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
+        """Record the errors of failed splits, unless they have been applied or retracted here."""
+        keys = self.keys
+        errors = chain.from_iterable((seq, json.dumps(error)) for seq, error in dead.items())
+        names = [keys.dead, keys.applied(origin), keys.retracted(origin), keys.manifest]
+        self._call("wc_bury", names, origin, *errors)
+
+    def retry_dead(self, origin: str, attempt: int) -> int:
+        """Clear an origin's failures from before ``attempt``, and return how many there were.
+
+        If one of those failures is reported again later, it is ignored.
+        """
+        names = [self.keys.manifest, self.keys.dead, self.keys.errors]
+        return int(self._call("wc_revive", names, origin, attempt))
+
+    def _call(self, function: str, keys: Sequence[str], *args: object) -> Any:
+        return self._redis.fcall(function, len(keys), *keys, *args)
+
+    def _hmget(self, key: str, seqs: Sequence[int]) -> list[bytes | None]:
+        return list(self._redis.hmget(key, seqs)) if seqs else []
+
+
+def _parse_through(note: bytes | None) -> tuple[int, str]:
+    """Parse a sequence number and a digest that are separated by a space."""
+    through, digest = note.decode().split() if note else ("0", NO_DIGEST)
+    return int(through), digest
