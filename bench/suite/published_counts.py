@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 
 from wc.backends.modes import own_replica
+from wc.crdt.merged_view import View
 from wc.host import config
-from wc.replication.merged_view import View
 
 
 def main() -> None:

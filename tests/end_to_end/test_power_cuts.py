@@ -13,7 +13,7 @@ from tests.disks import give_disks
 from tests.end_to_end.support import JOB_SECONDS, admin, count_of, job_files, same
 from tests.netns import CHECKOUT, netns_cluster, poll
 from wc.counts.delta import pack
-from wc.replication.delta_archive import Archive
+from wc.crdt.delta_archive import Archive
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 

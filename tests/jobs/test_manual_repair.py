@@ -8,10 +8,9 @@ from faultline.wc_client import drift
 from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt.compaction import compact
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
 
 pytestmark = pytest.mark.cluster
 
@@ -98,8 +97,7 @@ def test_a_stream_is_not_compacted_while_a_replica_is_unreachable(stepped, tmp_p
 
     def compact_h1(config):
         replicas = ReplicaSet(config, "driver")
-        own, archive = replicas.by_name["h1"], Archive(config.jobs / "job")
-        results.append(compact(replicas, own, "job", ["h1"], archive, drops_when_full=True))
+        results.append(compact(replicas.counter("job"), "h1", ["h1"], fills_gaps=True))
 
     results = []
     stepped.call("h1", compact_h1)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import TypeVar
@@ -18,6 +18,9 @@ from faultline_common import host_speed
 from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
+from wc.backends.redis.result_store import ResultStore
+from wc.crdt.delta_archive import Archive
+from wc.crdt.replicated_counter import ReplicatedCounter
 from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
@@ -57,6 +60,10 @@ class ReplicaSet:
             for _ in range(2):  # the first sample includes the time to connect
                 replicas._check_all()
         return replicas
+
+    def counter(self, job: str, archive: Archive | None = None) -> ReplicatedCounter[ResultStore]:
+        """Return a job's counter. By default, it uses the archive in the job's directory."""
+        return _ParallelCounter(self, job, archive or Archive(self._jobs / job))
 
     def watch(self, process: str) -> None:
         """Start a background thread that checks the replicas and saves their error counts.
@@ -118,6 +125,21 @@ class ReplicaSet:
         self._pool.shutdown(wait=False)
         for replica in self.all:
             replica.close()
+
+
+class _ParallelCounter(ReplicatedCounter[ResultStore]):
+    """A counter that calls its replicas in parallel, and skips those that are known to be down."""
+
+    def __init__(self, replicas: ReplicaSet, job: str, archive: Archive) -> None:
+        super().__init__({replica.name: replica.job(job) for replica in replicas.all}, archive)
+        self._replicas = replicas
+
+    def available(self) -> list[str]:
+        return [replica.name for replica in self._replicas.available()]
+
+    def ask_each(self, work: Callable[[str], T], names: Collection[str]) -> dict[str, T]:
+        among = [self._replicas.by_name[name] for name in names]
+        return self._replicas.ask_all(lambda replica: work(replica.name), among)
 
 
 def _wait_with_grace(calls: Iterable[Future[T]], grace: float) -> set[Future[T]]:

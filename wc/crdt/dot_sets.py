@@ -1,4 +1,4 @@
-"""Track which splits a replica holds from each host, and compute their digests."""
+"""The sets of dots on a replica, and the digests that summarize them."""
 
 from __future__ import annotations
 
@@ -15,13 +15,12 @@ from wc.crdt.status import NO_DIGEST
 
 @dataclass(frozen=True)
 class DotSets:
-    """A replica's record of the splits that came from one host.
+    """The dots that one replica has from one origin.
 
-    ``applied`` and ``retracted`` are bitmaps of split numbers (the CRDT's P and N sets).
-
-    Compaction adds up the counts of the first ``through`` splits into a single sum, called the
-    base. ``excluded`` marks the retracted splits that were left out of the base. These splits still
-    contribute to ``base_digest``.
+    - ``applied``, ``retracted``: P and N, as bitmaps of sequence numbers.
+    - ``through``: the base covers dots 1 to ``through``. It is 0 if there is no base.
+    - ``excluded``: a bitmap of the retracted dots whose counts were left out of the base.
+    - ``base_digest``: the digest of all the dots that the base covers, excluded or not.
     """
 
     applied: bytes = b""
@@ -43,6 +42,11 @@ class DotSets:
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
         """Return the splits in ``seqs`` that have been applied but not yet compacted."""
         return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
+
+    def retracted_in(self, through: int, excluded: bytes) -> list[int]:
+        """Return the retracted dots that a base still contains, each of which needs a negative."""
+        covered = bitmap.truncated(self.retracted, through)
+        return list(bitmap.members(bitmap.difference(covered, excluded)))
 
 
 def encode(dots: Mapping[str, DotSets]) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """Make a running job's replicas agree, and count the splits that they have all lost.
 
-When Redis is killed, it rolls back to its last checkpoint. Repair (wc/replication/read_repair.py)
+When Redis is killed, it rolls back to its last checkpoint. Repair (wc/crdt/read_repair.py)
 copies the splits that other replicas still have, and workers recount the rest. The job loop
 (job_loop.py) publishes the counts only after the replicas have converged.
 """
@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from faultline_common.wording import plural
 from wc.crdt import bitmap
+from wc.crdt.read_repair import Repairer, Report
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import PollInterval, StallTimer
@@ -21,7 +22,6 @@ from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
-from wc.replication.read_repair import Repairer, Report
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class Convergence:
         If the replicas differ, this method also repairs them. It repairs this host's splits on
         every replica, and other hosts' splits if the local replica is out of date.
         """
-        statuses = self._job.ask_all(lambda store: store.status(self._job.origins))
+        statuses = self._job.counter.ask_all(lambda store: store.status(self._job.origins))
         behind = [name for name in away if statuses.pop(name, own).digest != own.digest]
         if behind:  # these replicas respond, so find out whether they accept splits again
             self.repair(self._job.origins)
@@ -68,7 +68,7 @@ class Convergence:
     def repair(self, origins: Sequence[str]) -> Report:
         """Copy the splits of the given hosts to every replica that is missing them."""
         job, copies = self._job, not self._job.spec.manual_repair
-        report = Repairer(job.replicas, job.name, origins, archive=job.archive, copies=copies).run()
+        report = Repairer(job.counter, origins, copies=copies).run()
         if not copies:
             self._interval.lengthen()  # the job may be waiting for a manual repair
         if report.copied:
@@ -93,7 +93,7 @@ class Convergence:
             self._job.name, ", ".join(disputed),
         )  # fmt: skip
         seqs = [int(dot.rpartition("/")[2]) for dot in disputed]
-        self._job.ask_all(lambda store: store.unapply(self._job.host, seqs))
+        self._job.counter.ask_all(lambda store: store.unapply(self._job.host, seqs))
 
 
 def _is_settled(status: JobStatus, revision: int) -> bool:
@@ -130,7 +130,7 @@ class LostSplitCounter:
         if status.live_applied >= bitmap.count(self._seen):
             return
         job = self._job
-        answers = job.ask_all(lambda store: store.dot_sets(job.host))
+        answers = job.counter.dot_sets(job.host)
         if job.replicas.by_name.keys() - answers.keys() - away:
             return
         lost = bitmap.difference(self._seen, bitmap.union([d.applied for d in answers.values()]))

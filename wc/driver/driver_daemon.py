@@ -28,6 +28,8 @@ from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.crdt import bitmap
+from wc.crdt.compaction import BaseChanged, BaseTooLarge, compact
+from wc.crdt.shared_compaction import SharedCompaction
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
 from wc.driver.publisher import publish_earlier_jobs
@@ -39,7 +41,6 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.replication.checkpoints import CheckpointLoop
-from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
 from wc.replication.job_deletion import JobDeletion, distinct_jobs, known_jobs
 from wc.transfer.saved_result import summary_of
 from wc.transfer.saver import Saver
@@ -294,15 +295,15 @@ class Driver:
 
     def _compact(self, folder: JobFolder, ended: EndedJob) -> None:
         job = JobContext(ended.spec, folder, self.replicas, self.config)
-        statuses = job.ask_all(lambda store: store.status(job.origins))
+        statuses = job.counter.ask_all(lambda store: store.status(job.origins))
         states = [status.digest for status in statuses.values()]
         if states != [ended.state] * len(self.replicas.all):
             return  # compaction needs every replica to be reachable and up to date
         foldable = {o: bitmap.prefix(job.store.dot_sets(o).applied) for o in job.origins}
-        arguments = job.replicas, job.own, job.name, job.origins, job.archive
+        arguments = job.counter, job.host, job.origins
         try:
             if job.spec.stream or len(job.present) < len(job.origins):
-                folded = compact(*arguments, drops_when_full=bool(job.spec.stream))
+                folded = compact(*arguments, fills_gaps=bool(job.spec.stream))
             else:
                 shared = SharedCompaction(*arguments)
                 shared.keep()

@@ -31,6 +31,7 @@ from faultline_common.files import atomic_file
 from wc import hold_points
 from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
+from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.status import JobStatus
 from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
 from wc.driver.job_context import JobContext
@@ -49,7 +50,6 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.replication import record_notes
-from wc.replication.damaged_counts import remove_damaged
 from wc.stream import left_out
 from wc.stream.windows import open_windows
 from wc.transfer.saved_result import SavedResult, is_saved
@@ -88,7 +88,7 @@ class JobRun:
         self.outbox: Outbox
         self._manifest_written = 0
         self._load_manifest()
-        self._windows = open_windows(job.replicas, job.own, job.spec, job.folder, job.archive)
+        self._windows = open_windows(job.counter, job.host, job.spec, job.folder)
 
     def run(self, stopping: Callable[[], bool]) -> None:
         """Run the job until it finishes or is deleted, retrying after failures.
@@ -122,7 +122,7 @@ class JobRun:
                 self._report.write_failure(error)
                 self._interval.lengthen()
             except DeltaError:
-                if not remove_damaged(self.job.store, self.job.name, self.job.origins):
+                if not remove_damaged(self.job.store, self.job.origins):
                     raise
             worked = self._work_seconds + self.publisher.waited_seconds
             polled = time.monotonic() - begun - worked

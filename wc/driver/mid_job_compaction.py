@@ -13,10 +13,11 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from faultline_common.wording import plural
+from wc.crdt.compaction import BaseChanged, BaseTooLarge, compact
+from wc.crdt.shared_compaction import SharedCompaction
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext
 from wc.errors import Rejected
-from wc.replication.compaction import BaseChanged, BaseTooLarge, SharedCompaction, compact
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +50,7 @@ class MidJobCompaction:
 
     def __init__(self, job: JobContext) -> None:
         self._job = job
-        self._shared = SharedCompaction(job.replicas, job.own, job.name, job.present, job.archive)
+        self._shared = SharedCompaction(job.counter, job.host, job.present)
         max_bytes = job.config.compact_bytes
         self._max_bytes = min(max_bytes, STREAM_BYTES) if job.spec.stream else max_bytes
         self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited
@@ -124,9 +125,7 @@ class MidJobCompaction:
     def _fold_stream(self, status: JobStatus, limits: dict[str, int]) -> int | None:
         if not any(_unfolded(status.origins[name]) >= dots for name, dots in limits.items()):
             return None
-        job = self._job
-        arguments = job.replicas, job.own, job.name, job.origins, job.archive
-        return compact(*arguments, drops_when_full=True) or 0
+        return compact(self._job.counter, self._job.host, self._job.origins, fills_gaps=True) or 0
 
     def _limits(self, status: JobStatus, is_growing: Callable[[], bool]) -> dict[str, int]:
         """For each host, return how many splits may accumulate before they are compacted.

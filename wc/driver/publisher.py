@@ -23,12 +23,12 @@ from wc.backends.redis.replica import Replica
 from wc.counts import kernel
 from wc.counts.kernel import DeltaError
 from wc.counts.tally import Tally
+from wc.crdt.merged_view import View
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
 from wc.errors import Rejected, Unavailable
-from wc.replication.merged_view import View
 
 log = logging.getLogger(__name__)
 

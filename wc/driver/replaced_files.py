@@ -45,7 +45,7 @@ class ReplacedFiles:
                 replaced.append(file)
         if not replaced:
             return []
-        dots = self._job.ask_all(lambda store: store.dot_sets(self._job.host))
+        dots = self._job.counter.dot_sets(self._job.host)
         folded = max((sets.through for sets in dots.values()), default=0)
         seqs: list[int] = []
         for file in replaced:
@@ -61,5 +61,5 @@ class ReplacedFiles:
             self.mixed[f"{self._job.host}/{splits[0]}"] = {"error": error}
         if seqs:
             log.warning("%s: recounting %d splits from replaced files", self._job.name, len(seqs))
-            self._job.ask_all(lambda store: store.unapply(self._job.host, seqs))
+            self._job.counter.ask_all(lambda store: store.unapply(self._job.host, seqs))
         return seqs

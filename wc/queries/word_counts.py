@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.counts.tally import Tally
+from wc.crdt.merged_view import UnreadableCounts, View, WordsView
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import TopWords, Words
 from wc.protocol.word_groups import Group, grouped, tsv_rows
-from wc.replication.merged_view import UnreadableCounts, View, WordsView
 from wc.text.tokenizers import compose
 
 #: The number of words to read from the sorted set at a time.

@@ -23,19 +23,18 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from faultline_common.token_bucket import TokenBucket
 from faultline_common.wording import plural
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
+from wc.crdt.read_repair import Repairer, Report
 from wc.host import host_program
 from wc.host.config import Config, ConfigError
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
-from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.replication.read_repair import Repairer, Report
-from wc.replication.token_bucket import TokenBucket
 
 log = logging.getLogger(__name__)
 
@@ -163,12 +162,10 @@ class AntiEntropy:
         Only splits that belong to the hosts in ``origins`` are copied.
         """
         repair = Repairer(
-            self.replicas,
-            spec.name,
+            self.replicas.counter(spec.name),
             origins,
             sources=self._peers,
             targets=[self._own.name],
-            archive=Archive(self.config.jobs / spec.name),
             bucket=self.bucket,
             copies=not spec.manual_repair,
         )

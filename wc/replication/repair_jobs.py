@@ -1,7 +1,8 @@
 """The host's side of `fab read-repair`: repair one job or all jobs, and report what happened.
 
 The controller asks one host to run ``repair_jobs``. For each job, it runs ``Repairer.run``
-(read_repair.py) until there is nothing left to copy, and compares the replicas before and after.
+(wc/crdt/read_repair.py) until there is nothing left to copy, and compares the replicas before and
+after.
 
 The comparison shows each replica's digest, how many splits it holds and its count for a sample
 word. All three describe the same set of splits, even while workers are committing: the replica is
@@ -28,14 +29,14 @@ from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import DeltaError
 from wc.counts.tally import new_tally
 from wc.crdt import bitmap, dot_sets
+from wc.crdt.delta_archive import Archive
+from wc.crdt.read_repair import Repairer, Report
 from wc.crdt.status import NO_DIGEST
 from wc.errors import Unavailable
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import RepairResult, Side
-from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.replication.read_repair import Repairer, Report
 from wc.replication.word_count import WordCount
 
 #: The maximum number of rounds per job. A running job produces new differences in every round.
@@ -118,10 +119,8 @@ def repair_jobs(
     done = {}
     for spec in specs:
         folder = None if jobs is None else jobs / spec.name
-        archive = None if folder is None else Archive(folder)
-        repair = Repairer(
-            replicas, spec.name, spec.origins, sources=sources, targets=targets, archive=archive
-        )
+        counter = replicas.counter(spec.name, None if folder is None else Archive(folder))
+        repair = Repairer(counter, spec.origins, sources=sources, targets=targets)
         sides = _SideBySide(replicas, spec, is_shown=spec in shown)
         done[spec.name] = _check(repair, sides) if check else _repair(repair, sides, folder)
     rounds = [report for one in done.values() for report in one.rounds]
@@ -183,7 +182,7 @@ def _check(repair: Repairer, sides: _SideBySide) -> _Repaired:
     """Find out what one job's replicas are missing, without changing them."""
     comparison = sides.compare(sides.read())
     rows, started = sides.rows(comparison.readings), time.monotonic()
-    report = repair.run(check=True, readings=comparison.readings)
+    report = repair.run(check=True, dots={name: r.dots for name, r in comparison.readings.items()})
     seconds = time.monotonic() - started
     return _Repaired([report], seconds, comparison, rows, rows, comparison.readings)
 

@@ -13,9 +13,9 @@ from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.counts.delta import DeltaError
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
+from wc.crdt.merged_view import WordsView
 from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
-from wc.replication.merged_view import WordsView
 from wc.text.tokenizers import compose
 
 #: How many bytes of counts and how many splits a paced count adds up per reading, at most.

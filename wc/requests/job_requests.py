@@ -301,10 +301,5 @@ class FindUnretractable(WordCountRequest[dict[str, list[int]]], command="lacking
     splits: Annotated[dict[str, list[int]], Stdin.JSON]
 
     def run(self, host: "LocalHost") -> dict[str, list[int]]:
-        from wc.replication.delta_archive import Archive, unretractable_splits
-
-        archive = Archive(host.folder(self.job).path)
-        return {
-            origin: unretractable_splits(host.replicas, self.job, origin, seqs, archive)
-            for origin, seqs in self.splits.items()
-        }
+        counter = host.replicas.counter(host.folder(self.job).name)
+        return {origin: counter.unretractable(origin, seqs) for origin, seqs in self.splits.items()}

@@ -19,16 +19,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
 from itertools import islice
 
-from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
+from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
+from wc.crdt.replicated_counter import ReplicatedCounter
 from wc.crdt.status import JobStatus
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.schedule import TICK
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec, Stream
-from wc.replication.delta_archive import Archive, search_deltas
 
 #: How many top words to keep per window.
 WORDS = 20
@@ -50,18 +49,16 @@ class Windows:
 
     def __init__(
         self,
-        replicas: ReplicaSet,
-        own: Replica,
-        job: str,
+        counter: ReplicatedCounter[ResultStore],
+        host: str,
         stream: Stream,
         origins: Iterable[str],
         manifests: Mapping[str, StreamManifest],
-        archive: Archive,
     ) -> None:
-        self._replicas, self._store, self._job = replicas, own.job(job), job
+        self._counter, self._store = counter, counter.stores[host]
         self._seconds, self._begins = stream.window, stream.schedule.begins
         self._watches, self._sheds = bool(stream.watch), stream.policy == "shed"
-        self._origins, self._manifests, self._archive = set(origins), dict(manifests), archive
+        self._origins, self._manifests = set(origins), dict(manifests)
         self._length = _length(self._manifests, {})
         # The first open window, and any later windows that are already closed.
         self._first_open, self._closed = 0, set[int]()
@@ -163,18 +160,18 @@ class Windows:
 
         Returns True if every replica is now up to date, apart from those listed in ``away``.
         """
-        stored = self._replicas.ask_all(lambda r: r.job(self._job).window_numbers())
+        stored = self._counter.ask_all(lambda store: store.window_numbers())
         for name, numbers in stored.items():
-            store = self._replicas.by_name[name].job(self._job)
+            store = self._counter.stores[name]
             for source, others in stored.items():
                 lacks = iter(sorted(others - numbers))
                 numbers.update(others)
                 while batch := list(islice(lacks, BATCH)):
-                    found = self._replicas.by_name[source].job(self._job).packed_windows(batch)
+                    found = self._counter.stores[source].packed_windows(batch)
                     for number, window in zip(batch, found, strict=True):
                         if window is not None:
                             store.keep_window(number, window.decode())
-        return self._replicas.by_name.keys() - stored.keys() <= away
+        return self._counter.stores.keys() - stored.keys() <= away
 
     def _end(self, number: int) -> float:
         return min(self._length, (number + 1) * self._seconds)
@@ -193,11 +190,11 @@ class Windows:
 
         ``missing`` is the number of inputs that were not counted.
         """
-        tally, available, total = kernel.new_tally(), self._replicas.available(), 0
+        tally, total = kernel.new_tally(), 0
         for origin, inputs in counted.items():
             seqs = iter(inputs)
             while batch := list(islice(seqs, BATCH)):
-                deltas = search_deltas(available, self._job, origin, batch, self._archive)
+                deltas = self._counter.find_deltas(origin, batch)
                 tally.add(*deltas.values())
                 total += sum(inputs[seq] for seq in deltas)
                 # Compacted deltas may be unavailable, for example on a replacement host.
@@ -211,7 +208,7 @@ class Windows:
             "missing": missing,
             "words": words,
         }
-        self._replicas.ask_all(lambda r: r.job(self._job).keep_window(number, json.dumps(window)))
+        self._counter.ask_all(lambda store: store.keep_window(number, json.dumps(window)))
 
 
 def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) -> float:
@@ -224,7 +221,7 @@ def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) 
 
 
 def open_windows(
-    replicas: ReplicaSet, own: Replica, spec: JobSpec, folder: JobFolder, archive: Archive
+    counter: ReplicatedCounter[ResultStore], host: str, spec: JobSpec, folder: JobFolder
 ) -> Windows | None:
     """Create the object that tracks a stream's time windows.
 
@@ -234,10 +231,10 @@ def open_windows(
     if spec.stream is None or not spec.stream.window:
         return None
     manifests = {origin: folder.planned_manifest(origin) for origin in spec.origins}
-    manifests[own.name] = folder.manifest()
-    if not isinstance(manifests[own.name], StreamManifest):
+    manifests[host] = folder.manifest()
+    if not isinstance(manifests[host], StreamManifest):
         return None
     if spec.stream.watch:  # the file list is not known until the stream ends
         del manifests[spec.origins[0]]
     known = {o: m for o, m in manifests.items() if isinstance(m, StreamManifest)}
-    return Windows(replicas, own, spec.name, spec.stream, spec.origins, known, archive)
+    return Windows(counter, host, spec.stream, spec.origins, known)

@@ -12,6 +12,7 @@ from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
+from wc.crdt.read_repair import Repairer
 from wc.errors import Unavailable
 from wc.host.config import Config
 from wc.jobs import job_folder, repair_logs, tombstones
@@ -21,9 +22,7 @@ from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
 from wc.protocol.holdings import Holdings, Versions
-from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.replication.read_repair import Repairer
 from wc.transfer.saved_result import saved_jobs, version_of
 
 
@@ -105,9 +104,7 @@ def copy_from_peers(config: Config, replicas: ReplicaSet, *, running: bool) -> N
             others = (statuses[spec.name] for statuses in answers.values())
             if any(one.comparable != mine and (running or version_of(spec, one)) for one in others):
                 folder = config.jobs / spec.name
-                repair = Repairer(
-                    replicas, spec.name, spec.origins, targets=[own.name], archive=Archive(folder)
-                )
+                repair = Repairer(replicas.counter(spec.name), spec.origins, targets=[own.name])
                 repair_logs.note_repair(folder, "provision", repair.run().copies)
             if spec.stream and spec.stream.window:
                 _copy_windows(replicas, spec)

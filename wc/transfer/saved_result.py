@@ -29,6 +29,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
 from wc.crdt import bitmap
+from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.status import JobStatus
 from wc.errors import Rejected, Unavailable
 from wc.jobs import repair_logs
@@ -36,7 +37,6 @@ from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
 from wc.protocol.decoding import decodable
 from wc.protocol.holdings import Version
-from wc.replication.damaged_counts import remove_damaged
 from wc.transfer import state_export, state_file, state_merge
 from wc.transfer.state_file import Extra, StateError
 
@@ -232,7 +232,7 @@ class SavedResult:
                 writer.write(Extra(spec.name, name, value))
             writer.finish()
         if written < status.applied:
-            remove_damaged(store, spec.name, spec.origins)
+            remove_damaged(store, spec.origins)
         return written == status.applied
 
     @contextmanager

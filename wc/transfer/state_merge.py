@@ -16,11 +16,11 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.tally import new_tally
 from wc.crdt import bitmap
+from wc.crdt.delta_archive import Archive
 from wc.errors import Rejected
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ImportedSplits, ImportReply
-from wc.replication.delta_archive import Archive, search_deltas
 from wc.transfer import state_file
 
 #: Number of dots to retract in one call.
@@ -216,4 +216,4 @@ class _Merge:
 
     def _contents(self, job: str, origin: str, seqs: list[int]) -> dict[int, bytes]:
         archive = Archive(self._jobs / job)
-        return search_deltas(self._replicas.available(), job, origin, seqs, archive)
+        return self._replicas.counter(job, archive).find_deltas(origin, seqs)

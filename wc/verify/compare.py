@@ -24,13 +24,13 @@ from faultline_common.wording import sentence
 from wc.backends.backend_types import Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.counts.tally import Tally
+from wc.crdt.merged_view import View
 from wc.errors import WordCountError
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ComparisonReply, RecountReply
-from wc.replication.merged_view import View
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv
 from wc.verify.file_text import Part, codec_of

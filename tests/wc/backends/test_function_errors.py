@@ -22,8 +22,8 @@ from wc.backends.redis.work_queue import WorkQueue
 from wc.counts import delta
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import dot_digest, xor
+from wc.crdt.merged_view import View
 from wc.jobs.manifests.splits import FileSplit
-from wc.replication.merged_view import View
 
 pytestmark = pytest.mark.cluster
 

@@ -3,8 +3,9 @@
 import pytest
 
 from tests.wc.support.sample_job import submit_job
+from wc.crdt.compaction import BaseTooLarge
+from wc.crdt.shared_compaction import SharedCompaction
 from wc.driver import driver_daemon
-from wc.replication.compaction import BaseTooLarge, SharedCompaction
 
 pytestmark = pytest.mark.cluster
 

@@ -11,12 +11,12 @@ from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.disk import no_room, record_syncs
 from tests.wc.support.sample_job import change, submit_job
 from wc.counts.delta import pack
+from wc.crdt import delta_archive
 from wc.host import config, worker_files
 from wc.jobs import plan_progress, tombstones
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.on_cluster import job_of
 from wc.queries import job_watch
-from wc.replication import delta_archive
 
 
 @pytest.fixture

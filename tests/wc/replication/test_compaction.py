@@ -15,14 +15,14 @@ from wc.backends.redis import result_store
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.counts.delta import DeltaError
+from wc.crdt import compaction
+from wc.crdt.merged_view import View
 from wc.driver import mid_job_compaction
 from wc.driver.job_context import JobContext
 from wc.driver.mid_job_compaction import MidJobCompaction
 from wc.host import config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
-from wc.replication import compaction
-from wc.replication.merged_view import View
 
 pytestmark = pytest.mark.cluster
 

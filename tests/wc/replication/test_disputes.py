@@ -11,7 +11,7 @@ from tests.wc.support.replicated_job import HOSTS, JOB, packed
 from tests.wc.support.texts import write_files
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
-from wc.replication.read_repair import Repairer
+from wc.crdt.read_repair import Repairer
 from wc.replication.repair_jobs import repair_jobs
 
 pytestmark = pytest.mark.cluster
@@ -47,7 +47,7 @@ def test_background_repair_reopens_a_finished_job_to_recount_a_disputed_split(st
     assert ResultStore(stepped.client("h3"), JOB).unapply("h1", [1]) == 1
     store_first_split(stepped, h3={"other": 7})
     with closing(stepped.replicas("h2")) as replicas:
-        report = Repairer(replicas, JOB, HOSTS).run()
+        report = Repairer(replicas.counter(JOB), HOSTS).run()
     assert (report.missing, report.disputed) == (0, ["h1/1"])
 
     stepped.repair_daemon("h1").run()

@@ -7,8 +7,8 @@ import pytest
 from faultline_common.background_call import BackgroundCall
 from tests.wc.support.replicated_job import ORIGINS, packed, total
 from wc.counts.delta import DeltaError
-from wc.replication import merged_view
-from wc.replication.merged_view import View
+from wc.crdt import merged_view
+from wc.crdt.merged_view import View
 
 pytestmark = pytest.mark.cluster
 

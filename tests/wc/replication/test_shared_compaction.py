@@ -15,9 +15,10 @@ from tests.wc.support.cluster import Cluster
 from tests.wc.support.replicated_job import HOSTS, JOB, ReplicatedJob, packed, total
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import compressed, delta
-from wc.replication.compaction import BaseChanged, SharedCompaction
-from wc.replication.delta_archive import Archive
-from wc.replication.merged_view import View
+from wc.crdt.compaction import BaseChanged
+from wc.crdt.delta_archive import Archive
+from wc.crdt.merged_view import View
+from wc.crdt.shared_compaction import SharedCompaction
 
 pytestmark = pytest.mark.cluster
 
@@ -30,7 +31,7 @@ class Drivers(ReplicatedJob):
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
         self.h1, self.h2 = (
-            SharedCompaction(self.replicas, self.replicas.by_name[n], JOB, HOSTS, self.archives[n])
+            SharedCompaction(self.replicas.counter(JOB, self.archives[n]), n, HOSTS)
             for n in ("h1", "h2")
         )
 

@@ -12,12 +12,12 @@ from tests.wc.support.steps import SteppedReplicas
 from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
+from wc.crdt.merged_view import UnreadableCounts, View
 from wc.host import config
 from wc.jobs.spec import JobSpec
 from wc.queries import host_status
 from wc.queries.word_counts import count, top, top_groups
 from wc.replication import word_count
-from wc.replication.merged_view import UnreadableCounts, View
 from wc.replication.repair_jobs import repair_jobs
 
 pytestmark = pytest.mark.cluster

@@ -20,10 +20,10 @@ from tests.wc.support.lockstep import describe_change
 from tests.wc.support.twin import NAMES, Memory, Twin, counts, dots
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.pn_counter import Dot, PNCounter
+from wc.crdt.read_repair import Repairer
 from wc.crdt.status import JobStatus
 from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
-from wc.replication.read_repair import Repairer
 
 JOB = "job"
 PROGRAMS = ("worker", "driver", "repair")
@@ -144,7 +144,7 @@ class Simulation:
         """Create a process that runs read repair once."""
 
         def repair(config: Config) -> None:
-            Repairer(ReplicaSet(config, "driver"), JOB, NAMES).run()
+            Repairer(ReplicaSet(config, "driver").counter(JOB), NAMES).run()
 
         return self.cluster.call(host, repair)
 

@@ -15,10 +15,10 @@ from watchdog.events import FileClosedEvent
 
 from faultline_common.files import json_lines
 from wc.backends.redis.keys import JobKeys
+from wc.crdt.compaction import compact
+from wc.crdt.delta_archive import Archive
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
 from wc.stream import arrivals, recorder
 
 pytestmark = pytest.mark.cluster
@@ -131,7 +131,7 @@ def test_the_shed_policy_reports_every_input_that_it_drops(stepped, files):
     with closing(stepped.replicas()) as replicas:
         origins, own = stepped.spec(JOB).origins, replicas.by_name["h2"]
         archive = Archive(stepped.node("h2").folder / "jobs" / JOB)
-        compact(replicas, own, JOB, origins, archive, drops_when_full=True)
+        compact(replicas.counter(JOB, archive), own.name, origins, fills_gaps=True)
     assert all(
         origin.through == origin.total for origin in stepped.statuses(JOB)[1].origins.values()
     )

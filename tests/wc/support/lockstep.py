@@ -32,12 +32,13 @@ from wc.backends.backend_types import Claim
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
+from wc.crdt.compaction import BaseChanged, compact
+from wc.crdt.delta_archive import Archive
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.pn_counter import Dot, PNCounter, apply, retract
+from wc.crdt.read_repair import Repairer, Report
+from wc.crdt.shared_compaction import SharedCompaction
 from wc.jobs.manifests.splits import FileSplit
-from wc.replication.compaction import BaseChanged, SharedCompaction, compact
-from wc.replication.delta_archive import Archive, search_deltas
-from wc.replication.read_repair import Repairer, Report
 
 #: A placeholder split for queue entries. Its file is never read.
 SPLIT = FileSplit("/x", 0, 1, 1, 0, "none")
@@ -62,6 +63,9 @@ class Lockstep:
         if host not in self.drivers:
             self.drivers[host] = SteppedReplicas(self.cluster, host)
         return self.drivers[host]
+
+    def counter(self, host: str):
+        return self.driver(host).counter(self.job, self.archives[host])
 
     def close(self) -> None:
         for twin in self.twins.values():
@@ -105,10 +109,9 @@ class Lockstep:
 
     def found(self, host: str, wanted: list[Dot]) -> list[Dot]:
         """Make a host search for these splits, check their counts, and return the splits found."""
-        replicas = self.driver(host)
-        origin, archive = wanted[0].origin, self.archives[host]
+        origin = wanted[0].origin
         seqs = [dot.seq for dot in wanted]
-        known = search_deltas(replicas.all, self.job, origin, seqs, archive)
+        known = self.counter(host).find_deltas(origin, seqs)
         for seq, content in known.items():
             assert content == packed(Dot(origin, seq))
         return dots(origin, known)
@@ -264,12 +267,7 @@ class Lockstep:
     ) -> Report:
         """Run a repair that may be interrupted, without updating the models."""
         return Repairer(
-            self.driver(host),
-            self.job,
-            ORIGINS,
-            sources=sorted(sources),
-            targets=sorted(targets),
-            archive=self.archives[host],
+            self.counter(host), ORIGINS, sources=sorted(sources), targets=sorted(targets)
         ).run()
 
     def absorb(self, offered: PNCounter, among: Iterable[str] = NAMES) -> None:
@@ -321,9 +319,7 @@ class Lockstep:
         return through - model.through[origin]
 
     def try_compact(self, host: str) -> int | None:
-        replicas = self.driver(host)
-        own = replicas.by_name[host]
-        return compact(replicas, own, self.job, ORIGINS, self.archives[host])
+        return compact(self.counter(host), host, ORIGINS)
 
     # Invariants.
 
@@ -372,10 +368,7 @@ class SharingLockstep(Lockstep):
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
-        self._parts = {
-            n: SharedCompaction(self.driver(n), self.driver(n).by_name[n], self.job, NAMES, archive)
-            for n, archive in self.archives.items()
-        }
+        self._parts = {n: SharedCompaction(self.counter(n), n, NAMES) for n in NAMES}
         self._least = itertools.cycle((None, 0, 5))
 
     def try_compact(self, host: str) -> int | None:

@@ -186,13 +186,13 @@ LUA = (
 PYTHON = (
     PythonBug(
         "repair does not copy retractions",
-        "wc.replication.read_repair:Repairer._repair_origin",
-        "self._copy_marks(origin, have)",
+        "wc.crdt.read_repair:Repairer._repair_origin",
+        "self._copy_retractions(origin, held)",
         "pass",
     ),
     PythonBug(
         "repair only copies to one replica",
-        "wc.replication.read_repair:Repairer._lacks",
+        "wc.crdt.read_repair:Repairer._lacks",
         "if name in self._targets",
         "if name == min(self._targets)",
     ),
@@ -204,14 +204,14 @@ PYTHON = (
     ),
     PythonBug(
         "a running sum ignores a new base",
-        "wc.replication.merged_view:Fold._covers",
+        "wc.crdt.merged_view:Fold._covers",
         "        added, subtracted =",
         "        return True\n        added, subtracted =",
     ),
     PythonBug(
         "a base is copied without the counts of local retractions",
-        "wc.replication.read_repair:Repairer._contents",
-        "return search_deltas(sources, self.job, origin, seqs, self.archive)",
+        "wc.crdt.read_repair:Repairer._negatives",
+        "return deltas",
         "return {}",
     ),
 )
@@ -253,7 +253,7 @@ PROCESSES = (
     ),
     PythonBug(
         "a running sum does not subtract retracted splits",
-        "wc.replication.merged_view:Fold._fold",
+        "wc.crdt.merged_view:Fold._fold",
         "self.tally.subtract(delta)",
         "pass",
     ),
@@ -266,7 +266,7 @@ PROCESSES = (
     ),
     PythonBug(
         "compaction claims one more split than the base contains",
-        "wc.replication.compaction:SharedCompaction._install",
+        "wc.crdt.shared_compaction:SharedCompaction._install",
         "base.through, base.excluded",
         "base.through + 1, base.excluded",
     ),

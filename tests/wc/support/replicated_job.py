@@ -10,11 +10,11 @@ from tests.wc.support.cluster import Cluster
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
+from wc.crdt.compaction import compact
+from wc.crdt.delta_archive import Archive
+from wc.crdt.merged_view import View, WordsView
+from wc.crdt.read_repair import Repairer
 from wc.jobs.spec import JobSpec
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
-from wc.replication.merged_view import View, WordsView
-from wc.replication.read_repair import Repairer
 
 HOSTS = ("h1", "h2", "h3")
 JOB, ORIGINS = "books", ("h1", "h2")
@@ -77,7 +77,7 @@ class ReplicatedJob:
     def compact(self, *hosts: str) -> list[int | None]:
         """Compact each replica, and return how many splits were added to its bases."""
         return [
-            compact(self.replicas, self.replicas.by_name[host], JOB, ORIGINS, self.archives[host])
+            compact(self.replicas.counter(JOB, self.archives[host]), host, ORIGINS)
             for host in hosts or HOSTS
         ]
 
@@ -88,7 +88,7 @@ class ReplicatedJob:
 
     def repair(self, host: str = "h1") -> int:
         """Run read repair with this host's archive, and return the number of splits copied."""
-        return Repairer(self.replicas, JOB, ORIGINS, archive=self.archives[host]).run().copied
+        return Repairer(self.replicas.counter(JOB, self.archives[host]), ORIGINS).run().copied
 
     def counts(self, host: str) -> dict[str, int]:
         """Return a replica's word counts, and check that looking up each word agrees with them."""

@@ -18,9 +18,9 @@ from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import NO_DIGEST
+from wc.crdt.merged_view import View
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.status import JobStatus
-from wc.replication.merged_view import View
 
 NAMES = ("h1", "h2", "h3")
 ORIGINS = ("h1", "h2")

@@ -12,28 +12,22 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from typing import Any
 
 from faultline_common.wording import plural
 from wc import hold_points
-from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.crdt import bitmap
 from wc.driver.job_context import JobContext
-from wc.errors import Unavailable
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
-from wc.replication.delta_archive import search_deltas
 
 log = logging.getLogger(__name__)
 
 #: The maximum number of splits and files per enqueue call (a shared split contains several files),
 #: and the number of queued files at which backpressure starts.
 ENQUEUE_SPLITS, ENQUEUE_FILES, BACKLOG_FILES = 500, 5_000, 20_000
-#: Maximum number of dots to retract per call.
-RETRACT_DOTS = 500
 
 
 class Outbox:
@@ -130,7 +124,7 @@ class Outbox:
     def seal(self) -> None:
         """Mark the manifest as fully enqueued by recording its split count on all replicas."""
         revision, total, retracted = self.manifest.revision, self.manifest.total, self.retracted()
-        self._job.ask_all(lambda store: store.seal(self.origin, revision, total, retracted))
+        self._job.counter.ask_all(lambda store: store.seal(self.origin, revision, total, retracted))
 
     def figures(self) -> dict[str, Any]:
         """Return the outbox's metrics for the recorder (wc/stream/recorder.py)."""
@@ -159,42 +153,28 @@ class Outbox:
                 packed = packed or manifest_file.pack(self.manifest)
                 store.keep_manifest(self.origin, revision, packed)
 
-        self._job.ask_all(keep)
+        self._job.counter.ask_all(keep)
 
     def retract(self) -> None:
         """Apply the manifest's retractions to every replica."""
         retracted = self.manifest.retracted()
         if not retracted:
             return
-        marks = bitmap.from_members(retracted)
-        answers = self._job.ask_all(lambda store: store.dot_sets(self.origin))
-        for name, dots in answers.items():
-            missing = list(bitmap.members(bitmap.difference(marks, dots.retracted)))
-            for start in range(0, len(missing), RETRACT_DOTS):
-                batch = missing[start : start + RETRACT_DOTS]
-                self._mark(self._job.replicas.by_name[name], batch, dots.through)
-
-    def _mark(self, replica: Replica, seqs: list[int], through: int) -> None:
-        inside = [seq for seq in seqs if seq <= through]
-        available = self._job.replicas.available()
-        deltas = search_deltas(available, self._job.name, self.origin, inside, self._job.archive)
-        marks = [(seq, deltas.get(seq, b"")) for seq in seqs]
-        with suppress(Unavailable):
-            refused = replica.job(self._job.name).retract(self.origin, marks).count(-1)
-            if refused and refused != self._refused.get(replica.name):
+        for name, refused in self._job.counter.retract(self.origin, retracted).items():
+            if refused and refused != self._refused.get(name):
                 log.warning(
                     "%s: %s from %s cannot be retracted on %s yet because the original counts are "
                     "not on any replica or in this host's archive (another host may have them)",
                     self._job.name,
                     plural(refused, "compacted split"),
                     self.origin,
-                    replica.name,
+                    name,
                 )
-            self._refused[replica.name] = refused
+            self._refused[name] = refused
 
     def _settled_anywhere(self) -> bytes:
         """Return a bitmap of the splits that have been applied or retracted anywhere."""
-        answers = self._job.ask_all(lambda store: store.dot_sets(self.origin))
+        answers = self._job.counter.dot_sets(self.origin)
         bitmaps = [bits for dots in answers.values() for bits in (dots.applied, dots.retracted)]
         return bitmap.union([*bitmaps, bitmap.from_members(self.manifest.retracted())])
 

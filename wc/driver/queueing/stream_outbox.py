@@ -57,9 +57,7 @@ class StreamOutbox(Outbox):
         self._windows: Windows | None = None
         if self._arrivals and stream.window:
             known = {self.origin: self.manifest}
-            self._windows = Windows(
-                job.replicas, job.own, job.name, stream, known, known, job.archive
-            )
+            self._windows = Windows(job.counter, job.host, stream, known, known)
         self._closed_at = 0.0
         self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
         self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
@@ -133,7 +131,7 @@ class StreamOutbox(Outbox):
         if self._grows:  # keep every file that arrived, since no other driver can be ahead
             return self.manifest.truncated(self.manifest.total)
         self._job.store.note_stopped()
-        statuses = self._job.ask_all(lambda store: store.status(self._job.origins))
+        statuses = self._job.counter.ask_all(lambda store: store.status(self._job.origins))
         if any(status.published for status in statuses.values()):  # already fully counted
             return self.manifest
         sending = ", ".join(name for name in self._job.origins if not _has_stopped(name, statuses))

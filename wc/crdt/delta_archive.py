@@ -1,6 +1,6 @@
 """An on-disk archive that keeps each split's counts (its delta) after compaction.
 
-Drivers archive each delta before the replicas delete it. A split can then be retracted later
+Hosts archive each delta before the replicas delete it. A split can then be retracted later
 without rereading the input. The archive is also used to repair a replica that cannot accept the
 compacted counts. Each job has its own SQLite database, which provides durable transactions, indexed
 lookups and crash recovery.
@@ -11,13 +11,11 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
-from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
 from wc.counts.compressed import expand, is_damaged
-from wc.errors import Unavailable
+from wc.crdt.batching import slices
 
 NAME = "archive.sqlite"
 #: How many seconds to wait for another process to finish writing.
@@ -29,9 +27,9 @@ PAGE_BYTES = 16384
 
 
 class Archive:
-    """The delta archive for one job.
+    """One counter's archive, which is a file in ``folder``.
 
-    Methods raise sqlite3.Error on database errors, or OSError if the job directory is missing.
+    Methods raise sqlite3.Error on database errors, or OSError if the directory is missing.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -40,7 +38,7 @@ class Archive:
     def add(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> None:
         """Write deltas to disk without re-encoding them. Corrupt deltas are skipped."""
         if not self._path.parent.is_dir():
-            raise FileNotFoundError(f"The job directory {self._path.parent} does not exist.")
+            raise FileNotFoundError(f"The directory {self._path.parent} does not exist.")
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db, db:
             # With FULL, a power cut may bring the journal back, which undoes the last transaction.
             db.execute("PRAGMA synchronous = EXTRA")
@@ -57,46 +55,14 @@ class Archive:
 
     def get(self, origin: str, seqs: Sequence[int]) -> dict[int, bytes]:
         """Look up archived deltas and return them keyed by sequence number."""
-        if not self._path.exists():
+        if not seqs or not self._path.exists():
             return {}
         deltas: dict[int, bytes] = {}
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db:
             if not db.execute("SELECT 1 FROM sqlite_master").fetchone():
                 return {}  # the first ``add`` was interrupted by a power cut or a full disk
-            for start in range(0, len(seqs), BATCH_ROWS):
-                batch = seqs[start : start + BATCH_ROWS]
+            for batch in slices(seqs, BATCH_ROWS):
                 marks = ",".join("?" * len(batch))
                 query = f"SELECT seq, delta FROM dots WHERE origin = ? AND seq IN ({marks})"  # noqa: S608 - question marks only
                 deltas |= {seq: expand(row) for seq, row in db.execute(query, (origin, *batch))}
         return deltas
-
-
-def search_deltas(
-    replicas: Iterable[Replica], job: str, origin: str, seqs: list[int], archive: Archive | None
-) -> dict[int, bytes]:
-    """Look up deltas in the archive, falling back to the reachable replicas.
-
-    Returns the deltas that were found, keyed by sequence number.
-    """
-    deltas = archive.get(origin, seqs) if archive is not None and seqs else {}
-    for replica in replicas:
-        if missing := [seq for seq in seqs if seq not in deltas]:
-            with suppress(Unavailable):
-                answers = replica.job(job).contents(origin, missing)
-                deltas |= {s: d for s, d in zip(missing, answers, strict=True) if d is not None}
-    return deltas
-
-
-def unretractable_splits(
-    replicas: ReplicaSet, job: str, origin: str, seqs: list[int], archive: Archive
-) -> list[int]:
-    """Return the splits that this host cannot retract because their counts are unavailable.
-
-    This happens when a split has been compacted and its original counts are neither on a replica
-    nor in this host's archive.
-    """
-    answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
-    through = max((dots.through for dots in answers.values()), default=0)
-    inside = [seq for seq in seqs if seq <= through]
-    deltas = search_deltas(replicas.available(), job, origin, inside, archive)
-    return [seq for seq in inside if seq not in deltas]

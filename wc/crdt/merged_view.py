@@ -1,8 +1,9 @@
-"""Maintain a running total of one replica's counts.
+"""Read the counter's value on one replica, and keep it up to date.
 
-A split's counts never change, so each refresh only has to add new splits and subtract newly
-retracted ones. If a split is compacted before a refresh has picked it up, the total is rebuilt from
-the compacted counts.
+For each origin, the value is the base, minus its negatives, plus the deltas of the later dots that
+are in P but not in N. Deltas never change, so a refresh only has to add the new dots and subtract
+the newly retracted ones. Bitmaps record what the sum contains, so that no dot is added twice. If a
+dot is compacted before a refresh has added it, the sum starts again from the base.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ from functools import partial
 from typing import Generic, Protocol, TypeVar
 
 from faultline_common.background_call import BackgroundCall
-from wc.backends.redis.result_store import ResultStore
 from wc.counts.delta import DeltaError
 from wc.counts.tally import Tally, new_tally
 from wc.counts.word_lookup import Lookup
@@ -21,6 +21,7 @@ from wc.crdt import bitmap
 from wc.crdt.batching import batches
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
+from wc.crdt.store import CounterStore
 from wc.errors import WordCountError
 
 #: The maximum number of attempts per refresh. A refresh restarts if the base changes midway.
@@ -67,7 +68,7 @@ class Fold(Generic[T]):
         self._subtracted = {origin: bytearray() for origin in self._origins}
         self._batch: list[tuple[str, int, bytes]] = []  # dots waiting to be added
 
-    def refresh(self, store: ResultStore) -> None:
+    def refresh(self, store: CounterStore) -> None:
         """Update the sum from the replica."""
         with self._batching():
             for _ in range(TRIES):
@@ -79,7 +80,7 @@ class Fold(Generic[T]):
                 if self.tally is tally:  # otherwise the sum was reset and lacks earlier origins
                     break
 
-    def read(self, store: ResultStore) -> JobStatus:
+    def read(self, store: CounterStore) -> JobStatus:
         """Update the sum, and return the replica's status for exactly the splits in that sum.
 
         Raises UnreadableCounts if the replica has lost some counts or keeps being compacted.
@@ -96,7 +97,7 @@ class Fold(Generic[T]):
                 return reading.status
         raise UnreadableCounts("The job's counts kept changing while they were read. Try again.")
 
-    def refresh_to(self, store: ResultStore, dots: Mapping[str, DotSets]) -> bool:
+    def refresh_to(self, store: CounterStore, dots: Mapping[str, DotSets]) -> bool:
         """Make the sum cover exactly the splits in ``dots``, ignoring any that arrived later.
 
         Returns False if that is no longer possible, because the replica has lost some of these
@@ -126,7 +127,7 @@ class Fold(Generic[T]):
         summed = bitmap.difference(self._added[origin], self._subtracted[origin])
         return summed.rstrip(b"\0") == dots.live.rstrip(b"\0")
 
-    def _refresh(self, store: ResultStore, origin: str) -> None:
+    def _refresh(self, store: CounterStore, origin: str) -> None:
         for _ in range(TRIES):
             dots = store.dot_sets(origin)
             if not self._covers(origin, dots):
@@ -138,7 +139,7 @@ class Fold(Generic[T]):
                 self.incomplete.add(origin)  # the replica has lost the missing deltas
                 break
 
-    def _fold(self, store: ResultStore, origin: str, dots: DotSets) -> bool:
+    def _fold(self, store: CounterStore, origin: str, dots: DotSets) -> bool:
         """Add new splits to the sum and subtract retracted ones.
 
         Returns False if the replica did not have the counts for all of these splits.
@@ -189,7 +190,7 @@ class Fold(Generic[T]):
         return add
 
     def _covers(self, origin: str, dots: DotSets) -> bool:
-        """Return True if the running sum is consistent with a host's compacted counts.
+        """Return True if the running sum is consistent with an origin's base.
 
         The splits in ``dots.excluded`` must not be in the sum, and all other compacted splits must
         be included. Nor may the sum include a retracted split that the replica has lost, because
@@ -202,11 +203,11 @@ class Fold(Generic[T]):
         gone = bitmap.union([dots.excluded, bitmap.difference(dots.retracted, dots.applied)])
         return not any(bitmap.intersection([bitmap.difference(added, subtracted), gone]))
 
-    def _rebuild(self, store: ResultStore, origin: str) -> DotSets:
-        """Add a host's compacted counts to the sum.
+    def _rebuild(self, store: CounterStore, origin: str) -> DotSets:
+        """Add an origin's base to the sum.
 
-        If the sum already includes splits from that host, it is reset first to avoid counting them
-        twice.
+        If the sum already includes splits from that origin, it is reset first to avoid counting
+        them twice.
         """
         self._adding.wait()
         if any(self._added[origin]):
@@ -218,12 +219,8 @@ class Fold(Generic[T]):
             self._subtracted[origin] = bytearray(dots.excluded)
         return dots
 
-    def _add_base(self, store: ResultStore, origin: str) -> tuple[DotSets, bool]:
-        """Add a host's compacted counts to the sum.
-
-        Returns a (``DotSets``, added) pair, where ``added`` is False if nothing has been compacted
-        yet.
-        """
+    def _add_base(self, store: CounterStore, origin: str) -> tuple[DotSets, bool]:
+        """Add an origin's base to the sum. Return its dots, and whether there was a base."""
         dots, base = store.base(origin)
         if base is not None:
             self.tally.add(base)
@@ -246,7 +243,7 @@ class WordsView(Fold[Lookup]):
     def __init__(self, origins: Sequence[str], words: Sequence[str]) -> None:
         super().__init__(origins, partial(Lookup, words))
 
-    def _add_base(self, store: ResultStore, origin: str) -> tuple[DotSets, bool]:
+    def _add_base(self, store: CounterStore, origin: str) -> tuple[DotSets, bool]:
         dots, size = store.dot_sets(origin), store.base_bytes(origin)
         if size:
             with suppress(DeltaError):

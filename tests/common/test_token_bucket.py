@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from faultline_common.token_bucket import TokenBucket
 from wc.crdt.batching import batches
-from wc.replication.token_bucket import TokenBucket
 
 #: The bucket's refill rate in bytes per second, and its capacity in bytes.
 RATE, BURST = 5, 10

@@ -1,0 +1,74 @@
+"""Repair the metadata that shows whether a counter is complete.
+
+P and N say which splits have been counted, but not which ones should be. Replicas therefore also
+store the following for each origin. None of it affects the counts, and the newest version wins.
+
+- The *manifest* lists the origin's splits. This package only sees its revision number and bytes.
+- The *seal* gives the final number of splits in a revision, and how many of them are retracted.
+- *Dead* splits could not be counted. Retrying them starts a new *attempt*, which clears them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+from operator import methodcaller
+from typing import Any
+
+from wc.crdt.replicated_counter import AnyCounter
+from wc.crdt.status import OriginStatus
+from wc.errors import Unavailable
+
+#: One origin's status on each reachable replica, by replica name.
+Statuses = dict[str, OriginStatus]
+
+
+def copy_metadata(
+    counter: AnyCounter, origins: Sequence[str], replicas: set[str], targets: set[str]
+) -> None:
+    """Copy the newest metadata on any of the named ``replicas`` to the ``targets`` among them."""
+    if not (statuses := counter.ask_all(lambda store: store.status(origins), replicas)):
+        return
+    for origin in origins:
+        by_replica = {name: status.origins[origin] for name, status in statuses.items()}
+        _copy_seal(counter, origin, by_replica, targets)
+        _copy_manifest(counter, origin, by_replica, targets)
+        if attempt := max(status.attempts.get(origin, 0) for status in statuses.values()):
+            # Update every target, because a failure does not always name its attempt.
+            counter.ask_all(methodcaller("retry_dead", origin, attempt), targets)
+    for origin, errors in _dead_splits(counter, replicas).items():
+        if origin in origins:
+            counter.ask_all(methodcaller("mark_dead", origin, errors), targets)
+
+
+def _copy_seal(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
+    newest, stale = _compare(
+        {n: -1 if s.total is None else s.revision for n, s in statuses.items()}
+    )
+    seal = statuses[newest].revision, statuses[newest].total or 0, statuses[newest].retracted_total
+    counter.ask_all(lambda store: store.seal(origin, *seal), stale & targets)
+
+
+def _copy_manifest(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
+    newest, stale = _compare({name: status.copied_revision for name, status in statuses.items()})
+    with suppress(Unavailable):
+        if stale & targets and (copy := counter.stores[newest].manifest_copy(origin)):
+            counter.ask_all(lambda store: store.keep_manifest(origin, *copy), stale & targets)
+
+
+def _compare(revisions: dict[str, int]) -> tuple[str, set[str]]:
+    """Return a replica that has the newest revision, and the replicas that have an older one."""
+    newest = max(revisions, key=lambda name: revisions[name])
+    return newest, {name for name in revisions if revisions[name] < revisions[newest]}
+
+
+def _dead_splits(counter: AnyCounter, replicas: set[str]) -> dict[str, dict[int, Any]]:
+    """Return each dead split's latest error, by origin and sequence number."""
+    dead: dict[str, dict[int, Any]] = defaultdict(dict)
+    for errors in counter.ask_all(lambda store: store.dead(), replicas).values():
+        for dot, error in errors.items():
+            origin, _, seq = dot.rpartition("/")
+            if error.get("attempt", 0) >= dead[origin].get(int(seq), {}).get("attempt", 0):
+                dead[origin][int(seq)] = error
+    return dead

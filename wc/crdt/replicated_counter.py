@@ -1,0 +1,109 @@
+"""One counter on all of its replicas, as seen from one host."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Generic, TypeVar
+
+from wc.crdt import bitmap
+from wc.crdt.batching import slices
+from wc.crdt.delta_archive import Archive
+from wc.crdt.dot_sets import DotSets
+from wc.crdt.store import CounterStore
+from wc.errors import Unavailable
+
+T = TypeVar("T")
+Store_co = TypeVar("Store_co", bound=CounterStore, covariant=True)
+
+#: The maximum number of dots to retract per call.
+RETRACT_DOTS = 500
+
+
+class ReplicatedCounter(Generic[Store_co]):
+    """Writes to the replicas that it can reach, and leaves the others to read repair.
+
+    ``stores`` has every replica by name, whether it is reachable or not. ``archive`` holds the
+    deltas that this host has kept after compaction.
+    """
+
+    def __init__(self, stores: Mapping[str, Store_co], archive: Archive) -> None:
+        self.stores = stores
+        self.archive = archive
+
+    def apply(self, origin: str, deltas: Mapping[int, bytes]) -> set[str]:
+        """Commit deltas, given by sequence number. Return the replicas that acknowledged them."""
+        return set(self.ask_all(lambda store: store.apply(origin, deltas.items())))
+
+    def retract(self, origin: str, seqs: Collection[int]) -> dict[str, int]:
+        """Retract dots, and return how many of them each replica refused for lack of a delta."""
+        refused, retracted = {}, bitmap.from_members(seqs)
+        for name, held in self.dot_sets(origin).items():
+            with suppress(Unavailable):
+                refused[name] = self.retract_on(name, origin, retracted, held).count(-1)
+        return refused
+
+    def retract_on(self, name: str, origin: str, retracted: bytes, held: DotSets) -> list[int]:
+        """Add a bitmap of dots to N on one replica, whose current dots are ``held``.
+
+        Returns the results of `CounterStore.retract` for the dots that were missing.
+        """
+        results = []
+        missing = list(bitmap.members(bitmap.difference(retracted, held.retracted)))
+        for seqs in slices(missing, RETRACT_DOTS):
+            negatives = self.find_deltas(origin, [seq for seq in seqs if seq <= held.through])
+            results += self.stores[name].retract(origin, [(s, negatives.get(s, b"")) for s in seqs])
+        return results
+
+    def unretractable(self, origin: str, seqs: Sequence[int]) -> list[int]:
+        """Return the dots in ``seqs`` that are compacted and whose deltas this host cannot find."""
+        through = max((dots.through for dots in self.dot_sets(origin).values()), default=0)
+        compacted = [seq for seq in seqs if seq <= through]
+        deltas = self.find_deltas(origin, compacted)
+        return [seq for seq in compacted if seq not in deltas]
+
+    def find_deltas(
+        self, origin: str, seqs: Sequence[int], among: Collection[str] | None = None
+    ) -> dict[int, bytes]:
+        """Look for deltas in the archive and then on the replicas, and return the ones found."""
+        deltas = self.archive.get(origin, seqs)
+        for name in self._chosen(among):
+            if missing := [seq for seq in seqs if seq not in deltas]:
+                with suppress(Unavailable):
+                    found = zip(missing, self.stores[name].contents(origin, missing), strict=True)
+                    deltas |= {seq: delta for seq, delta in found if delta is not None}
+        return deltas
+
+    def dot_sets(self, origin: str, among: Collection[str] | None = None) -> dict[str, DotSets]:
+        """Return an origin's dots on each replica that responds."""
+        return self.ask_all(lambda store: store.dot_sets(origin), among)
+
+    def ask_all(
+        self, work: Callable[[Store_co], T], among: Collection[str] | None = None
+    ) -> dict[str, T]:
+        """Call ``work`` with each replica's store, or only with the stores named in ``among``."""
+        return self.ask_each(lambda name: work(self.stores[name]), self._chosen(among))
+
+    def _chosen(self, among: Collection[str] | None) -> list[str]:
+        return [name for name in self.available() if among is None or name in among]
+
+    # A subclass can override these two methods to save time (see wc/backends/replica_set.py).
+
+    def available(self) -> list[str]:
+        """Return the names of the replicas that are worth trying."""
+        return list(self.stores)
+
+    def ask_each(self, work: Callable[[str], T], names: Collection[str]) -> dict[str, T]:
+        """Call ``work`` with each name, and return the results for the replicas that responded.
+
+        A replica that did not respond may still have carried out the call.
+        """
+        answers = {}
+        for name in names:
+            with suppress(Unavailable):
+                answers[name] = work(name)
+        return answers
+
+
+#: A counter with any kind of store.
+AnyCounter = ReplicatedCounter[CounterStore]
