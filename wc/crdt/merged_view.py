@@ -92,9 +92,9 @@ class Fold(Generic[T]):
                     "This replica has lost some of the job's counts. Run `fab read-repair` and try "
                     "again."
                 )
-            reading = store.read(self._origins)
-            if self.refresh_to(store, reading.dots):
-                return reading.status
+            status, dots, _ = store.snapshot(self._origins)
+            if self.refresh_to(store, dots):
+                return status
         raise UnreadableCounts("The job's counts kept changing while they were read. Try again.")
 
     def refresh_to(self, store: CounterStore, dots: Mapping[str, DotSets]) -> bool:

@@ -7,7 +7,7 @@ Unavailable if the replica does not respond, or the subclass Rejected if it retu
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from typing import Any
@@ -69,6 +69,22 @@ class CounterStore:
         """Return an origin's dots and its base, as of the same moment."""
         dots, (base,) = self._read_dots(origin, ("GET", self.keys.base(origin)))
         return dots, base
+
+    def snapshot(
+        self, origins: Sequence[str], more: Callable[[Any], None] | None = None
+    ) -> tuple[JobStatus, dict[str, DotSets], Iterator[Any]]:
+        """Return the status and each origin's dots, as of the same moment.
+
+        ``more`` can add commands to the transaction, whose replies are returned as the third item.
+        """
+        pipe = self._redis.pipeline(transaction=True)
+        pipe.fcall_ro(*self.status_call(origins))
+        for origin in origins:
+            self._queue_dots(pipe, origin)
+        if more:
+            more(pipe)
+        replies = iter(pipe.execute())
+        return status.parse(next(replies)), {o: self._take_dots(replies) for o in origins}, replies
 
     def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
         pipe = self._redis.pipeline(transaction=True)

@@ -63,7 +63,7 @@ class ExportState(WordCountRequest[ExportReply], command="export", timeout=None)
     job: JobOrAll = ""
 
     def run(self, host: "LocalHost") -> ExportReply:
-        from wc.transfer.state_export import export
+        from wc.transfer.job_export import export
 
         return export(host.ready_replica, self.job, Path(self.out))
 
@@ -76,7 +76,7 @@ class ImportState(WordCountRequest[ImportReply], command="import", timeout=None)
     job: JobOrAll = ""
 
     def run(self, host: "LocalHost") -> ImportReply:
-        from wc.transfer.state_merge import merge_file
+        from wc.transfer.job_import import merge_file
 
         targets = self.target or [host.ready_replica.name]
         return merge_file(host.replicas, targets, Path(self.file), self.job, host.config.jobs)

@@ -28,8 +28,9 @@ from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
-from wc.crdt import bitmap
+from wc.crdt import bitmap, state_file
 from wc.crdt.damaged_counts import remove_damaged
+from wc.crdt.state_file import Extra, StateError
 from wc.crdt.status import JobStatus
 from wc.errors import Rejected, Unavailable
 from wc.jobs import repair_logs
@@ -37,8 +38,7 @@ from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
 from wc.protocol.decoding import decodable
 from wc.protocol.holdings import Version
-from wc.transfer import state_export, state_file, state_merge
-from wc.transfer.state_file import Extra, StateError
+from wc.transfer import job_export, job_import
 
 log = logging.getLogger(__name__)
 
@@ -143,7 +143,7 @@ class SavedResult:
             return False
         with self._attempt("restore"):
             try:
-                copied = state_merge.restore(self._replicas, self._own, self._path, self._jobs)
+                copied = job_import.restore(self._replicas, self._own, self._path, self._jobs)
             except state_file.CorruptFile:
                 _set_aside(self._path)
                 raise
@@ -227,7 +227,7 @@ class SavedResult:
             totals = ((word, int(count)) for word, count in store.published())
             extras["totals"] = pack(dict(totals))
         with closing(state_file.Writer(path, state_file.SAVED)) as writer:
-            written = state_export.write_job(writer, self._own, spec, as_stored=True)
+            written = job_export.write_job(writer, self._own, spec, as_stored=True)
             for name, value in extras.items():
                 writer.write(Extra(spec.name, name, value))
             writer.finish()

@@ -18,7 +18,7 @@ from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
-from wc.transfer.state_file import Dots, read
+from wc.crdt.state_file import Dots, read
 
 #: Disable background repair, so that only `fab read-repair` repairs the replicas.
 MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}

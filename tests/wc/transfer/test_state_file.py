@@ -16,10 +16,7 @@ from hypothesis import strategies as st
 
 from wc.counts import delta
 from wc.crdt import bitmap
-from wc.jobs.manifests import manifest_file
-from wc.jobs.manifests.manifest import InputFile, Manifest
-from wc.jobs.spec import JobSpec
-from wc.transfer.state_file import (
+from wc.crdt.state_file import (
     Base,
     DeadSplit,
     Dots,
@@ -30,8 +27,11 @@ from wc.transfer.state_file import (
     Seal,
     StateError,
     Writer,
-    read,
 )
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import InputFile, Manifest
+from wc.jobs.spec import JobSpec
+from wc.transfer.job_import import read_jobs
 
 SPEC = JobSpec("books", "/x/\udcff*.txt", "whitespace", "strict", 1, 1, ("h1", "h2"), True, 1.5)
 JOB = JobRecord("books", SPEC.to_json())
@@ -110,7 +110,7 @@ def test_records_are_read_in_merge_order_regardless_of_write_order(
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "any.sqlite"
     write(path, [*found, JOB])
-    assert unbatched(read(path)) == sorted(unbatched([*found, JOB]), key=rank)
+    assert unbatched(read_jobs(path)) == sorted(unbatched([*found, JOB]), key=rank)
 
 
 def test_the_same_records_produce_identical_files(tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ def test_deltas_are_read_in_batches_of_limited_size(tmp_path: Path) -> None:
     few = delta.pack({"a": 1})
     deltas = tuple((seq, few) for seq in range(1, 601))
     write(tmp_path / "state", [JOB, Dots("books", "h1", False, deltas)])
-    found = [r for r in read(tmp_path / "state") if isinstance(r, Dots)]
+    found = [r for r in read_jobs(tmp_path / "state") if isinstance(r, Dots)]
     assert [len(r.deltas) for r in found] == [256, 256, 88]
     assert sum((r.deltas for r in found), ()) == deltas
 
@@ -132,7 +132,7 @@ def assert_rejected(path: Path, message: str = "state file") -> None:
     """Check that reading the file fails before it yields any record."""
     found = []
     with pytest.raises(StateError, match=message):
-        found.extend(read(path))
+        found.extend(read_jobs(path))
     assert found == []
 
 
@@ -158,7 +158,7 @@ def test_a_corrupt_byte_never_changes_the_records_that_are_read(tmp_path: Path) 
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 0x11]) + whole[at + 1 :])
         found = []
         try:
-            found.extend(read(path))
+            found.extend(read_jobs(path))
         except StateError:
             rejected += 1
             assert not found
@@ -248,7 +248,7 @@ def test_an_invalid_record_is_rejected(tmp_path: Path, case: str) -> None:
     record, message = INVALID_RECORDS[case]
     write(tmp_path / "state", [JOB, record])
     with pytest.raises(StateError, match=f"(?=.*state file).*{message}"):
-        list(read(tmp_path / "state"))
+        list(read_jobs(tmp_path / "state"))
 
 
 def test_a_value_is_rejected_if_it_is_too_large_for_redis(
@@ -256,7 +256,7 @@ def test_a_value_is_rejected_if_it_is_too_large_for_redis(
 ) -> None:
     path = tmp_path / "state"
     write(path, [JOB, RetractedDots("books", "h1", b"\xff" * 5000)])
-    monkeypatch.setattr("wc.transfer.state_file.MAX_ROW_BYTES", 4999)
+    monkeypatch.setattr("wc.crdt.state_file.MAX_ROW_BYTES", 4999)
     assert_rejected(path, "corrupt.*too big")
 
 
@@ -275,4 +275,4 @@ def test_a_text_file_is_rejected(tmp_path: Path) -> None:
 
 def test_a_missing_file_raises_file_not_found(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        list(read(tmp_path / "missing"))
+        list(read_jobs(tmp_path / "missing"))

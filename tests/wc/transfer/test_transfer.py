@@ -13,14 +13,15 @@ from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, ReplicatedJob, 
 from tests.wc.support.texts import write_files
 from wc.backends.redis.job_registry import JobRegistry
 from wc.cli.main import main
+from wc.crdt.state_export import OriginExport
+from wc.crdt.state_file import StateError, read
 from wc.errors import Unavailable
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.replication import repair_jobs
-from wc.transfer.state_export import _Origin, export
-from wc.transfer.state_file import StateError, read
-from wc.transfer.state_merge import merge_file
+from wc.transfer.job_export import export
+from wc.transfer.job_import import merge_file
 
 pytestmark = pytest.mark.cluster
 
@@ -230,16 +231,16 @@ def test_an_export_is_complete_even_if_the_replica_is_compacted_halfway_through(
     job.compact()
     job.apply(range(11, 21))
     expected = job.state("h1")
-    write_base = _Origin._write_base
+    write_base = OriginExport._write_base
     compacted: list[int | None] = []
 
-    def write_and_compact(self: _Origin, held: Any) -> bool:
+    def write_and_compact(self: OriginExport, held: Any) -> bool:
         done = write_base(self, held)
         if not compacted:
             compacted.extend(job.compact("h1"))
         return done
 
-    monkeypatch.setattr(_Origin, "_write_base", write_and_compact)
+    monkeypatch.setattr(OriginExport, "_write_base", write_and_compact)
     path = job.export("h1")
     assert compacted == [10]
     job.wipe()
@@ -283,7 +284,7 @@ def test_an_import_can_be_retried_after_an_interruption_at_any_record(
     for count in range(1, len(records)):
         job.wipe()
         with monkeypatch.context() as killed:
-            killed.setattr("wc.transfer.state_file.read", lambda _, n=count: iter(records[:n]))
+            killed.setattr("wc.crdt.state_file.read", lambda *_, n=count: iter(records[:n]))
             job.merge(path, "h2")
         assert job.merge(path, "h2")["h2"]["left"] == 0
         assert job.state("h2") == before

@@ -11,11 +11,11 @@ from tests.wc.support.sample_job import submit_job
 from wc.backends.backend_types import Commit, Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
+from wc.crdt.state_file import StateError
 from wc.jobs.job_options import COMMITS
 from wc.jobs.spec import JobSpec, SpecError
 from wc.queries import word_counts
-from wc.transfer.state_export import export
-from wc.transfer.state_file import StateError
+from wc.transfer.job_export import export
 from wc.worker.commit_variants import EMPTY
 
 TEXT = "one two two three three three é\n"

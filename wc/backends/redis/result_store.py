@@ -16,7 +16,7 @@ from wc.backends.backend_types import Commit, Extent
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.publication import Publication
 from wc.counts.tally import new_tally
-from wc.crdt import bitmap, status
+from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
 from wc.crdt.store import CounterStore
@@ -128,18 +128,15 @@ class ResultStore(Publication, CounterStore):
         Pass either the ``words`` whose published counts you need, or the number of most frequent
         words as ``top`` (0 for all of them).
         """
-        pipe = self._redis.pipeline(transaction=True)
-        pipe.fcall_ro(*self.status_call(origins))
-        for origin in origins:
-            self._queue_dots(pipe, origin)
-        self._queue_extent(pipe)
-        if words:
-            pipe.zmscore(self.keys.counts, words)
-        elif top is not None:
-            pipe.zrevrange(self.keys.counts, 0, top - 1, withscores=True)
-        replies = iter(pipe.execute())
-        job_status = status.parse(next(replies))
-        dots = {origin: self._take_dots(replies) for origin in origins}
+
+        def read_published(pipe: Any) -> None:
+            self._queue_extent(pipe)
+            if words:
+                pipe.zmscore(self.keys.counts, words)
+            elif top is not None:
+                pipe.zrevrange(self.keys.counts, 0, top - 1, withscores=True)
+
+        job_status, dots, replies = self.snapshot(origins, read_published)
         extent = self._take_extent(replies)
         rows: list[Any] = next(replies, [])
         scores = zip(words, rows, strict=True) if words else ((w.decode(), n) for w, n in rows)

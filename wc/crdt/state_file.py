@@ -9,7 +9,7 @@ time. The ``sums`` table stores a row count and checksum for every other table. 
 before any rows are yielded, so a corrupt or truncated file is rejected outright. The format is
 described in docs/reference/formats.md.
 
-A saved result (saved_result.py) is a state file with one more table.
+A saved result (wc/transfer/saved_result.py) is a state file with one more table.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from __future__ import annotations
 import json
 import re
 import sqlite3
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, suppress
 from itertools import groupby, zip_longest
 from pathlib import Path
@@ -28,9 +28,6 @@ import xxhash
 from wc.counts import compressed
 from wc.counts.tally import new_tally
 from wc.crdt.batching import BATCH_BYTES, BATCH_DOTS, LARGEST_VALUE
-from wc.jobs.manifests import manifest_file
-from wc.jobs.manifests.manifest import ManifestError
-from wc.jobs.spec import JobSpec, SpecError
 
 #: The application ID and format version stored in the database header. Format 1 was replaced before
 #: the first release, so it is only recognized in order to report it.
@@ -47,6 +44,9 @@ TAR_AT, TAR = 257, b"ustar"
 MAX_DOTS = 2**32 - 1
 
 Row = tuple[Any, ...]
+#: Validates what only the caller understands, such as a manifest. It receives a table's name and
+#: one of its rows, and raises ValueError if the row is invalid.
+Check = Callable[[str, Row], None]
 
 
 class StateError(ValueError):
@@ -65,7 +65,7 @@ class JobRecord(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """Records how many splits a host's manifest contains and how many of them are retracted."""
+    """Records how many splits an origin's manifest contains and how many of them are retracted."""
 
     job: str
     origin: str
@@ -75,24 +75,15 @@ class Seal(NamedTuple):
 
 
 class ManifestCopy(NamedTuple):
-    """A compressed copy of a host's manifest."""
+    """A compressed copy of an origin's manifest."""
 
     job: str
     origin: str
     packed: bytes
 
-    @property
-    def revision(self) -> int:
-        """The manifest's revision number. Raises ManifestError if the manifest is invalid."""
-        return manifest_file.unpack(self.packed).revision
-
 
 class Base(NamedTuple):
-    """The combined counts of a host's splits 1 to ``through``, produced by compaction.
-
-    The splits in the ``excluded`` bitmap are left out of the counts, but ``digest`` still covers
-    them.
-    """
+    """An origin's base. The fields are described in `CounterStore.rebase`."""
 
     job: str
     origin: str
@@ -103,10 +94,7 @@ class Base(NamedTuple):
 
 
 class Dots(NamedTuple):
-    """A batch of (split number, counts) pairs.
-
-    ``retracted`` is True if these splits were retracted.
-    """
+    """A batch of (seq, delta) pairs for dots in P. If ``retracted`` is true, they are also in N."""
 
     job: str
     origin: str
@@ -115,7 +103,7 @@ class Dots(NamedTuple):
 
 
 class RetractedDots(NamedTuple):
-    """A bitmap of a host's retracted splits."""
+    """A bitmap of an origin's retracted splits."""
 
     job: str
     origin: str
@@ -213,14 +201,13 @@ class Writer:
         self._db.close()
 
 
-def read(path: Path) -> Iterator[Record]:
+def read(path: Path, check: Check | None = None) -> Iterator[Record]:
     """Yield the records in a state file, grouping deltas into batches of limited size.
 
     A corrupt file raises StateError before any record is yielded. An invalid record in an otherwise
     intact file raises StateError when it is reached. Raises OSError if the file cannot be read.
     """
-    origins: dict[str, tuple[str, ...]] = {}  # keyed by job name
-    rows = (_checked(table, row, origins) for table, row in _rows(path))
+    rows = (_checked(table, row, check) for table, row in _rows(path))
     for (table, job, origin), group in groupby(rows, lambda item: (item[0], *item[1][:2])):
         if table in _KINDS:
             yield from (_KINDS[table](*row) for _, row in group)
@@ -264,46 +251,32 @@ def _batches(deltas: Iterator[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, b
         yield tuple(batch)
 
 
-def _checked(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> tuple[str, Row]:
-    """Validate a row and return it, or raise StateError.
-
-    If the row describes a job, the job's hosts are recorded in ``origins``.
-    """
+def _checked(table: str, row: Row, check: Check | None) -> tuple[str, Row]:
+    """Validate a row and return it, or raise StateError."""
     try:
-        _check(table, row, origins)
-    except SpecError as error:
-        raise StateError(f"Cannot read job {row[0]} from the state file: {error}") from None
-    except (ValueError, ManifestError) as error:
+        if check:
+            check(table, row)
+        _check(table, row[2:])
+    except StateError:
+        raise
+    except ValueError as error:
         values = ", ".join(repr(value)[:60] for value in row if not isinstance(value, bytes))
         raise _damaged(f"Table {table} has an invalid row ({values}): {error}") from None
     return table, row
 
 
-def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
-    job, origin, *rest = row
-    if table == "jobs":
-        spec = JobSpec.from_json(origin)
-        if spec.name != job:
-            raise StateError(f"The specification belongs to another job, {spec.name}.")
-        origins[job] = spec.origins
-        return
-    if table == "extras" and job in origins:
-        return
-    if origin not in origins.get(job, ()):
-        raise StateError("The row refers to an unknown job or host.")
+def _check(table: str, values: Row) -> None:
     minimum = 0 if table == "seals" else 1
-    for number in rest:
+    for number in values:
         if isinstance(number, int) and not minimum <= number <= MAX_DOTS:
-            raise StateError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
+            raise ValueError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
     match table:
-        case "manifests":
-            manifest_file.unpack(rest[0])
         case "deltas" | "negatives" | "bases":
-            new_tally().add(compressed.expand(rest[-1]))
+            new_tally().add(compressed.expand(values[-1]))
         case "dead":
-            json.loads(rest[-1])
-    if table == "bases" and not re.fullmatch("[0-9a-f]{40}", rest[2]):
-        raise StateError(f"The digest must be 40 hex digits, got {rest[2]!r}.")
+            json.loads(values[-1])
+    if table == "bases" and not re.fullmatch("[0-9a-f]{40}", values[2]):
+        raise ValueError(f"The digest must be 40 hex digits, got {values[2]!r}.")
 
 
 def _rows(path: Path) -> Generator[tuple[str, Row], None, None]:
