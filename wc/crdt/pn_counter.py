@@ -1,19 +1,6 @@
-"""An in-memory reference model of the delta-state PN-counter map, with one actor per split.
+"""The counter as a small in-memory model. See the package's docstring for the theory.
 
-P maps each applied dot (origin, seq) to that split's word counts, and N is the set of retracted
-dots. A dot's counts never change, so N can refer to the counts in P instead of storing them. A
-word's value is its total over all dots that are in P but not in N. Because N holds no negative
-counts, a retraction can arrive before its split.
-
-Both sets are grow-only and merge by union, so the states form a join-semilattice. Merging is
-commutative, associative and idempotent, and never removes a dot.
-
-For the PN-counter, see Shapiro, Preguiça, Baquero and Zawirski, A comprehensive study of Convergent
-and Commutative Replicated Data Types, INRIA RR-7506, 2011. For delta states, see Almeida, Shoker
-and Baquero, Delta State Replicated Data Types, 2018.
-
-The functions in wc/backends/lua/ implement this model in Redis. Property-based and stateful tests
-check that the two agree.
+The functions in lua/ implement the same merge in Redis, and random tests check that the two agree.
 """
 
 from __future__ import annotations

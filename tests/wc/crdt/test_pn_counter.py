@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import doctest
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+import wc.crdt
 from tests.wc.support.cluster import Cluster
 from tests.wc.support.lockstep import Lockstep
 from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, packed
@@ -203,3 +205,9 @@ def test_digests_differ_if_replicas_have_different_counts_for_a_dot(new_job: Any
         job.twins[name].store.apply("h1", [(1, delta.pack(content))])
     digests = {job.twins[name].store.status(ORIGINS).digest for name in ("h1", "h2")}
     assert len(digests) == 2
+
+
+def test_the_example_in_the_package_docstring_is_correct():
+    result = doctest.testmod(wc.crdt)
+    assert result.attempted
+    assert not result.failed
