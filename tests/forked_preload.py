@@ -25,6 +25,7 @@ MODULES = (
     *("provision.provisioning", "provision.destroy"),
     *("provision.restart", "rich._emoji_codes", "encodings.idna", "encodings.utf_8_sig"),
     *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
+    "wc.stream.stream_run",
 )
 
 for module in MODULES:

@@ -219,7 +219,7 @@ class Observer:
         return None
 
     def _row(self, job: JobFacts | None) -> dict[str, Any]:
-        """Return the driver's latest measurement of a job (wc/stream/recorder.py), or {}."""
+        """Return the driver's latest measurement of a job (wc/driver/recorder.py), or {}."""
         if job is None or job["published"]:
             return {}
         try:

@@ -19,7 +19,7 @@ from tests.end_to_end.support import (
     wait_for_job,
     write_texts,
 )
-from wc.driver.queueing.worker_scale import TOKEN
+from wc.stream.worker_scale import TOKEN
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
 

@@ -8,31 +8,11 @@ mode.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
 from contextlib import suppress
 
-from wc.backends.raft.raft_replica import RaftReplica
+from wc import plugins
 from wc.backends.redis.replica import Replica, local_server, server
-from wc.backends.sentinel.sentinel_replica import SentinelReplica
 from wc.host.config import Config, ConfigError
-
-
-def _servers(config: Config, user: str) -> list[Replica]:
-    password = config.password(user)
-    return [server(address, user, password, config.cuts, config.tls) for address in config.replicas]
-
-
-def _raft(config: Config, user: str) -> list[Replica]:
-    name = config.replicas[0].name
-    return [RaftReplica(name, config.servers, user, config.password(user), config.tls)]
-
-
-_MODES: dict[str, Callable[[Config, str], list[Replica]]] = {
-    "crdt": _servers,
-    "single": _servers,
-    "wait": lambda config, user: [SentinelReplica(config, user)],
-    "raft": _raft,
-}
 
 #: How many seconds a command waits for the sole replica to accept writes, to allow for a restart or
 #: a slow failover. Long-running processes have their own retry loops.
@@ -41,7 +21,11 @@ WRITE_TIMEOUT = {"crdt": 0.0, "single": 5.0, "wait": 15.0, "raft": 5.0}
 
 def open_replicas(config: Config, user: str) -> list[Replica]:
     """Open all replicas as the given Redis user, listing this host's replica first."""
-    return sorted(_MODES[config.replication](config, user), key=lambda r: r.name != config.host)
+    if config.replication not in ("crdt", "single"):
+        return [plugins.load(config.replication)(config, user)]
+    password = config.password(user)
+    addresses = sorted(config.replicas, key=lambda address: address.name != config.host)
+    return [server(address, user, password, config.cuts, config.tls) for address in addresses]
 
 
 def own_replica(config: Config) -> Replica:

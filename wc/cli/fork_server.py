@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from faultline_common import forks
-from wc import requests
+from wc import plugins, requests
 from wc.cli import fork_client, main
 from wc.host import host_program
 from wc.host.config import Config
@@ -55,6 +55,8 @@ def _preload() -> None:
         for node in ast.walk(ast.parse(path.read_bytes())):
             if isinstance(node, ast.ImportFrom) and node.module and node.module != NOT_PRELOADED:
                 __import__(node.module, fromlist=[alias.name for alias in node.names])
+    for mode in ("wait", "raft"):
+        plugins.load(mode)
     "".encode("idna")  # the first connection to Redis would load this codec
     # The parser is cached, and argparse compiles its regular expressions on first use.
     main.parser().parse_args(["top", "--config", "wc.json", "--repair"])

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from faultline_common.wording import plural
+from wc import plugins
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
@@ -158,7 +159,8 @@ class Driver:
                 f"only has replicas on {', '.join(sorted(self.replicas.by_name))}. Add the missing "
                 "hosts back to the inventory, or run `fab delete-job`."
             )
-        run = JobRun(JobContext(spec, folder, self.replicas, self.config))
+        run_class: type[JobRun] = plugins.load("stream run") if spec.stream else JobRun
+        run = run_class(JobContext(spec, folder, self.replicas, self.config))
         manifest = run.outbox.manifest
         splits, size = plural(manifest.total, "split"), plural(manifest.total_bytes, "byte")
         log.info("%s: %s, %s", folder.name, splits, size)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt.delta_archive import Archive
 from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
@@ -18,7 +19,7 @@ class JobContext:
         self.folder = folder
         self.config, self.host = config, config.host
         self.replicas, self.own = replicas, replicas.by_name[config.host]
-        self.counter = replicas.counter(spec.name)
+        self.counter = replicas.counter(spec.name, Archive(folder.path))
         self.store = self.counter.stores[config.host]
         #: The origins that still have a replica, which a change of hosts or mode can take away.
         self.present = [origin for origin in spec.origins if origin in replicas.by_name]

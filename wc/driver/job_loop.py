@@ -41,17 +41,13 @@ from wc.driver.progress_report import ProgressReport
 from wc.driver.publisher import Publisher
 from wc.driver.queueing.adoption import Adoption
 from wc.driver.queueing.outbox import Outbox
-from wc.driver.queueing.stream_outbox import StreamOutbox
 from wc.driver.replaced_files import ReplacedFiles
 from wc.errors import Unavailable
 from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
-from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.replication import record_notes
-from wc.stream import left_out
-from wc.stream.windows import open_windows
 from wc.transfer.saved_result import SavedResult, is_saved
 
 log = logging.getLogger(__name__)
@@ -69,10 +65,14 @@ WORD_BYTES = 16
 class JobRun:
     """Runs one job within a host's driver."""
 
+    #: Whether every split can be enqueued from the start, in which case the loop hurries to do so.
+    is_batch = True
+    compaction_class = MidJobCompaction
+
     def __init__(self, job: JobContext) -> None:
         self.job = job
         self._adoption = Adoption(job, self._outbox)
-        self._compaction = MidJobCompaction(job)
+        self._compaction = self.compaction_class(job)
         self._started = time.time()
         self._informed: set[str] = set()  # replicas on which the job is registered
         self._interval = PollInterval(time.monotonic())
@@ -88,7 +88,6 @@ class JobRun:
         self.outbox: Outbox
         self._manifest_written = 0
         self._load_manifest()
-        self._windows = open_windows(job.counter, job.host, job.spec, job.folder)
 
     def run(self, stopping: Callable[[], bool]) -> None:
         """Run the job until it finishes or is deleted, retrying after failures.
@@ -139,7 +138,7 @@ class JobRun:
         deadline, pause = time.monotonic() + seconds, host_speed.scaled(GLANCE_SECONDS)
         if self._interval.has_just_settled:  # the other replicas are about to settle too
             deadline = min(deadline, time.monotonic() + pause)
-        elif self._interval.is_near_end and not self.job.spec.stream:
+        elif self._interval.is_near_end and self.is_batch:
             with suppress(Unavailable):  # the next iteration reports it
                 while time.monotonic() + pause < deadline:
                     time.sleep(pause)
@@ -152,7 +151,6 @@ class JobRun:
 
     def _turn(self) -> bool:
         """Run one iteration of the loop. Return True if the job has finished on this host."""
-        is_ending = self._end_stream()
         self._load_manifest()
         self._register()
         status = self._status()
@@ -174,17 +172,14 @@ class JobRun:
         status = self._status()
         self._report.note(status, away)
         self._interval.update(status, fold_seconds, time.monotonic())
-        if not all_sent and self.job.spec.stream is None:
+        if not all_sent and self.is_batch:
             self._interval.shorten()  # refill the queue before the workers drain it
         self._report.write()
         self._losses.add_applied(self._report.progress.applied)
         outboxes = (self.outbox, *self._adoption.outboxes.values())
         stalled = self._queue_stall.expired(status.digest, time.monotonic())
         settled = [self._settle(outbox, status, stalled) for outbox in outboxes]
-        is_leader = self.publisher.leadership.is_leader
-        if self._windows and is_leader() and not self._windows.close(status, away):
-            return False
-        if is_ending or not all(settled) or self._recount_replaced():
+        if not self._may_finish(status, away) or not all(settled) or self._recount_replaced():
             return False
         away &= self._adoption.away()  # hosts may have come back during a long iteration
         state = status.comparable, away
@@ -196,7 +191,7 @@ class JobRun:
         dead = self.job.store.dead()
         if self._status().comparable != status.comparable:
             return False  # failed splits that are being retried could look like successes
-        self._end(status, away, dead)
+        self._end(status, self._outcome(status, away, dead))
         return True
 
     # Starting the job.
@@ -219,8 +214,6 @@ class JobRun:
             self._informed.clear()
 
     def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
-        if self.job.spec.stream and isinstance(manifest, StreamManifest):
-            return StreamOutbox(self.job, origin, manifest, self.job.spec.stream)
         return Outbox(self.job, origin, manifest)
 
     def _status(self) -> JobStatus:
@@ -307,22 +300,9 @@ class JobRun:
 
     # Finishing the job.
 
-    def _end_stream(self) -> bool:
-        """Finalize the stream if it is due to end.
-
-        Returns True if the caller must wait because other hosts are still sending splits.
-        """
-        if not isinstance(self.outbox, StreamOutbox):
-            return False
-        is_due = self.outbox.has_ended or self.job.folder.is_ending()
-        if is_due or self.outbox.manifest.revision:
-            self._adoption.stop_stream()
-        if not is_due:
-            return False
-        manifest = self.outbox.finish()
-        if manifest is not None:
-            self.job.folder.replace_manifest(manifest)
-        return manifest is None
+    def _may_finish(self, status: JobStatus, away: set[str]) -> bool:  # noqa: ARG002
+        """Return False to keep the job running. Subclasses can do their own work here."""
+        return True
 
     def _recount_replaced(self) -> bool:
         """Schedule a recount of files replaced during the job. Return True if there are any."""
@@ -331,13 +311,9 @@ class JobRun:
         self._losses.forget(seqs)
         return bool(seqs)
 
-    def _end(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> None:
+    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> dict[str, Any]:
         manifest, progress = self.outbox.manifest, self._report.progress
-        if not isinstance(manifest, StreamManifest):
-            left_out.clear(self.job.folder.path)
-        dead |= left_out.as_dead(self.job.folder.path, self.job.host)
         dead |= self._replaced.mixed
-        shed = self.outbox.figures()["shed"]
         latencies = sorted(self.job.store.latencies())
         extent = self.job.store.extent()
         end = {"counted": self.publisher.counted_at, "ended": time.time(), "away": sorted(away)}
@@ -352,7 +328,7 @@ class JobRun:
             **record_notes.total(self.job.spec, self.job.store, self.job.replicas),
             "job": self.job.name,
             "revision": manifest.revision,
-            "complete": not dead and not shed,
+            "complete": not dead,
             "dead": dead,
             "mixed": self._replaced.mixed,
             "files": manifest.files,
@@ -366,9 +342,9 @@ class JobRun:
             "latency_max": latencies[-1] if latencies else None,
         }
         self._report.write()
-        if isinstance(manifest, StreamManifest):  # exclude dropped splits
-            outcome |= {"files": progress.inputs, "bytes": progress.counted}
-            outcome |= {"shed": shed, "unsent": manifest.unsent}
+        return outcome
+
+    def _end(self, status: JobStatus, outcome: dict[str, Any]) -> None:
         if self.job.config.saves_results:
             outcome["saved"] = self._save_if_small(status)
         self._report.recorder.record()  # take a final sample before the job appears finished

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from faultline_common.wording import plural
-from wc.crdt.compaction import BaseChanged, BaseTooLarge, compact
+from wc.crdt.compaction import BaseChanged, BaseTooLarge
 from wc.crdt.shared_compaction import SharedCompaction
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext
@@ -25,14 +25,11 @@ log = logging.getLogger(__name__)
 MEMORY_PARTS = 4
 #: The share of the memory that deltas may use if their bases would be just as large.
 GROWING_SHARE = 0.4
-#: Compact a stream's deltas when they reach this size. The threshold is lower than for other jobs
-#: because a stream can run indefinitely and every checkpoint has to save all of its deltas.
-STREAM_BYTES = 2 << 20
 #: The typical size of a word and its count in a base, in bytes.
 WORD_BYTES = 27
 #: A base with fewer words than this is cheap to write, even if it saves no memory.
 MANY_WORDS = 100_000
-#: The normal interval between steps, and the delay after an error or an unproductive stream step.
+#: The normal interval between steps, and the delay after an error.
 STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 
 
@@ -48,11 +45,15 @@ class MidJobCompaction:
     deltas that it replaces. The sum leader can tell from its running sum, and lets the others know.
     """
 
+    #: An upper limit on ``compact_bytes``.
+    byte_limit = math.inf
+    #: How long to wait after a step that found nothing to compact.
+    idle_seconds = STEP_SECONDS
+
     def __init__(self, job: JobContext) -> None:
         self._job = job
         self._shared = SharedCompaction(job.counter, job.host, job.present)
-        max_bytes = job.config.compact_bytes
-        self._max_bytes = min(max_bytes, STREAM_BYTES) if job.spec.stream else max_bytes
+        self._max_bytes = min(job.config.compact_bytes, self.byte_limit)
         self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited
         self._mean = 0.0  # average delta size in bytes
         self._has_waited = False  # a growing vocabulary has delayed the first base
@@ -70,14 +71,11 @@ class MidJobCompaction:
             return
         pause = STEP_SECONDS
         try:
-            limits = self._limits(status, is_growing)
-            folded = (
-                self._fold_stream(status, limits) if self._job.spec.stream else self._fold(limits)
-            )
+            folded = self._fold(status, self._limits(status, is_growing))
             if folded:
                 log.info("%s: compacted %s", self._job.name, plural(folded, "split"))
-            elif folded is not None and self._job.spec.stream:
-                pause = RETRY_SECONDS
+            elif folded is not None:
+                pause = self.idle_seconds
         except BaseChanged:
             pause = RETRY_SECONDS
         except (OSError, sqlite3.Error, BaseTooLarge) as error:
@@ -102,7 +100,7 @@ class MidJobCompaction:
         self._shared.release()
 
     def _awaits_first_base(self, status: JobStatus) -> bool:
-        return not self._job.spec.stream and not any(o.through for o in status.origins.values())
+        return not any(o.through for o in status.origins.values())
 
     def _largest_backlog(self, status: JobStatus) -> float:
         """Estimate the most bytes of deltas that any one host has to compact."""
@@ -113,7 +111,7 @@ class MidJobCompaction:
         splits = sum(_unfolded(origin) + _remaining(origin) for origin in status.origins.values())
         return not self._memory or self._mean * splits < GROWING_SHARE * self._memory
 
-    def _fold(self, limits: dict[str, int]) -> int | None:
+    def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:  # noqa: ARG002
         self.has_bases_ahead = bool(limits)
         if self._shared.kept in limits:
             self._shared.keep()
@@ -121,11 +119,6 @@ class MidJobCompaction:
             return self._shared.fold(limits[self._job.host])
         self._shared.release()
         return None
-
-    def _fold_stream(self, status: JobStatus, limits: dict[str, int]) -> int | None:
-        if not any(_unfolded(status.origins[name]) >= dots for name, dots in limits.items()):
-            return None
-        return compact(self._job.counter, self._job.host, self._job.origins, fills_gaps=True) or 0
 
     def _limits(self, status: JobStatus, is_growing: Callable[[], bool]) -> dict[str, int]:
         """For each host, return how many splits may accumulate before they are compacted.

@@ -9,10 +9,10 @@ from typing import Any
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
+from wc.driver.recorder import Recorder
 from wc.errors import Unavailable
 from wc.protocol.replies import HostProgress, Phase
 from wc.replication.progress_reader import ProgressReader
-from wc.stream.recorder import Recorder
 
 log = logging.getLogger(__name__)
 

@@ -34,7 +34,7 @@ class HostProgress(TypedDict, total=False):
     - ``applied``, ``dead``: the numbers of counted and permanently failed splits.
     - ``counted``, ``inputs``: the numbers of bytes and inputs counted so far.
     - ``troubles``: why the driver or workers are waiting.
-    - ``sample``: the driver's latest measurement (wc/stream/recorder.py).
+    - ``sample``: the driver's latest measurement (wc/driver/recorder.py).
     - ``error``: why the host or its Redis is unreachable.
     - ``outcome``: what the driver recorded when the job finished (wc/driver/job_loop.py).
     """

@@ -111,7 +111,7 @@ def recorded_files(job: str) -> list[str]:
     """Return the files with a job's checkpoints, repairs and samples, within the jobs directory.
 
     They are written by wc/replication/checkpoints.py, wc/jobs/repair_logs.py and
-    wc/stream/recorder.py.
+    wc/driver/recorder.py.
     """
     return [".checkpoints.json", f"{job}/repairs.jsonl", f"{job}/samples.jsonl"]
 

@@ -119,7 +119,7 @@ class Injector(threading.Thread):
             self.join()
 
     def figures(self) -> dict[str, Any]:
-        """Return the injector's metrics for the recorder (wc/stream/recorder.py)."""
+        """Return the injector's metrics for the recorder (wc/driver/recorder.py)."""
         until = self._manifest.inputs_until
         with suppress(Unavailable):
             self.backlog = self._queue.backlog(self._origin)

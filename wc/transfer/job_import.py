@@ -16,6 +16,7 @@ from wc.crdt.state_file import StateError
 from wc.crdt.state_merge import StateMerge
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.protocol.replies import ImportedSplits, ImportReply
 
@@ -91,7 +92,10 @@ def read_jobs(path: Path) -> Iterator[state_file.Record]:
         elif job not in origins or (table != "extras" and row[1] not in origins[job]):
             raise ValueError("The row refers to an unknown job or host.")
         elif table == "manifests":
-            manifest_file.unpack(row[2])
+            try:
+                manifest_file.unpack(row[2])
+            except ManifestError as error:
+                raise ValueError(error) from None
 
     return state_file.read(path, check)
 

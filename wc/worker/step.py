@@ -2,7 +2,8 @@
 
 The worker's loop (worker_daemon.py) calls ``Stepper.step`` for each open job.
 
-1. Claim: lease available or expired splits, or start a speculative copy of a straggler.
+1. Claim: lease available or expired splits, or start a speculative copy of a straggler
+   (claim_order.py).
 2. Look up: copy deltas that a replica already has, and drop splits that do not need counting.
 3. Count: count the remaining splits while renewing their leases, and record any failures
    (count_split.py).
@@ -22,15 +23,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from importlib import import_module
-from operator import methodcaller
 from typing import NamedTuple
 
-from faultline_common import host_speed
 from faultline_common.background_call import BackgroundCall
-from wc import hold_points
+from wc import hold_points, plugins
 from wc.backends.backend_types import Claim, Commit
-from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
@@ -43,6 +40,7 @@ from wc.jobs import repair_logs
 from wc.jobs.findings import RecordNotes
 from wc.jobs.spec import JobSpec
 from wc.replication import record_notes
+from wc.worker.claim_order import ClaimOrder
 from wc.worker.commit_variants import Deltas, variants
 from wc.worker.committer import Committer, ShutdownRequested, WaitNote
 from wc.worker.count_split import Failure, SplitAbandoned, count_split, csv_part, reader
@@ -50,15 +48,6 @@ from wc.worker.crash_points import CrashPoints
 from wc.worker.lease_keeper import LeaseKeeper
 
 log = logging.getLogger(__name__)
-
-#: How often to look for a stream's splits outside the local queue.
-SEARCH_SECONDS = 0.1
-#: How often to look for a stream's expired leases, even if new splits cut every search short.
-TAKEOVER_SECONDS = 1.0
-#: How long a worker waits for another host's workers to make the first claim on their own queue.
-HEAD_START_SECONDS = 2.0
-
-Request = Callable[[WorkQueue], list[Claim]]
 
 
 class Counted(NamedTuple):
@@ -105,9 +94,7 @@ class Stepper:
         self._committer = Committer(self.replicas, jobs, self._worker, self.crash, self.stopping)
         self._variants = variants(self.crash)
         self._background = BackgroundCall("commit")
-        self._search_at = 0.0  # monotonic seconds
-        self._takeover_at: dict[str, float] = {}  # stream -> monotonic seconds
-        self._first_seen: dict[str, float] = {}  # job -> monotonic seconds
+        self._orders: dict[tuple[str, float], ClaimOrder] = {}  # by job name and creation time
         self._refused = WaitNote(jobs, self._worker)
         self._work = WorkLog(jobs, self._worker)
 
@@ -145,16 +132,15 @@ class Stepper:
 
         Returns an empty list if there is nothing to claim.
         """
-        refusal = ""
-        for replica, request in self._requests(spec):
+        refusal, order = "", self._order(spec)
+        for replica, request in order.requests():
             if self.stopping():
                 break
             if not replica.available():
                 continue
             try:
                 if claims := request(replica.queue(spec.name)):
-                    if len(claims) == max(2, spec.batch):  # more splits are probably available
-                        self._search_at = 0.0
+                    order.note_claimed(len(claims))
                     return claims
             except Unavailable as error:
                 log.warning("%s", error)
@@ -163,51 +149,11 @@ class Stepper:
         self._refused.write(spec.name, refusal)
         return []
 
-    def _requests(self, spec: JobSpec) -> Iterator[tuple[Replica, Request]]:
-        """Yield requests for claiming splits, in order of preference.
-
-        The worker first looks for new splits and expired leases on its own host. If the input files
-        are shared, it then tries the other hosts. As a last resort, it runs a speculative copy of a
-        straggler.
-
-        For the first HEAD_START_SECONDS, it only helps hosts that have started on their own splits.
-        Otherwise, the first workers to wake up could count all of a small job by themselves.
-
-        During a stream, workers look for splits very often, so they usually check only the local
-        queue. They run the full search every SEARCH_SECONDS, or after claiming a full batch. A
-        search ends at the first split that it finds, so once every TAKEOVER_SECONDS it is repeated
-        until it reaches the expired leases.
-        """
-        host, limit = self.config.host, self.config.max_deliveries
-        lease_ms = int(self.config.lease_seconds * 1000)
-        # Each Redis server holds its own host's queue, plus any queues that its driver has adopted.
-        origins = spec.origins if spec.shared else (host,)
-        by_name = self.replicas.by_name
-        # Each host starts with the next host in the ring, which spreads the load.
-        ring = sorted(
-            by_name.keys() & set(spec.origins) & set(origins), key=lambda o: (o < host, o)
-        )
-        away = [name for name in ring if not by_name[name].available()]
-        # Check another host's adopted queues only if their origins are unreachable from here too.
-        homes = [(by_name[o], origins if o == host else (o, *away)) for o in ring]
-        search_at = min(self._search_at, self._takeover_at.get(spec.name, 0.0))
-        if spec.stream and homes and time.monotonic() < search_at:
-            yield homes[0][0], lambda q: q.claim(self.name, spec.batch, homes[0][1])
-            return
-        self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
-        age = time.monotonic() - self._first_seen.setdefault(spec.name, time.monotonic())
-        defers = age < HEAD_START_SECONDS and host in ring and not (spec.stream or spec.workers)
-        for number, (replica, queues) in enumerate(homes):
-            # Ping first, because a claim that hangs on a partitioned link would delay local files.
-            if number == 1 and spec.stream:
-                self.replicas.ping()
-            claim = "join" if defers and replica.name != host else "claim"
-            yield replica, methodcaller(claim, self.name, spec.batch, queues)
-            if spec.stream:
-                self._takeover_at[spec.name] = time.monotonic() + TAKEOVER_SECONDS
-            yield replica, methodcaller("takeover", self.name, lease_ms, spec.batch, limit, queues)
-        for replica, queues in homes if spec.speculate else []:
-            yield replica, methodcaller("speculate", self.name, 1, queues)
+    def _order(self, spec: JobSpec) -> ClaimOrder:
+        if (key := (spec.name, spec.created)) not in self._orders:
+            order_class = plugins.load("stream claims") if spec.stream else ClaimOrder
+            self._orders[key] = order_class(spec, self.config, self.replicas, self.name)
+        return self._orders[key]
 
     # Look up.
 
@@ -278,8 +224,7 @@ class Stepper:
     def _count_one(self, spec: JobSpec, claim: Claim, notes: RecordNotes) -> bytes | Failure:
         """Count a split, and add what was noticed about its records to ``notes``."""
         if spec.tasks:
-            tasks = import_module("wc.worker.map_reduce_task")  # only map and reduce tasks need it
-            task = tasks.Task(spec, claim, self.replicas, self.config)
+            task = plugins.load("map-reduce task")(spec, claim, self.replicas, self.config)
             leased = self._under_lease(spec.name, claim, task)
             return count_split(spec, claim, self.name, task, lambda: task.counters(leased))
         pieces = reader(spec, claim.split)

@@ -9,7 +9,7 @@ from faultline.experiments.lab import LEASE_SECONDS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, LOWER, about, figure
 from wc.backends.redis.work_queue import STRAGGLER_SECONDS
-from wc.driver.queueing.worker_scale import BUSY_SECONDS
+from wc.stream.worker_scale import BUSY_SECONDS
 
 #: The default rate in files per second. Even a small machine can easily keep up with it.
 RATE = 100

@@ -1,6 +1,6 @@
 """Show a stream's progress, and compute and format its final statistics and windows.
 
-Each host's driver takes a measurement once per second (see wc/stream/recorder.py). Progress is
+Each host's driver takes a measurement once per second (see wc/driver/recorder.py). Progress is
 shown as a live display, or as periodic lines if output is redirected.
 """
 

@@ -3,7 +3,7 @@
     python -I -m provision.agent.programs.scaler
 
 supervisord runs the scaler as root in the host's data directory and forwards the requests that the
-driver prints (wc/driver/queueing/worker_scale.py). The driver can therefore ask for a number of
+driver prints (wc/stream/worker_scale.py). The driver can therefore ask for a number of
 workers, but has no other power over supervisord. A request expires after REQUEST_SECONDS, in case
 the driver has died. If several streams make requests, the largest one applies.
 """

@@ -5,9 +5,9 @@ import pytest
 from tests.wc.support.sample_job import submit_job
 from wc.backends.redis import keys
 from wc.backends.redis.keys import GROUP
-from wc.driver.queueing import stream_outbox
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
+from wc.stream import stream_outbox
 
 pytestmark = pytest.mark.cluster
 

@@ -35,12 +35,12 @@ from tests.wc.support.cluster import Cluster, Node
 from wc import hold_points
 from wc.cli.main import main
 from wc.driver import driver_daemon as driver
+from wc.driver import recorder
 from wc.host import config
 from wc.jobs import wakeup_pipe
 from wc.replication import anti_entropy
-from wc.stream import recorder
 from wc.worker import worker_daemon as worker
-from wc.worker.step import HEAD_START_SECONDS
+from wc.worker.claim_order import HEAD_START_SECONDS
 
 #: The default step of the simulated clock while the whole cluster runs, in seconds.
 TICK = 0.1

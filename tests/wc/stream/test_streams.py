@@ -17,9 +17,10 @@ from faultline_common.files import json_lines
 from wc.backends.redis.keys import JobKeys
 from wc.crdt.compaction import compact
 from wc.crdt.delta_archive import Archive
+from wc.driver import recorder
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
-from wc.stream import arrivals, recorder
+from wc.stream import arrivals
 
 pytestmark = pytest.mark.cluster
 

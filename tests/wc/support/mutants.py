@@ -226,8 +226,8 @@ PROCESSES = (
     ),
     PythonBug(
         "expired leases are never taken over",
-        "wc.worker.step:Stepper._requests",
-        "int(self.config.lease_seconds * 1000)",
+        "wc.worker.claim_order:ClaimOrder._expired",
+        "int(self._config.lease_seconds * 1000)",
         "10**9",
         is_elusive=True,
     ),

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.wc.support.sample_job import submit_job
-from wc.worker.step import HEAD_START_SECONDS
+from wc.worker.claim_order import HEAD_START_SECONDS
 
 pytestmark = pytest.mark.cluster
 

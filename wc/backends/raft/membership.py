@@ -6,7 +6,7 @@ from typing import Any
 
 import redis
 
-from wc.backends.raft.raft_replica import RaftReplica
+from wc.backends.raft.raft_replica import open_replica
 from wc.backends.redis.replica import error_message
 from wc.host.config import Config, ConfigError
 
@@ -19,8 +19,7 @@ class Member:
         if config.host not in names:
             raise ConfigError(f"Host {config.host} does not run a Raft node.")
         self.name, self._first = config.host, names[0]
-        replica, password = config.replicas[0].name, config.password("admin")
-        self.cluster = RaftReplica(replica, config.servers, "admin", password, config.tls)
+        self.cluster = open_replica(config, "admin")
         self._own = self.cluster.nodes.client(self.name)
         self._others = [name for name in names if name != self.name]
 

@@ -21,7 +21,7 @@ from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.guarded_client import Guard, GuardedPipeline, GuardedRedis
-from wc.host.config import ReplicaAddress, TLSFiles
+from wc.host.config import Config, ReplicaAddress, TLSFiles
 
 T = TypeVar("T")
 
@@ -150,3 +150,9 @@ class RaftReplica(Replica):
     def _with_library(self, round_trip: Callable[[], T]) -> T:
         attempt: Any = super()._with_library
         return self.nodes.call(lambda: attempt(round_trip))  # type: ignore[no-any-return]
+
+
+def open_replica(config: Config, user: str) -> RaftReplica:
+    """Connect to the cluster's Raft nodes as the given Redis user."""
+    name = config.replicas[0].name
+    return RaftReplica(name, config.servers, user, config.password(user), config.tls)

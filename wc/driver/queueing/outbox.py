@@ -127,7 +127,7 @@ class Outbox:
         self._job.counter.ask_all(lambda store: store.seal(self.origin, revision, total, retracted))
 
     def figures(self) -> dict[str, Any]:
-        """Return the outbox's metrics for the recorder (wc/stream/recorder.py)."""
+        """Return the outbox's metrics for the recorder (wc/driver/recorder.py)."""
         return {
             "due": self.manifest.total,
             "shed": 0,

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.wc.support.host_config import load_config
-from wc.driver.queueing import worker_scale
-from wc.driver.queueing.worker_scale import WorkerDemand, WorkerScale
+from wc.stream import worker_scale
+from wc.stream.worker_scale import WorkerDemand, WorkerScale
 
 #: The maximum number of inputs in flight.
 LIMIT = 100

@@ -9,13 +9,13 @@ from wc.crdt import bitmap
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
-from wc.driver.queueing.worker_scale import WorkerDemand, WorkerScale
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
 from wc.stream.arrivals import Arrivals
 from wc.stream.injector import Injector
 from wc.stream.windows import Windows
+from wc.stream.worker_scale import WorkerDemand, WorkerScale
 
 #: How often to adjust the number of workers and to close windows.
 SCALE_SECONDS, WINDOW_SECONDS = 1.0, 0.5

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from wc.stream.recorder import halve
+from wc.driver.recorder import halve
 
 
 def test_halving_a_recording_keeps_the_last_sample_and_all_latencies(tmp_path: Path) -> None:

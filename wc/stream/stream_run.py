@@ -1,0 +1,95 @@
+"""The driver's job loop (wc/driver/job_loop.py), extended for streams."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wc.crdt.compaction import compact
+from wc.crdt.status import JobStatus
+from wc.driver.job_context import JobContext
+from wc.driver.job_loop import JobRun
+from wc.driver.mid_job_compaction import RETRY_SECONDS, MidJobCompaction
+from wc.driver.queueing.outbox import Outbox
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.stream import left_out
+from wc.stream.stream_outbox import StreamOutbox
+from wc.stream.windows import open_windows
+
+
+class StreamCompaction(MidJobCompaction):
+    """Compacts every origin on this host's replica, rather than sharing the work.
+
+    Each host then archives all the deltas, which it needs in order to add up a time window.
+    """
+
+    # A stream can run indefinitely, and every checkpoint has to save all of its deltas.
+    byte_limit = 2 << 20
+    idle_seconds = RETRY_SECONDS
+
+    def _awaits_first_base(self, _: JobStatus) -> bool:
+        return False
+
+    def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:
+        origins = status.origins
+        if all(origins[o].applied - origins[o].through < limit for o, limit in limits.items()):
+            return None
+        return compact(self._job.counter, self._job.host, self._job.origins, fills_gaps=True) or 0
+
+
+class StreamRun(JobRun):
+    """Sends a stream's splits when they are due, closes its time windows, and ends it."""
+
+    is_batch = False
+    compaction_class = StreamCompaction
+
+    def __init__(self, job: JobContext) -> None:
+        super().__init__(job)
+        self._windows = open_windows(job.counter, job.host, job.spec, job.folder)
+
+    def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
+        if self.job.spec.stream and isinstance(manifest, StreamManifest):
+            return StreamOutbox(self.job, origin, manifest, self.job.spec.stream)
+        return super()._outbox(origin, manifest)  # it was revised after it ended (ended.py)
+
+    def _turn(self) -> bool:
+        self._is_ending = self._end_stream()
+        return super()._turn()
+
+    def _end_stream(self) -> bool:
+        """Finalize the stream if it is due to end.
+
+        Returns True if the caller must wait because other hosts are still sending splits.
+        """
+        if not isinstance(self.outbox, StreamOutbox):
+            return False
+        is_due = self.outbox.has_ended or self.job.folder.is_ending()
+        if is_due or self.outbox.manifest.revision:
+            self._adoption.stop_stream()
+        if not is_due:
+            return False
+        manifest = self.outbox.finish()
+        if manifest is not None:
+            self.job.folder.replace_manifest(manifest)
+        return manifest is None
+
+    def _may_finish(self, status: JobStatus, away: set[str]) -> bool:
+        is_leader = self.publisher.leadership.is_leader
+        if self._windows and is_leader() and not self._windows.close(status, away):
+            return False
+        return not self._is_ending
+
+    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> dict[str, Any]:
+        manifest, progress = self.outbox.manifest, self._report.progress
+        if not isinstance(manifest, StreamManifest):
+            left_out.clear(self.job.folder.path)
+            return super()._outcome(status, away, dead)
+        dead |= left_out.as_dead(self.job.folder.path, self.job.host)
+        outcome, shed = super()._outcome(status, away, dead), self.outbox.figures()["shed"]
+        return outcome | {
+            "complete": outcome["complete"] and not shed,
+            "files": progress.inputs,  # without the dropped splits
+            "bytes": progress.counted,
+            "shed": shed,
+            "unsent": manifest.unsent,
+        }
