@@ -91,6 +91,16 @@ def test_a_job_warns_whenever_it_guesses_where_a_pass_begins(tmp_path, body, exp
     assert output.split() == expected.split()
 
 
+@pytest.mark.parametrize("size", [2, 5])
+def test_a_job_fails_if_it_would_read_the_same_batch_forever(tmp_path, monkeypatch, size):
+    monkeypatch.setattr(reduce_values, "MAX_PASSES", 100)
+    write(tmp_path, {"helper.py": HELPER})
+    body = f"take = itertools.islice\n while batch := list(take(v, {size})):\n  yield sum(batch)"
+    error = run(tmp_path, f"{START} {body}", text="6\n1\n2\n", code=1)
+    assert "app.py, line 5" in error
+    assert "values = iter(values)" in error
+
+
 def test_a_job_warns_about_a_guess_in_its_combine_function(tmp_path):
     write(tmp_path, {"helper.py": HELPER})
     combine = "def combine(key, v):\n yield sum(itertools.islice(v, 1)) + sum(v)"

@@ -25,7 +25,7 @@ from typing import Any
 
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
-from wc.mapreduce.apps.reduce_values import Loops, Values
+from wc.mapreduce.apps.reduce_values import REMEDY, Loops, Values
 from wc.mapreduce.ordered_encoding import NotEncodable, encode_typed
 
 Function = Callable[[Any, Any], Iterable[Any]]
@@ -92,8 +92,7 @@ class App:
         return self.noticed | {
             f"{self.locations.format(*loop)}: The app reads a key's values more than once, and it "
             "is unclear whether it means to start again or to continue, so the output may be "
-            "wrong. Begin the function with `values = list(values)` to start again each time, or "
-            "with `values = iter(values)` to continue."
+            f"wrong. {REMEDY}"
             for loop in (self.loops.unclear if self.loops else ())
         }
 

@@ -8,9 +8,10 @@ Others treat them as an iterator, and expect each loop to continue from the prev
 
     while batch := list(islice(values, 100)):
 
-Both make the same calls, so we guess from the line of source that began the previous loop.
-The guess can be wrong, so the job warns about every further loop, with two exceptions: a loop that
-starts again after a complete pass, and one that reads what is left after calls to next().
+For a key with a few values, both make exactly the same calls, so only the source can tell them
+apart. We go by the line that began the previous loop. This is a guess, so the job warns whenever a
+loop follows an unfinished one or finds no values left, and fails if it never stops starting again.
+An app avoids the guess with `values = list(values)` or `values = iter(values)`.
 """
 
 from __future__ import annotations
@@ -37,6 +38,12 @@ from wc.mapreduce.ordered_encoding import decode_cached
 BATCH = 200
 #: A key's values are moved to a temporary file once they exceed this many bytes.
 MEMORY_BYTES = 8 << 20
+#: After this many passes over one key's values, the app must be waiting for them to run out.
+MAX_PASSES = 1_000_000
+REMEDY = (
+    "Begin the function with `values = list(values)` to start again each time, or with "
+    "`values = iter(values)` to continue."
+)
 
 
 class Values:
@@ -45,20 +52,21 @@ class Values:
     ``items`` must be a list or a Spool.
     """
 
-    __slots__ = ("_code", "_cursor", "_is_continued", "_items", "_line", "_loops")
+    __slots__ = ("_code", "_cursor", "_is_continued", "_items", "_line", "_loops", "_passes")
     _cursor: Any  # a generator
     _code: CodeType | None
 
     def __init__(self, items: Iterable[Any], loops: Loops) -> None:
         self._items, self._loops = items, loops
         self._line = 0  # where the latest loop began, or -1 if the app has only called next()
+        self._passes = 0
 
     def __iter__(self) -> Iterator[Any]:
         caller = sys._getframe(1)
         if not self._line or self._starts_again():
             if self._line and self._cursor.gi_frame:  # The previous loop has not finished.
                 self._warn()
-            self._cursor, self._is_continued = _read(self._items), False
+            self._begin_pass()
         else:
             has_ended = not self._cursor.gi_frame
             self._is_continued = has_ended or self._cursor.gi_suspended
@@ -73,7 +81,7 @@ class Values:
         if follows_loop := self._line > 0 and self._has_ended():
             self._warn()
         if not self._line or (follows_loop and self._starts_again()):
-            self._cursor, self._is_continued = _read(self._items), False
+            self._begin_pass()
             self._code, self._line = None, -1
         return next(self._cursor)
 
@@ -84,6 +92,14 @@ class Values:
 
     def __bool__(self) -> bool:
         return True  # Every key has a value.
+
+    def _begin_pass(self) -> None:
+        if self._passes == MAX_PASSES:
+            raise RuntimeError(
+                f"The values were read from the start {MAX_PASSES:,} times. {REMEDY}"
+            )
+        self._passes += 1
+        self._cursor, self._is_continued = _read(self._items), False
 
     def _has_ended(self) -> bool:
         return not self._cursor.gi_frame
