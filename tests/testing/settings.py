@@ -3,6 +3,7 @@
 import threading
 from dataclasses import dataclass
 from functools import cache
+from types import SimpleNamespace
 from uuid import uuid4
 
 import redis
@@ -10,6 +11,7 @@ import redis
 KEY = str(uuid4())
 LEVEL = DELETED = "weak"
 OPTIONS = {"quorum": 1}
+STATE = SimpleNamespace(quorum=1, mutex=threading.Lock())
 UNSET = object()
 DB = redis.Redis(db=1)
 LOCK = DB.lock(str(uuid4()))

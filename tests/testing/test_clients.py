@@ -218,6 +218,7 @@ def visible_values():
         "cached": settings.run_id(),
         "sentinel": settings.is_unset(),
         "unpicklable object": settings.STORE.table,
+        "unpicklable namespace": settings.STATE.quorum,
         "library object": settings.LOCK.name,
         "library module": redis.VERSION,
         "library class": redis.Redis().ping(),
@@ -233,7 +234,7 @@ def reports_values(history, host):
 @pytest.mark.parametrize("level", ["very/strong"])
 def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     """The values are random or patched, so a client cannot get them by importing the modules."""
-    settings.OPTIONS["quorum"] = 2
+    settings.OPTIONS["quorum"] = settings.STATE.quorum = 2
     settings.run_id()
     monkeypatch.setattr(settings, "LEVEL", level)
     monkeypatch.delattr(settings, "DELETED")

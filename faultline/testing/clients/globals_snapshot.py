@@ -5,8 +5,15 @@ it would also get its own `KEY = uuid4()`, and miss anything that the test chang
 So whenever a client imports one of the user's modules, it asks the test for a snapshot of that
 module (`Modules`) and replaces any values that differ (`install_import_hook`).
 
-Installed packages keep process-specific state in their globals, so their snapshots contain only the
-values that were changed with `monkeypatch` or `mock.patch`.
+1. A value that can be pickled is copied.
+2. A class, a function or an object that cannot be pickled comes from the client's own import, and
+   these rules apply to its parts. If the test has put something different in its place, and that
+   cannot be pickled, the client fails when it uses the value (`Unavailable`).
+3. Installed packages keep process-specific state in their globals, so only the values that were
+   changed with `monkeypatch` or `mock.patch` are copied.
+
+cloudpickle is not enough by itself. It refuses a function that uses a global lock or connection,
+and it silently misses patched packages and modules that are imported inside a function.
 """
 
 from __future__ import annotations
@@ -36,6 +43,7 @@ from types import (
     MemberDescriptorType,
     MethodType,
     ModuleType,
+    SimpleNamespace,
 )
 from typing import Any, NoReturn
 
@@ -54,6 +62,8 @@ HIDDEN: dict[type, tuple[str, ...]] = {
     classmethod: ("__func__",),
     partial: ("func", "args", "keywords"),
 }
+#: Standard types that hold only what the user put in them.
+CONTAINERS = (*HIDDEN, dict, list, tuple, SimpleNamespace)
 #: The names under which libraries keep the server that a connection leads to.
 SETTINGS = ("host", "port", "db", "database", "url", "base_url", "dsn")
 #: The directories of the standard library and of faultline itself.
@@ -249,7 +259,7 @@ class Modules:
             return {}
         if is_a(value, type):
             return {name: part for name, part in parts.items() if not self._is_metadata(name, part)}
-        if type(value).__module__ in self._own or is_a(value, (*HIDDEN, dict, list, tuple)):
+        if type(value).__module__ in self._own or is_a(value, CONTAINERS):
             return parts
         # For a library's object, such as a distributed lock, copy only names and addresses.
         return {
