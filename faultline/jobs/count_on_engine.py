@@ -17,12 +17,11 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 
 from faultline.jobs import input_notes, input_patterns
+from faultline.jobs.job_lookup import IncompleteJobError
 from faultline.jobs.job_request import JobRequest, job_request
 from faultline.jobs.progress.top_words import table
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import (
-    FAILED,
-    CommandError,
     Interrupted,
     UsageError,
     handle_hangup,
@@ -67,13 +66,6 @@ CLUSTER_OPTIONS = {
 REDUCES = count(1, int(MAP_REDUCE_OPTIONS["reduces"].maximum or 0))
 
 
-class TaskFailed(CommandError):
-    """A task failed on every attempt, for example because its input is invalid."""
-
-    kind = "job"
-    code = FAILED
-
-
 def count_on_engine(
     inventory: Inventory, inputs: list[str], given: Mapping[str, Any], top: int, listener: Listener
 ) -> Result[JobResult]:
@@ -94,7 +86,7 @@ def count_on_engine(
     except (CannotRunJob, InputError, OSError) as error:
         raise UsageError(str(error)) from None
     except AppError as error:
-        raise TaskFailed(f"The job failed, and wrote no output. {error}") from None
+        raise IncompleteJobError(f"The job failed, and wrote no output. {error}") from None
     except KeyboardInterrupt:
         raise Interrupted("The job was interrupted. Run the command again to start over.") from None
     words, rate = plural(answer["distinct"], "distinct word"), answer["bytes"] / answer["seconds"]

@@ -18,7 +18,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from faultline.wc_client.job_hosts import JobHosts
-from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.exit_codes import FAILED, CommandError
 from faultline_common.reporting.formats import format_list
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
@@ -37,6 +37,13 @@ class JobError(CommandError):
     """A job could not be found, started or changed as requested."""
 
     kind = "job"
+
+
+class IncompleteJobError(CommandError):
+    """The job produced no output because the app is wrong or some tasks failed permanently."""
+
+    kind = "job"
+    code = FAILED
 
 
 @dataclass(frozen=True)

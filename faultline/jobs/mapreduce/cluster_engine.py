@@ -19,7 +19,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from faultline.jobs import job_lookup, old_jobs
-from faultline.jobs.job_lookup import JobError
+from faultline.jobs.job_lookup import IncompleteJobError, JobError
 from faultline.jobs.job_request import require_same
 from faultline.jobs.mapreduce import job_output
 from faultline.jobs.mapreduce.cluster_request import MapReduceRequest
@@ -33,10 +33,10 @@ from faultline.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline_common.files.redaction import printable
-from faultline_common.reporting.exit_codes import FAILED, CommandError, Detached
+from faultline_common.reporting.exit_codes import Detached
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
-from faultline_common.wording import plural, sentence
+from faultline_common.wording import sentence
 from provision.connect.contract import CommandFailed, ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise
@@ -48,8 +48,8 @@ from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import VERSION, Tasks
+from wc.mapreduce import job_summary
 from wc.mapreduce.apps.combiner_check import evenly
-from wc.mapreduce.job_summary import maps_warning, require_usable_records
 from wc.requests.input_requests import ListFiles, Row
 from wc.requests.map_reduce_requests import (
     AppReply,
@@ -72,13 +72,6 @@ WHOLE = 4
 Platforms = Mapping[str, PlatformReply]
 
 
-class IncompleteJobError(CommandError):
-    """The job produced no output because the app is wrong or some tasks failed permanently."""
-
-    kind = "job"
-    code = FAILED
-
-
 def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:
     begun: list[str] = []
     with JobHosts(inventory) as cluster:
@@ -93,11 +86,7 @@ def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) 
             ) from None
     for warning in summary["warnings"]:
         listener.warn(warning)
-    text = (
-        f"{summary['output']}: {plural(summary['lines'], 'line')} in {summary['seconds']:.1f} s "
-        f"({plural(summary['maps'], 'map task')}, {plural(summary['reduces'], 'reduce task')})"
-    )
-    return Result(cast(Output, summary), [text])
+    return Result(cast(Output, summary), [job_summary.line(summary)])
 
 
 def _run(  # noqa: PLR0915
@@ -139,7 +128,7 @@ def _run(  # noqa: PLR0915
             for row in rows
         ]
         wanted_maps = request.options["maps"]
-        warnings += maps_warning(wanted_maps, files) + findings.uncommitted_notes()
+        warnings += job_summary.maps_warning(wanted_maps, files) + findings.uncommitted_notes()
         if tasks.version >= 3 and app["combines"]:
             warnings += _check_combiner(cluster, next(iter(hosts)), tasks, files)
 
@@ -274,7 +263,7 @@ def _map_counters(cluster: JobHosts, job: str) -> Counter[str]:
     answer = cluster.call_first(cluster.inventory.replicas, ReadTop(job=job, limit=0))
     counted = Counter(dict(answer["words"]))
     try:
-        require_usable_records(counted)
+        job_summary.require_usable_records(counted)
     except AppError as error:
         raise IncompleteJobError(str(error)) from None
     return counted

@@ -8,7 +8,6 @@ symlink.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import secrets
 import shutil
@@ -81,6 +80,8 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
     The result has the keys "verdict", "output", "parts", "differences" and "reason", as described
     in counts/verify.py. ``report`` is called with progress messages.
     """
+    from wc.mapreduce.formats.output_directory import digests  # noqa: PLC0415 - slow to import
+
     tasks = spec.tasks
     assert tasks  # noqa: S101 - narrows the type
     answer = {"verdict": UNKNOWN, "output": tasks.output, "parts": 0, "differences": []}
@@ -96,7 +97,8 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
 
     try:
         if is_output_local(cluster.inventory, tasks.output):
-            actual = _digests(Path(tasks.output))
+            with acting_as_owner(Path(tasks.output)):
+                actual = digests(tasks.output)
         else:
             actual = cluster.call_first(cluster.inventory.origins, DigestOutput(tasks=tasks))
         expected = cluster.first(expect, cluster.inventory.origins)
@@ -111,20 +113,6 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
         "differences": differences,
         "reason": "",
     }
-
-
-def _digests(output: Path) -> dict[str, str]:
-    """Map the name of each part file to its SHA-256 hash.
-
-    Raises OSError if the output cannot be read.
-    """
-    digest_by_name = {}
-    with acting_as_owner(output):
-        for path in sorted(output.iterdir()):
-            if path.name != SUCCESS and not contents.is_record(path.name):
-                with path.open("rb") as file:
-                    digest_by_name[path.name] = hashlib.file_digest(file, "sha256").hexdigest()
-    return digest_by_name
 
 
 def is_output_local(inventory: Inventory, output: str) -> bool:
