@@ -195,13 +195,13 @@ def _end(cluster: JobHosts, spec: JobSpec) -> bool:
             f"Job {name} is not a stream. Run `fab cancel-job --job {name}` to stop and delete it."
         )
     hosts = job_lookup.all_origins(cluster, spec)
-    answers = cluster.call_each(hosts, EndStream(job=name))
-    if failed := [answer for answer in answers.values() if isinstance(answer, HostError)]:
+    answers, errors = split_results(cluster.call_each(hosts, EndStream(job=name)))
+    if failed := errors.values():
         raise JobError(
             f"Stream {name} could not be stopped on every host. {' '.join(map(sentence, failed))} "
             f"Run `fab end-stream --job {name}` again when all hosts are reachable."
         )
-    return any(isinstance(a, HostError) or not a["had_ended"] for a in answers.values())
+    return not all(answer["had_ended"] for answer in answers.values())
 
 
 def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:

@@ -233,9 +233,9 @@ class Cluster:
             yield "No worker called XAUTOCLAIM to take over abandoned files."
         yield f"The grader waited for {PATIENCE_SECONDS:g} s."
 
-    def count(self, hosts: Sequence[str] = HOSTS, each: int = BATCH) -> None:
-        self.add(hosts, each)
-        self.finish(hosts)
+    def count(self, each: int = BATCH) -> None:
+        self.add(each=each)
+        self.finish()
 
     def cut(self, cuts: Cuts, *, is_noted: bool = True) -> None:
         self.network.cut(cuts, self.task.seconds)
