@@ -47,6 +47,10 @@ from wc.verify import count_table
 #: How long to wait for the replicas to converge and publish, and how often to poll, in seconds.
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
 
+Report = Callable[[str], None]
+#: Receives an origin, and the numbers of its bytes that have been recounted and that it has in all.
+RecountProgress = Callable[[str, int, int], None]
+
 
 class Verdict(TypedDict, total=False):
     """The result of comparing a job's counts or output with an independent recount.
@@ -140,11 +144,7 @@ def with_uncounted(answer: Verdict, files: UncountedFiles | None) -> Verdict:
 
 
 def verify_job(
-    cluster: JobHosts,
-    name: str,
-    limit: int,
-    report: Callable[[str], None],
-    without: Sequence[str] = (),
+    cluster: JobHosts, name: str, limit: int, report: Report, without: Sequence[str] = ()
 ) -> Verdict:
     """Verify a job and return the verdict.
 
@@ -218,11 +218,7 @@ def verify_job(
 
 
 def _require_all_files(
-    cluster: JobHosts,
-    spec: JobSpec,
-    answer: Verdict,
-    hosts: Sequence[Host],
-    report: Callable[[str], None],
+    cluster: JobHosts, spec: JobSpec, answer: Verdict, hosts: Sequence[Host], report: Report
 ) -> Verdict:
     """Check that a valid job has not missed any files. A stream need not send them all."""
     if answer["verdict"] != verdicts.VALID or spec.stream:
@@ -238,7 +234,7 @@ def _require_all_files(
 
 
 def _require_saved(
-    cluster: JobHosts, answer: Verdict, hosts: Sequence[Host], report: Callable[[str], None]
+    cluster: JobHosts, answer: Verdict, hosts: Sequence[Host], report: Report
 ) -> Verdict:
     """Save a valid job's result on ``hosts``. If none can, change the verdict to unknown."""
     job, durability = answer["job"], cluster.inventory.redis.durability
@@ -303,8 +299,8 @@ def _unfinished(job: JobState | None, replies: dict[str, HostState]) -> str:
 
 
 def _recount_reporter(
-    outcomes: dict[str, Answer], origins: Sequence[str], report: Callable[[str], None]
-) -> Callable[[str, int, int], None]:
+    outcomes: dict[str, Answer], origins: Sequence[str], report: Report
+) -> RecountProgress:
     """Return a function that takes the bytes recounted for one origin, and reports the total."""
     read: dict[str, int] = {}
     of_total = ""
@@ -321,7 +317,7 @@ def _recount_reporter(
 def _recount_job(
     cluster: JobHosts,
     spec: JobSpec,
-    report: Callable[[str, int, int], None],
+    report: RecountProgress,
     hosts: Sequence[Host],
     files: ExitStack,
 ) -> _Recount:
@@ -345,10 +341,7 @@ def _recount_job(
 
 
 def _recount_shares(
-    cluster: JobHosts,
-    spec: JobSpec,
-    report: Callable[[str, int, int], None],
-    hosts: Sequence[Host],
+    cluster: JobHosts, spec: JobSpec, report: RecountProgress, hosts: Sequence[Host]
 ) -> Counter[str]:
     """Count the words in a job's input on the given hosts.
 

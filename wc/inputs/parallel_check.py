@@ -30,6 +30,7 @@ from wc.jobs.findings import Findings
 
 Batch = TypeVar("Batch")
 Result = TypeVar("Result")
+Check = Callable[[Batch, Findings | None], Result]
 
 #: The minimum amount of work that justifies starting a helper, and how long to check files
 #: before estimating the remaining work. The first few files take much longer than the rest.
@@ -44,9 +45,7 @@ BOOTSTRAP = (
 
 
 def check_all(
-    check: Callable[[Batch, Findings | None], Result],
-    batches: Sequence[Batch],
-    findings: Findings | None,
+    check: Check[Batch, Result], batches: Sequence[Batch], findings: Findings | None
 ) -> Generator[Result, None, None]:
     """Yield ``check(batch, findings)`` for each batch, in order. ``check`` must be picklable.
 
@@ -66,10 +65,7 @@ def check_all(
 
 
 def _with_helpers(
-    check: Callable[[Batch, Findings | None], Result],
-    batches: Sequence[Batch],
-    findings: Findings | None,
-    helpers: int,
+    check: Check[Batch, Result], batches: Sequence[Batch], findings: Findings | None, helpers: int
 ) -> Iterator[Result]:
     idle: SimpleQueue[Any] = SimpleQueue()
     current = _job_wide(findings)
