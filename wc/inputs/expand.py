@@ -67,8 +67,24 @@ def expand(
         ]
     if storage.is_url(pattern):
         files, problems = _expand_url(pattern, reading, findings)
-        _require_good(pattern, files, problems, findings, none_ok=none_ok)
-        return files
+    else:
+        files, problems = _expand_local(pattern, reading, findings, progress)
+
+    if problems:
+        lines = "\n  ".join(_abridged(problems))
+        inputs = plural(len(problems) + len(files), "input")
+        raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
+    if not files and not none_ok:
+        reason = "" if storage.is_url(pattern) else _no_match_reason(pattern)
+        notes = findings.uncommitted_notes() if findings else []
+        raise InputError(" ".join([f"No files match {pattern}.{reason}", *notes]))
+    return files
+
+
+def _expand_local(
+    pattern: str, reading: Reading, findings: Findings | None, progress: Callable[[int], None]
+) -> tuple[list[InputFile], list[str]]:
+    """Like `_expand_url`, for a local glob."""
     if not os.path.isabs(pattern):
         raise InputError(
             f"{pattern} must be an absolute path, because each host has its own working directory."
@@ -79,15 +95,15 @@ def expand(
     paths = _list(pattern, name, lambda: progress(0))
     paths = [match for match in paths if _is_committed(match[0], pattern, findings)]
     batches = [paths[at : at + PROGRESS_FILES] for at in range(0, len(paths), PROGRESS_FILES)]
-    files, problems = [], []
+    files: list[InputFile] = []
+    problems = []
     with closing(check_all(partial(_inspect_batch, reading), batches, findings)) as results:
         for valid, invalid in results:
             files += map(InputFile._make, valid)
             problems += invalid
             if len(batches) > 1:
                 progress(len(files))
-    _require_good(pattern, files, problems, findings, none_ok=none_ok)
-    return files
+    return files, problems
 
 
 def _list(pattern: str, name: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
@@ -140,24 +156,6 @@ def _inspect_batch(
     return files, problems
 
 
-def _require_good(
-    pattern: str,
-    files: list[InputFile],
-    problems: list[str],
-    findings: Findings | None,
-    *,
-    none_ok: bool,
-) -> None:
-    if problems:
-        lines = "\n  ".join(_abridged(problems))
-        inputs = plural(len(problems) + len(files), "input")
-        raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
-    if not files and not none_ok:
-        reason = "" if storage.is_url(pattern) else _no_match_reason(pattern)
-        notes = findings.uncommitted_notes() if findings else []
-        raise InputError(" ".join([f"No files match {pattern}.{reason}", *notes]))
-
-
 def expand_all(
     patterns: Collection[str],
     reading: Reading,
@@ -171,16 +169,14 @@ def expand_all(
     Raises the same errors as ``expand``. Unless ``none_ok`` is set, every pattern must match.
     """
     files: list[InputFile] = []
+
+    def report(seen: int) -> None:
+        progress(len(files) + seen)
+
     for pattern in patterns:
-        if (before := len(files)) % PROGRESS_FILES == 0:
-            progress(before)
-        files += expand(
-            pattern,
-            reading,
-            findings,
-            none_ok=none_ok,
-            progress=lambda seen, before=before: progress(before + seen),  # type: ignore[misc]
-        )
+        if len(files) % PROGRESS_FILES == 0:
+            progress(len(files))
+        files += expand(pattern, reading, findings, none_ok=none_ok, progress=report)
     if len(patterns) == 1:
         return files
     files = list({file.path: file for file in files}.values())
