@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -45,14 +45,14 @@ def _gauge(name: str, text: str, labels: list[str], rows: dict[Any, float]) -> M
     return gauge
 
 
+def _host_gauge(name: str, text: str, by_host: Mapping[str, float]) -> Metric:
+    return _gauge(name, text, ["host"], {(host,): number for host, number in by_host.items()})
+
+
 def _hosts(status: dict[str, Any]) -> Iterator[Metric]:
     hosts = status["hosts"]
-    yield _gauge(
-        "faultline_host_up",
-        "Whether the host is reachable.",
-        ["host"],
-        {(name,): not host["error"] for name, host in hosts.items()},
-    )
+    is_up = {name: not host["error"] for name, host in hosts.items()}
+    yield _host_gauge("faultline_host_up", "Whether the host is reachable.", is_up)
     processes = [(name, process) for name, host in hosts.items() for process in host["processes"]]
     yield _gauge(
         "faultline_process_up",
@@ -88,31 +88,20 @@ def _hosts(status: dict[str, Any]) -> Iterator[Metric]:
 
 def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
     replicas = status["replicas"]
-    yield _gauge(
-        "redis_up",
-        "Whether the host's replica is reachable.",
-        ["host"],
-        {(name,): replica["reachable"] for name, replica in replicas.items()},
-    )
-    measured = {name: replica for name, replica in replicas.items() if replica["redis"]}
-    yield _gauge(
-        "redis_memory_used_bytes",
-        "Memory used by the replica's Redis server.",
-        ["host"],
-        {(name,): replica["redis"]["memory"] for name, replica in measured.items()},
-    )
-    yield _gauge(
+    is_up = {name: replica["reachable"] for name, replica in replicas.items()}
+    yield _host_gauge("redis_up", "Whether the host's replica is reachable.", is_up)
+    used = {name: one["redis"]["memory"] for name, one in replicas.items() if one["redis"]}
+    yield _host_gauge("redis_memory_used_bytes", "Memory used by the replica's Redis server.", used)
+    yield _host_gauge(
         "faultline_replica_applied_splits",
         "Number of splits the replica has applied for the latest job.",
-        ["host"],
-        {(name,): replica["applied"] for name, replica in replicas.items()},
+        {name: replica["applied"] for name, replica in replicas.items()},
     )
-    missing = {(n,): r["missing"] for n, r in replicas.items() if r.get("missing") is not None}
+    missing = {n: r["missing"] for n, r in replicas.items() if r.get("missing") is not None}
     if missing:
-        yield _gauge(
+        yield _host_gauge(
             "faultline_replica_missing_splits",
             "Number of splits the replica is missing for the latest job, compared with its peers.",
-            ["host"],
             missing,
         )
     yield _gauge(
