@@ -128,8 +128,7 @@ def submit(
     job = Submission(spec, shares, request.listed or findings.listed)
     del shares  # free the memory, since there may be millions of files
     first, *others = spec.origins
-    _prepare_unreachable(cluster, job, names)
-    results_or_raise(prepare(cluster, job, others))
+    _prepare_all(cluster, job, others, names)
     begun(spec.name)
     cluster.call(
         cluster.inventory.host(first), PrepareJob(submission=job.request(first), activate=True)
@@ -185,9 +184,7 @@ def submit_stream(
     shares = files_by_origin(cluster, request, report, findings)
     request = replace(request, stream=at_full_rate(stream, shares), utf16=findings.utf16)
     spec = specify(cluster.inventory, request, shares)
-    job = Submission(spec, shares)
-    _prepare_unreachable(cluster, job, names)
-    results_or_raise(prepare(cluster, job, spec.origins))
+    _prepare_all(cluster, Submission(spec, shares), spec.origins, names)
     results_or_raise(activate(cluster, spec))
     return SubmittedJob(spec, attached=False, findings=findings)
 
@@ -325,17 +322,17 @@ def prepare(
     )
 
 
-def _prepare_unreachable(
-    cluster: JobHosts, job: Submission, names: job_lookup.Names | None
+def _prepare_all(
+    cluster: JobHosts, job: Submission, origins: Iterable[str], names: job_lookup.Names | None
 ) -> None:
-    """Try to store the job on any hosts that were unreachable during the job name lookup.
+    """Store a job on the given hosts. Raises HostError on failure.
 
-    One of these hosts may already have started a job with the same name. To avoid overwriting that
-    job elsewhere, call this function before storing the new job on any other host. Raises HostError
-    on failure.
+    Hosts that were unreachable during the name lookup go first. One of them may already have
+    started a job with the same name, which must not be overwritten on the other hosts.
     """
     if names and names.unreachable:
         results_or_raise(prepare(cluster, job, names.unreachable))
+    results_or_raise(prepare(cluster, job, origins))
 
 
 def activate(
