@@ -59,9 +59,11 @@ def top(
     If ``each`` is true, show every host's counts side by side. A limit of 0 returns all words.
     """
     with JobHosts(inventory) as cluster:
-        name, state = _state(cluster, job)
+        name, states = host_states(cluster, job)
         words = ask_top(cluster, name, limit, hosts, repair=repair)
-        answer = with_job_state(words, _state(cluster, name)[1] if repair else state)
+        if repair:
+            states = host_states(cluster, name)[1]
+        answer = with_job_state(words, job_state(name, states))
         if each:
             answer["replicas"] = _top_of_each(cluster, name, limit, hosts)
     return _result(answer)
@@ -72,9 +74,9 @@ def count(
 ) -> Result[Counts]:
     """Look up the counts of specific words. ``hosts`` and ``each`` work as in `top`."""
     with JobHosts(inventory) as cluster:
-        name, state = _state(cluster, job)
+        name, states = host_states(cluster, job)
         found = cluster.call_first(hosts, CountWords(job=name, words=list(words)))
-        answer = with_job_state(found, state)
+        answer = with_job_state(found, job_state(name, states))
         if each:
             answer["replicas"] = _count_on_each(cluster, name, words, hosts)
     return _result(answer)
@@ -111,11 +113,6 @@ def _by_replica(answers: Mapping[str, Words | HostError]) -> dict[str, Answer]:
         else {"applied": answer["applied"], "words": answer["words"]}
         for name, answer in answers.items()
     }
-
-
-def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
-    name, answers = host_states(cluster, job)
-    return name, job_state(name, answers)
 
 
 def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]:

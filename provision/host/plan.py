@@ -73,7 +73,9 @@ class Plan:
             self.reporter.counts[self.name].ok += sum(type(action) is NoOp for action in actions)
             restarts = {name for action in todo for name in action.notify}
             if restarts and not self.options.check:
-                self._add_pending(sorted(restarts))
+                # Record the restarts before changing any file, in case this run is interrupted.
+                paths = " ".join(f"{self.pending_folder}/{name}" for name in sorted(restarts))
+                self.connector.run(f"mkdir -p {self.pending_folder} && touch {paths}")
             for action in actions:
                 if isinstance(action, StepHeading):
                     self.reporter.step(self.name, action.reason)
@@ -83,11 +85,6 @@ class Plan:
                 facts = gather(self.host)
             elif todo:
                 facts = replace(facts, pending=facts.pending | restarts, stale=True)
-
-    def _add_pending(self, names: Sequence[str]) -> None:
-        """Mark programs as needing a restart. Call this before changing their files."""
-        paths = " ".join(f"{self.pending_folder}/{name}" for name in names)
-        self.connector.run(f"mkdir -p {self.pending_folder} && touch {paths}")
 
     def _perform(self, action: Action) -> None:
         self.restarted.update(action.restarts if isinstance(action, Command) else ())
