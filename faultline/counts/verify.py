@@ -48,7 +48,7 @@ from wc.verify import count_table
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
 
 Report = Callable[[str], None]
-#: Receives an origin, and the numbers of its bytes that have been recounted and that it has in all.
+#: Called with an origin, the bytes recounted so far, and the total bytes.
 RecountProgress = Callable[[str, int, int], None]
 
 
@@ -383,7 +383,8 @@ def _compare_table(
     """Compare each replica with the expected counts in ``table``.
 
     Replicas are normally identical, so the first is compared word by word while the others compute
-    a digest of their counts. They repeat the comparison unless they equal a correct first replica.
+    a digest of their counts. If the first is correct, replicas with the same digest are correct
+    too. All remaining replicas are then compared word by word.
     """
     # Each request loads a whole replica into memory, so limit how many run on one machine.
     is_local = cluster.inventory.cluster.connection in LOCAL

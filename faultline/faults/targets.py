@@ -113,8 +113,8 @@ def select(
 def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
     """Return the processes called `name` that match --host and --worker.
 
-    The name "worker" matches all workers. If no name is given, it defaults to "worker" when
-    --worker is used, and otherwise to the user's program if there is only one.
+    The name "worker" matches all workers. It is the default with --worker. Otherwise the default
+    is the user's program, provided that the inventory has exactly one.
     """
     inventory = request.inventory
     names = {

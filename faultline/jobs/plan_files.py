@@ -1,8 +1,8 @@
 """List a job's input files on the hosts, and decide which host will count each of them.
 
 A job's files are listed on one host if the files are shared, or if the cluster has a single
-replica. That is only right if the other hosts have no matching files, or have identical copies, so
-planning also makes sure that a job does not skip files that only some SSH hosts have.
+replica. This could miss files that exist only on other SSH hosts. Planning therefore checks that
+the other hosts have either identical copies or no matching files.
 """
 
 from __future__ import annotations

@@ -227,8 +227,8 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
         input=request.input,
         **JOB_OPTIONS.stored_fields(request.options),
         split_bytes=split,
-        # Do not batch tasks, which can be slow, or splits without deltas, which are committed one
-        # at a time.
+        # Tasks are not batched because they can be slow. Splits without deltas are not batched
+        # because they are committed one at a time.
         batch=max(1, min(max_splits, BATCH_BYTES // mean, BATCH_FILES // files_in_split))
         if has_deltas and not request.tasks
         else 1,

@@ -1,9 +1,13 @@
 """List what happened around a violation: the guilty operations, the faults and the log lines.
 
-The logs rarely fit, so their lines compete for the space. A line is more likely to be shown if it
-is close to a guilty operation or a fault, if it mentions a guilty value, an election or an error,
-and if few lines like it, or from the same log, are shown already. A message that a program also
-logged before the clients began is part of its normal start-up, even if it is a warning.
+The logs rarely fit, so their lines compete for the space. A line ranks higher if:
+
+- It is close to a guilty operation or a fault.
+- It mentions a guilty value, an election or an error.
+- Few similar lines, or lines from the same log, are shown already.
+
+A message that was also logged before the clients began counts as normal start-up output, even if it
+is a warning.
 """
 
 from __future__ import annotations

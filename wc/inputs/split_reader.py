@@ -47,9 +47,13 @@ class SplitReader(Iterator[bytes]):
     Every word that starts in the split is read in full. The file is closed when iteration finishes
     or fails, or when ``close`` is called.
 
-    Iteration raises OSError if the file is unreadable, InputChanged if it has changed, BadInput if
-    it is corrupt, WrongEncoding if it cannot be converted, or ValueError if the split covers only
-    part of a file that must be read whole.
+    Iteration can raise:
+
+    - OSError if the file is unreadable.
+    - InputChanged if it has changed.
+    - BadInput if it is corrupt.
+    - WrongEncoding if it cannot be converted.
+    - ValueError if the split covers only part of a file that must be read whole.
     """
 
     def __init__(self, split: FileSplit, reading: Reading) -> None:
