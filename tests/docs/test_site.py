@@ -26,6 +26,12 @@ def text_of(page: Path) -> str:
     return " ".join(html.unescape(re.sub(r"<[^>]+>", "", page.read_text())).split())
 
 
+def test_the_sidebar_has_the_same_groups_as_the_front_page(site):
+    groups = re.findall(r'class="caption-text">(.*?)<', (site / "how-to/labs.html").read_text())
+    assert "For engineers" in groups
+    assert groups == re.findall(r"(?m)^## (.*)", (CHECKOUT / "docs/index.md").read_text())
+
+
 def test_the_reference_has_every_released_command_and_option(site):
     page = (site / "reference/commands.html").read_text()
     released = (CHECKOUT / "tests/end_to_end/released.txt").read_text()
