@@ -216,9 +216,10 @@ class ToolCommands(Commands):
     ) -> "Result[Grades]":
         """Grade lab solutions under faults and explain any failures.
 
-        Each solution runs unmodified in a sandbox. It first runs without faults, and its word
-        counts are compared with a reference count. It must then reproduce its own counts under each
-        fault. If grading is interrupted, run the same command again to resume.
+        Each solution runs unmodified in a sandbox, and its counts are compared with a reference
+        count. If they differ under a fault, the solution also runs without faults, so that a
+        tokenizing mistake does not fail every test. If grading is interrupted, run the same command
+        again to resume.
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
