@@ -69,7 +69,7 @@ class Fold(Generic[T]):
         self._batch: list[tuple[str, int, bytes]] = []  # dots waiting to be added
 
     def refresh(self, store: CounterStore) -> None:
-        """Update the sum from the replica."""
+        """Update the sum from the replica. Check ``incomplete`` before you rely on it."""
         with self._batching():
             for _ in range(TRIES):
                 self.incomplete.clear()
@@ -78,7 +78,8 @@ class Fold(Generic[T]):
                     self._refresh(store, origin)
                 self._add_batch()
                 if self.tally is tally:  # otherwise the sum was reset and lacks earlier origins
-                    break
+                    return
+            self.incomplete.update(self._origins)
 
     def read(self, store: CounterStore) -> JobStatus:
         """Update the sum, and return the replica's status for exactly the splits in that sum.
@@ -133,11 +134,11 @@ class Fold(Generic[T]):
             if not self._covers(origin, dots):
                 dots = self._rebuild(store, origin)
             if self._fold(store, origin, dots):
-                break
+                return
             self._add_batch()
             if store.dot_sets(origin).base == dots.base:
-                self.incomplete.add(origin)  # the replica has lost the missing deltas
-                break
+                break  # the missing deltas were lost, rather than compacted
+        self.incomplete.add(origin)
 
     def _fold(self, store: CounterStore, origin: str, dots: DotSets) -> bool:
         """Add new splits to the sum and subtract retracted ones.

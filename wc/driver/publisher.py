@@ -288,6 +288,6 @@ def publish_earlier_jobs(own: Replica) -> None:
             continue
         view = View(spec.origins)
         view.refresh(store)
-        if store.status(spec.origins).digest == status.digest:  # otherwise, try again later
+        if not view.incomplete and store.status(spec.origins).digest == status.digest:
             store.publish(own.name, view.tally, status.digest, spec.publish)
             log.info("%s: published the counts (this host joined after the job started)", spec.name)

@@ -29,3 +29,17 @@ def test_a_batch_with_a_corrupt_delta_is_rejected_and_then_added_once_repaired(
     client.hset(store.keys.deltas("h1"), "5", packed(5))
     view.refresh(store)
     assert dict(view.tally.items()) == total(range(1, 11))
+
+
+def test_a_refresh_that_runs_out_of_attempts_reports_an_incomplete_sum(job, monkeypatch):
+    view, store = View(ORIGINS), job.store("h1")
+    job.apply([1])
+    view.refresh(store)
+    job.apply([2])
+    job.compact()  # the sum has to start again
+    monkeypatch.setattr(merged_view, "TRIES", 1)
+
+    view.refresh(store)
+    assert view.incomplete
+    view.refresh(store)
+    assert (view.incomplete, dict(view.tally.items())) == (set(), total([1, 2]))
