@@ -1,7 +1,8 @@
 """A replicated word counter that stays exact through retries, crashes and partitions.
 
-The input is divided into *splits*. This package stores their word counts on several independent
-Redis servers, the *replicas*, and reconciles them. It does not know where the counts come from.
+Each *job* has one counter, and divides its input into *splits*. This package stores the splits'
+word counts on several independent Redis servers, the *replicas*, and reconciles them. It does not
+know where the counts come from.
 
 Theory
 ------
@@ -20,7 +21,7 @@ The counter's value is the sum of the deltas that are in P but not in N. Two sta
 the union of each set. Union is commutative, associative and idempotent, so replicas that have
 received the same dots have the same value, whatever the order or the number of deliveries.
 
-The caller must follow one rule: a dot always stands for the same text, no matter who counts it. To
+The caller must follow one rule: a dot that is not retracted always stands for the same text. To
 replace a file, retract its dots and give the new version new ones.
 
 This is a PN-counter (Shapiro, Preguiça, Baquero and Zawirski, A comprehensive study of Convergent

@@ -8,7 +8,7 @@ Memory use then depends on the vocabulary rather than on the number of splits. T
    out the dots that every replica has retracted.
 3. Replace the base in one atomic step (`CounterStore.rebase`).
 4. Delete the deltas that it covers (`CounterStore.trim`). Readers already ignore them, so a crash
-   before this step only wastes memory.
+   before this step changes no count.
 
 P, N and the digest stay the same, so replicas do not have to compact at the same time. `compact`
 works on a single replica. In shared_compaction.py, hosts divide the same work among themselves.

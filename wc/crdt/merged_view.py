@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from typing import Generic, Protocol, TypeVar
+from typing import Generic, TypeVar
 
 from faultline_common.background_call import BackgroundCall
 from wc.counts.delta import DeltaError
@@ -35,20 +35,10 @@ class UnreadableCounts(WordCountError):
     """The replica cannot provide counts that match its list of splits."""
 
 
-class Sum(Protocol):
-    """An object that accumulates deltas, such as a Tally or a Lookup (wc/counts/word_lookup.py)."""
-
-    def add(self, *packed: bytes) -> None: ...
-
-    def prepare(self, *packed: bytes) -> Callable[[], None]: ...
-
-    def subtract(self, packed: bytes, /) -> None: ...
+T = TypeVar("T", bound=Tally | Lookup)
 
 
-T = TypeVar("T", bound=Sum)
-
-
-class Fold(Generic[T]):
+class RunningSum(Generic[T]):
     """The running sum of a job's counts on one replica.
 
     The ``new`` argument is a function that creates an empty accumulator.
@@ -109,7 +99,7 @@ class Fold(Generic[T]):
                 for origin in self._origins:
                     if from_scratch or not self._covers(origin, dots[origin]):
                         self._rebuild(store, origin)
-                    self._fold(store, origin, dots[origin])
+                    self._catch_up(store, origin, dots[origin])
                 self._add_batch()
             if all(self._matches(origin, dots[origin]) for origin in self._origins):
                 return True
@@ -133,14 +123,14 @@ class Fold(Generic[T]):
             dots = store.dot_sets(origin)
             if not self._covers(origin, dots):
                 dots = self._rebuild(store, origin)
-            if self._fold(store, origin, dots):
+            if self._catch_up(store, origin, dots):
                 return
             self._add_batch()
             if store.dot_sets(origin).base == dots.base:
                 break  # the missing deltas were lost, rather than compacted
         self.incomplete.add(origin)
 
-    def _fold(self, store: CounterStore, origin: str, dots: DotSets) -> bool:
+    def _catch_up(self, store: CounterStore, origin: str, dots: DotSets) -> bool:
         """Add new splits to the sum and subtract retracted ones.
 
         Returns False if the replica did not have the counts for all of these splits.
@@ -148,10 +138,10 @@ class Fold(Generic[T]):
         added, subtracted = self._added[origin], self._subtracted[origin]
         fresh = bitmap.difference(bitmap.difference(dots.applied, added), dots.retracted)
         retracted = bitmap.difference(bitmap.intersection([dots.retracted, added]), subtracted)
-        folded = 0
+        found = 0
         for deltas in batches(list(bitmap.members(fresh)), partial(store.deltas, origin)):
             self._batch += ((origin, seq, delta) for seq, delta in deltas)
-            folded += len(deltas)
+            found += len(deltas)
             batch_bytes = sum(len(delta) for _, _, delta in self._batch)
             if batch_bytes >= BATCH_BYTES or len(self._batch) >= BATCH_DOTS:
                 self._start_adding(self._batch)
@@ -161,8 +151,8 @@ class Fold(Generic[T]):
             for seq, delta in deltas:
                 self.tally.subtract(delta)
                 bitmap.add(subtracted, seq)
-                folded += 1
-        return folded == bitmap.count(fresh) + bitmap.count(retracted)
+                found += 1
+        return found == bitmap.count(fresh) + bitmap.count(retracted)
 
     def _start_adding(self, batch: list[tuple[str, int, bytes]]) -> None:
         """Add a batch in the second thread. Whichever thread is free checks the batch first."""
@@ -228,14 +218,14 @@ class Fold(Generic[T]):
         return dots, base is not None
 
 
-class View(Fold[Tally]):
+class View(RunningSum[Tally]):
     """The merged counts for one job on one replica."""
 
     def __init__(self, origins: Sequence[str]) -> None:
         super().__init__(origins, new_tally)
 
 
-class WordsView(Fold[Lookup]):
+class WordsView(RunningSum[Lookup]):
     """The merged counts for a selection of words.
 
     This reads only part of the compacted counts, so it cannot verify their checksums.

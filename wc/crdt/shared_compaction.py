@@ -66,7 +66,7 @@ class SharedCompaction:
         """Compact this host's splits once the keeper has archived them.
 
         ``least`` is the minimum number of new splits needed before the result is written to the
-        replicas. If it is None, compaction is postponed until the keeper has caught up.
+        replicas. Pass None for the last compaction, which waits until the keeper has caught up.
 
         Returns the number of splits compacted, or None if the result was not written. Raises
         BaseChanged if the replicas must be repaired first.
@@ -85,7 +85,7 @@ class SharedCompaction:
             return None  # the keeper's replica has rolled back to a checkpoint
         wanted = through, excluded.rstrip(b"\0")
         stale = [n for n, d in answers.items() if (d.through, d.excluded.rstrip(b"\0")) != wanted]
-        archive_covered(self._store, self._origin, through - folded, self._archive)
+        archive_covered(self._store, self._origin, answers[self._origin].through, self._archive)
         if stale:
             base = self._advance(through, excluded, digest)
             if folded < (least or 0):

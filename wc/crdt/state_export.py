@@ -1,7 +1,7 @@
 """Write a replica's counter to a state file (state_file.py).
 
-The replica can stay in use. P and N only grow, so at worst the file lacks the latest changes. If
-compaction runs during the export, the file may contain two bases, which are merged in order.
+The replica can stay in use. Merging only adds dots, so at worst the file lacks the latest changes.
+If compaction runs during the export, the file may contain two bases, which are merged in order.
 """
 
 from __future__ import annotations

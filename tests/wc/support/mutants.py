@@ -204,7 +204,7 @@ PYTHON = (
     ),
     PythonBug(
         "a running sum ignores a new base",
-        "wc.crdt.merged_view:Fold._covers",
+        "wc.crdt.merged_view:RunningSum._covers",
         "        added, subtracted =",
         "        return True\n        added, subtracted =",
     ),
@@ -253,7 +253,7 @@ PROCESSES = (
     ),
     PythonBug(
         "a running sum does not subtract retracted splits",
-        "wc.crdt.merged_view:Fold._fold",
+        "wc.crdt.merged_view:RunningSum._catch_up",
         "self.tally.subtract(delta)",
         "pass",
     ),

@@ -1,6 +1,6 @@
 -- Compaction replaces the deltas for an origin's dots 1..through with their sum, called the base.
--- Dots retracted before the base was built are excluded from it. Counts for dots retracted later
--- are stored as negatives, which readers subtract. Compaction never changes a count or a digest.
+-- Dots that every replica had already retracted are excluded from it. The deltas of other retracted
+-- dots are stored as negatives, which readers subtract. Compaction never changes a count or a digest.
 
 -- Returns the positions of the set bits up to `last` in a bitmap string, in ascending order.
 local function members(bitmap, last)

@@ -62,7 +62,7 @@ local function merge(r, origin, seqs, deltas)
   local result, seen, new, sum = {}, {}, {}, {}
   for i, seq in ipairs(seqs) do
     local delta = deltas[i]
-    local stored = #delta == SUM_LAST
+    local stored = #delta == SUM_LAST -- a whole delta is always longer
     result[i] = not seen[seq] and redis.call('GETBIT', r.applied, seq) == 0
     seen[seq] = true
     if result[i] then
@@ -90,8 +90,8 @@ local function merge(r, origin, seqs, deltas)
   return result
 end
 
--- Adds a dot to N. Returns 1 if it was added or 0 if it was already there. Returns -1 without
--- changing anything if the base covers the dot and `delta` is empty.
+-- Marks a dot as retracted by adding it to N. Returns 1, or 0 if it was already there. Returns -1
+-- without changing anything if the base covers the dot and `delta` is empty.
 local function mark(r, origin, seq, delta)
   if redis.call('GETBIT', r.retracted, seq) == 1 then
     return 0

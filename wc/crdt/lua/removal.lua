@@ -14,9 +14,8 @@ local function checksums(keys, args)
 end
 
 -- KEYS results, stats; ARGV origin, then seqs.
--- Removes disputed dots, or those of a replaced file, from P so that they will be recounted, unless
--- the base covers them. Returns the number of dots removed. Readers restart their sums when the
--- `recounted` statistic changes.
+-- Removes dots from P so that they will be recounted, unless the base covers them. Returns the number
+-- removed. A caller that keeps a running sum must discard it when the `recounted` statistic changes.
 local function forget(keys, args)
   local r, origin, forgotten = results(keys), args[1], 0
   local through = base_of(r, origin)

@@ -7,18 +7,18 @@ stores packed counts (docs/reference/formats.md), which clients add up.
 The state (merge.lua):
   {job}:applied:ORIGIN     bitmap   P: bit seq is 1 once the dot (ORIGIN, seq) is applied
   {job}:retracted:ORIGIN   bitmap   N: bit seq is 1 once the dot is retracted
-  {job}:deltas:ORIGIN      hash     seq -> packed counts, possibly compressed, for dots that the base does not cover
+  {job}:deltas:ORIGIN      hash     seq -> packed counts, possibly compressed, until compaction trims them
   {job}:digest             hash     ORIGIN -> the XOR of a hash for each dot in P and each dot in N, in hex
   {job}:voids              hash     ORIGIN -> number of dots that are retracted but not applied
 
-Compacted counts (compaction.lua):
+Compacted counts, where `through` is the last dot that the base covers (compaction.lua):
   {job}:base:ORIGIN        string   the sum of dots 1..through without the excluded ones, packed
-  {job}:bases              hash     ORIGIN -> "THROUGH DIGEST": the base's last dot, and the digest of dots 1..through
+  {job}:bases              hash     ORIGIN -> "THROUGH DIGEST", where DIGEST covers dots 1..through
   {job}:taken:ORIGIN       bitmap   the excluded dots: retracted ones that have been taken out of the base
   {job}:negatives:ORIGIN   hash     seq -> packed counts of retracted dots that the base still contains
-  {job}:archived           hash     ORIGIN -> "THROUGH DIGEST": the dots that this host has archived as keeper
+  {job}:archived           hash     ORIGIN -> "THROUGH DIGEST": the dots that this host has archived for another
 
-Metadata, which shows whether the counts are complete (metadata.lua):
+Metadata, which shows whether the counts are complete (metadata_repair.py explains the terms):
   {job}:manifest           hash     ORIGIN -> sealed total; ORIGIN/revision; ORIGIN/retracted: number of
                                     dots that this revision retracts; ORIGIN/high: highest seq enqueued here;
                                     ORIGIN/attempt: how many times its dead splits have been retried
