@@ -42,7 +42,7 @@ class ReplicaSet:
     def __init__(self, config: Config, user: str) -> None:
         self.all = open_replicas(config, user)
         self.by_name = {replica.name: replica for replica in self.all}
-        self._jobs = config.jobs
+        self.jobs = config.jobs
         # An abandoned call ties up a thread until it times out.
         self._pool = ThreadPoolExecutor(max(1, 4 * len(self.all)), thread_name_prefix="replica")
         self._ended = threading.Event()
@@ -63,14 +63,14 @@ class ReplicaSet:
 
     def counter(self, job: str, archive: Archive | None = None) -> ReplicatedCounter[ResultStore]:
         """Return a job's counter. By default, it uses the archive in the job's directory."""
-        return _ParallelCounter(self, job, archive or Archive(self._jobs / job))
+        return _ParallelCounter(self, job, archive or Archive(self.jobs / job))
 
     def watch(self, process: str) -> None:
         """Start a background thread that checks the replicas and saves their error counts.
 
         This is meant for long-running processes. ``process`` is the name of the calling process.
         """
-        errors = ErrorFile(self._jobs, process)
+        errors = ErrorFile(self.jobs, process)
         watch = threading.Thread(
             target=self._watch, args=(errors,), name="watch-replicas", daemon=True
         )

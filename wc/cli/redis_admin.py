@@ -81,10 +81,7 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
 
 
 def restore(config: Config, redis_config: Path) -> dict[str, Any]:
-    """Reset Redis's settings and users to match its configuration files.
-
-    Raises Unavailable if Redis does not respond.
-    """
+    """Reset Redis's settings and users to match its configuration files."""
     return {"restored": running_settings.restore(admin_server(config).client, redis_config)}
 
 
@@ -103,10 +100,7 @@ def primary(config: Config) -> dict[str, Any]:
 
 
 def foreign_keys(config: Config) -> dict[str, Any]:
-    """Count the keys in this host's replica that faultline did not create, and name a few.
-
-    Raises Unavailable if the replica does not respond.
-    """
+    """Count the keys in this host's replica that faultline did not create, and name a few."""
     with closing(open_replicas(config, "admin")[0]) as replica:
         names: Any = replica.client.keys()  # RedisRaft does not support SCAN
     foreign = sorted(name for name in names if not keys.OWN.match(name))

@@ -10,28 +10,10 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from wc.counts import python_kernel
-from wc.counts.delta import DeltaError
 from wc.counts.tally import Tally, fastest
-from wc.text.csv_header import COLUMN, BadRecord, Header
+from wc.text.csv_header import COLUMN, Header
 from wc.text.csv_records import Extracted
 from wc.text.tweets_csv import Part
-from wc.text.utf8_stream import BadEncoding
-from wc.text.word_limit import WordTooLong
-
-__all__ = [
-    "KERNEL",
-    "BadEncoding",
-    "BadRecord",
-    "DeltaError",
-    "Tally",
-    "WordTooLong",
-    "count",
-    "divide",
-    "extract",
-    "new_tally",
-    "release_memory",
-    "valid_length",
-]
 
 
 class Kernel(Protocol):

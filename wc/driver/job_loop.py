@@ -319,12 +319,12 @@ class JobRun:
         end = {"counted": self.publisher.counted_at, "ended": time.time(), "away": sorted(away)}
         if manifest.revision:
             end["began"] = self._manifest_written / 1e9  # otherwise, the creation time is used
-        first = self.job.folder.first_end(manifest.revision)
+        earlier = self.job.folder.earlier_outcome(manifest.revision)
         outcome: dict[str, Any] = {
             **progress.size,
             **end,
             # A republished job finishes more than once. Its duration is based on the first time.
-            "first": end if first is None else first,
+            "first": earlier["first"] if earlier else end,
             **record_notes.total(self.job.spec, self.job.store, self.job.replicas),
             "job": self.job.name,
             "revision": manifest.revision,

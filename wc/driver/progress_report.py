@@ -24,7 +24,7 @@ class ProgressReport:
         self._job = job
         self._high = 0  # the last enqueued split
         self._unconfirmed: dict[str, str] = {}  # blocking origin -> reason
-        self.recorder = Recorder(job.folder, job.own, job.origins, self._figures)
+        self.recorder = Recorder(job, self._figures)
 
     def begin(self, outbox: Outbox) -> None:
         """Start reporting on a new outbox. Each manifest revision has its own outbox."""

@@ -2,7 +2,7 @@
 
 The job loop (job_loop.py) keeps a running sum while the workers count, and calls
 ``Publisher.publish`` once the replicas agree. That writes the sorted set that users read
-(wc/backends/redis/publication.py).
+(wc/backends/redis/publication.py). Calls raise Unavailable if the local replica does not respond.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from faultline_common.wording import plural
 from wc import hold_points
 from wc.backends.redis.replica import Replica
 from wc.counts import kernel
-from wc.counts.kernel import DeltaError
+from wc.counts.delta import DeltaError
 from wc.counts.tally import Tally
 from wc.crdt.merged_view import View
 from wc.crdt.status import JobStatus
@@ -163,20 +163,11 @@ class SumLeadership:
         return self._leader().name == self._job.host
 
     def is_follower(self) -> bool:
-        """Return True if this driver should wait for the leader to add up the counts.
-
-        It waits only if another host is the leader and the job is large enough to make waiting
-        worthwhile.
-
-        Raises Unavailable if the replica does not respond.
-        """
+        """Return True if another host is the leader, and its sum is worth waiting for."""
         return not self.is_leader() and self.is_large()
 
     def is_large(self) -> bool:
-        """Return True if sharing the job's sum is faster than computing it on every host.
-
-        Raises Unavailable if the replica does not respond.
-        """
+        """Return True if sharing the job's sum is faster than computing it on every host."""
         store, origins = self._job.store, self._job.origins
         size = sum(store.delta_bytes(origins).values())
         return size >= LEADER_BYTES or size + sum(map(store.base_bytes, origins)) >= LEADER_BYTES
@@ -212,8 +203,6 @@ class SumLeadership:
         ``state`` is the digest of the splits that were added up. ``limit`` is the number of words
         to publish, or 0 for all. If the limit is small, the leader shares only the top words, so
         there is less to sort.
-
-        Raises Unavailable if the replica does not respond.
         """
         total = Sum(tally, len(tally))
         if self.is_leader() and len(self._job.replicas.available()) > 1:

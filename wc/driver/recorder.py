@@ -12,16 +12,15 @@ import os
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
 from faultline_common.files import atomic_file, json_lines
-from wc.backends.redis.replica import Replica
+from wc.driver.job_context import JobContext
 from wc.errors import Unavailable
 from wc.host import work_log, worker_files
-from wc.jobs.job_folder import JobFolder
 
 log = logging.getLogger(__name__)
 
@@ -54,15 +53,9 @@ class Recorder(threading.Thread):
     - replica: the last known {digest, applied: {origin: count}} for the local replica.
     """
 
-    def __init__(
-        self,
-        folder: JobFolder,
-        own: Replica,
-        origins: Sequence[str],
-        figures: Callable[[], Row],
-    ) -> None:
-        super().__init__(name=f"record-{folder.name}", daemon=True)
-        self._folder, self._own, self._origins = folder, own, origins
+    def __init__(self, job: JobContext, figures: Callable[[], Row]) -> None:
+        super().__init__(name=f"record-{job.name}", daemon=True)
+        self._job = job
         self._figures = figures
         self._replica: Row = {}
         self._ended = threading.Event()
@@ -83,10 +76,10 @@ class Recorder(threading.Thread):
     def record(self) -> None:
         """Take a sample and append it to the file."""
         with self._lock:
-            row = {"at": time.time(), "host": self._own.name, **self._figures()}
-            workers = worker_files.live_workers(self._folder.path.parent)
+            row = {"at": time.time(), "host": self._job.host, **self._figures()}
+            workers = worker_files.live_workers(self._job.config.jobs)
             row["workers"] = workers
-            work = work_log.of_job(self._folder.path.parent, self._folder.name)
+            work = work_log.of_job(self._job.config.jobs, self._job.name)
             row["work"] = {name: [w.bytes, round(w.seconds, 4)] for name, w in work.items()}
             row["memory"] = {
                 "driver": worker_files.resident_bytes(os.getpid()),
@@ -98,18 +91,18 @@ class Recorder(threading.Thread):
                 row["redis"] = None
             row["replica"] = self._replica
             self.latest = row
-            path = self._folder.path / NAME
+            path = self._job.folder.path / NAME
             try:
                 json_lines.append(path, [row], durable=False)
                 if path.stat().st_size >= MAX_FILE_BYTES:
                     halve(path)
             except OSError as error:  # a full disk must not stop the job
-                log.warning("%s: %s", self._folder.name, error)
+                log.warning("%s: %s", self._job.name, error)
 
     def _ask_redis(self) -> Row:
-        name, info = self._own.name, self._own.server()
-        queue = self._own.queue(self._folder.name)
-        status = self._own.job(self._folder.name).status(self._origins)
+        name, info = self._job.host, self._job.own.server()
+        queue = self._job.own.queue(self._job.name)
+        status = self._job.store.status(self._job.origins)
         applied = {name: origin.applied for name, origin in status.origins.items()}
         self._replica = {"digest": status.digest, "applied": applied}
         return {

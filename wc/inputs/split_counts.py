@@ -16,14 +16,16 @@ from wc.inputs.split_reader import BadInput, InputChanged, SharedSplitReader, Sp
 from wc.jobs.findings import RecordNotes
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import SharedSplit, Split
+from wc.text.csv_header import BadRecord
 from wc.text.tweets_csv import Part
-from wc.text.word_limit import LONGEST_WORD
+from wc.text.utf8_stream import BadEncoding
+from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
 #: Errors that retrying cannot fix, such as bad, changed or missing input.
 FINAL = (
-    kernel.BadEncoding,
-    kernel.BadRecord,
-    kernel.WordTooLong,
+    BadEncoding,
+    BadRecord,
+    WordTooLong,
     InputChanged,
     BadInput,
     WrongEncoding,
@@ -86,12 +88,12 @@ def notes_of(pieces: Pieces) -> RecordNotes:
 
 def describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
     """Return the path of the file that caused an error, and a message for the user."""
-    if isinstance(error, kernel.BadEncoding):
+    if isinstance(error, BadEncoding):
         path, offset = pieces.place(error.offset)
         return path, f"{printable(path)} {explain_invalid_utf8(path, offset)}"
     text, path = str(error), pieces.path
     name = printable(path)
-    if isinstance(error, kernel.WordTooLong) and isinstance(pieces, SplitReader):
+    if isinstance(error, WordTooLong) and isinstance(pieces, SplitReader):
         # Find an offset inside the word that was just read. Replacing invalid bytes can triple a
         # word's length, so it takes up at least LONGEST_WORD / 4 bytes in the file.
         _, offset = pieces.place(pieces.read - LONGEST_WORD // 4)
@@ -99,8 +101,8 @@ def describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
             f"{name} contains a word longer than {LONGEST_WORD >> 20} MiB at byte {offset}. Check "
             "that it is a text file."
         )
-    if isinstance(error, kernel.WordTooLong) and isinstance(pieces, FieldReader):
+    if isinstance(error, WordTooLong) and isinstance(pieces, FieldReader):
         return path, f"{name}: {text} Check that the field holds text."
-    if isinstance(error, kernel.BadRecord) and isinstance(pieces, FieldReader):
+    if isinstance(error, BadRecord) and isinstance(pieces, FieldReader):
         return path, f"{name}: {pieces.explain(error)}"
     return path, text if name in text else f"{name}: {type(error).__name__}: {text}"

@@ -268,20 +268,10 @@ class JobFolder:
             (self.path / _OUTCOME).replace(self.path / _EARLIER)
         wakeup_pipe.notify(self.path.parent)
 
-    def first_end(self, revision: int) -> dict[str, Any] | None:
-        """For a reopened job, return details of when the given revision first finished.
-
-        Returns None if the revision has not finished before, or {} if the details are unknown
-        because the job directory was restored from a replica.
-        """
-        earlier = self.earlier_outcome(revision)
-        return None if earlier is None else earlier["first"]
-
     def earlier_outcome(self, revision: int) -> dict[str, Any] | None:
         """Return the outcome that this revision had before the job was reopened, if any.
 
-        If the job directory was restored from a replica, the list of failed splits (the "dead" key)
-        is missing.
+        If the job directory was restored from a replica, "dead" is missing and "first" is empty.
         """
         try:
             earlier: dict[str, Any] = json.loads((self.path / _EARLIER).read_text())

@@ -341,7 +341,7 @@ class ExportReply(TypedDict):
 
 
 class ImportedSplits(TypedDict):
-    """How many of a state file's splits were merged or left out, and each job's digest."""
+    """How many splits and retractions were merged or are still missing, and each job's digest."""
 
     copied: int
     left: int

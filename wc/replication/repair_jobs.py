@@ -29,7 +29,6 @@ from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import DeltaError
 from wc.counts.tally import new_tally
 from wc.crdt import bitmap, dot_sets
-from wc.crdt.delta_archive import Archive
 from wc.crdt.read_repair import Repairer, Report
 from wc.crdt.status import NO_DIGEST
 from wc.errors import Unavailable
@@ -101,12 +100,10 @@ def repair_jobs(
     sources: Sequence[str] | None = None,
     targets: Sequence[str] | None = None,
     check: bool = False,
-    jobs: Path | None = None,
 ) -> RepairResult:
     """Repair one job, or all jobs if ``job`` is empty.
 
-    If ``check`` is true, the replicas are compared but not changed. ``jobs`` is this host's jobs
-    directory, which is searched for archived counts that are no longer on any replica.
+    If ``check`` is true, the replicas are compared but not changed.
     """
     known = known_jobs(replicas)
     specs = [spec for spec in distinct_jobs(known) if job in ("", spec.name)]
@@ -118,8 +115,7 @@ def repair_jobs(
     involved.update(all_names if targets is None else targets)
     done = {}
     for spec in specs:
-        folder = None if jobs is None else jobs / spec.name
-        counter = replicas.counter(spec.name, None if folder is None else Archive(folder))
+        counter, folder = replicas.counter(spec.name), replicas.jobs / spec.name
         repair = Repairer(counter, spec.origins, sources=sources, targets=targets)
         sides = _SideBySide(replicas, spec, is_shown=spec in shown)
         done[spec.name] = _check(repair, sides) if check else _repair(repair, sides, folder)
@@ -162,15 +158,14 @@ def repair_jobs(
     }
 
 
-def _repair(repair: Repairer, sides: _SideBySide, folder: Path | None) -> _Repaired:
+def _repair(repair: Repairer, sides: _SideBySide, folder: Path) -> _Repaired:
     """Repair one job until a round copies nothing. ``folder`` is its directory on this host."""
     earlier = sides.read()
     before = sides.rows(earlier)
     started, rounds = time.monotonic(), []
     for _ in range(ROUNDS):
         rounds.append(report := repair.run())
-        if folder is not None:
-            repair_logs.note_repair(folder, "read-repair", report.copies)
+        repair_logs.note_repair(folder, "read-repair", report.copies)
         if not report.copied:
             break
     seconds = time.monotonic() - started

@@ -224,11 +224,10 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
         from wc.errors import Unavailable
 
         job = host.job(self.job)[1].name
-        statuses = host.replicas.ask_all(lambda replica: replica.job(job).status([host.name]))
+        counter = host.replicas.counter(job)
+        statuses = counter.ask_all(lambda store: store.status([host.name]))
         attempt = 1 + max((one.attempts.get(host.name, 0) for one in statuses.values()), default=0)
-        revived = host.replicas.ask_all(
-            lambda replica: replica.job(job).retry_dead(host.name, attempt)
-        )
+        revived = counter.ask_all(lambda store: store.retry_dead(host.name, attempt))
         if host.name in host.replicas.by_name.keys() - revived.keys():
             raise Unavailable(
                 host.name, "Cannot requeue the failed splits because Redis is not responding."
@@ -301,5 +300,5 @@ class FindUnretractable(WordCountRequest[dict[str, list[int]]], command="lacking
     splits: Annotated[dict[str, list[int]], Stdin.JSON]
 
     def run(self, host: "LocalHost") -> dict[str, list[int]]:
-        counter = host.replicas.counter(host.folder(self.job).name)
+        counter = host.replicas.counter(self.job)
         return {origin: counter.unretractable(origin, seqs) for origin, seqs in self.splits.items()}

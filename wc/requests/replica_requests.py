@@ -23,13 +23,9 @@ class ReadRepair(WordCountRequest[RepairResult], command="repair", timeout=None)
     def run(self, host: "LocalHost") -> RepairResult:
         from wc.replication.repair_jobs import repair_jobs
 
+        sources, targets = self.source or None, self.target or None
         return repair_jobs(
-            host.replicas,
-            self.job,
-            sources=self.source or None,
-            targets=self.target or None,
-            check=self.check,
-            jobs=host.config.jobs,
+            host.replicas, self.job, sources=sources, targets=targets, check=self.check
         )
 
 

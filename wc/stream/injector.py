@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from typing import Any
@@ -21,9 +20,8 @@ from typing import Any
 from faultline_common import host_speed
 from faultline_common.wording import plural
 from wc.backends.backend_types import DueSplit
-from wc.backends.redis.replica import Replica
-from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
+from wc.driver.job_context import JobContext
 from wc.errors import Unavailable
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
@@ -51,30 +49,23 @@ class SplitsLost(Exception):
 class Injector(threading.Thread):
     """A thread that adds a stream's splits to the queue on schedule.
 
-    After a restart, it resumes where it left off. When too much work is in flight, it waits, or
-    drops splits if ``drops_when_full`` is set.
+    After a restart, it resumes where it left off.
     """
 
     def __init__(
         self,
-        replicas: ReplicaSet,
-        home: Replica,
-        job: str,
+        job: JobContext,
         origin: str,
         manifest: StreamManifest,
         stream: Stream,
-        settled: Callable[[], bytes],
-        *,
-        drops_when_full: bool,
         arrivals: Arrivals | None = None,
-        accepts_files: bool = False,
     ) -> None:
-        super().__init__(name=f"inject-{job}-{origin}", daemon=True)
-        self._replicas, self._home = replicas, home
+        super().__init__(name=f"inject-{job.name}-{origin}", daemon=True)
         self._job, self._origin, self._manifest = job, origin, manifest
-        self._queue = home.queue(job)
-        self._settled, self._sheds = settled, drops_when_full
-        self._arrivals, self._grows = arrivals, accepts_files
+        self._queue, self._arrivals = job.own.queue(job.name), arrivals
+        # Never drop adopted splits, because that would drop them for every driver.
+        self._sheds = stream.policy == "shed" and origin == job.host
+        self._grows = bool(stream.watch) and not manifest.revision
         #: Maximum number of this origin's inputs in flight.
         self.max_inputs = max(1, stream.most_inputs // manifest.of)
         self._most_bytes = max(1, stream.most_bytes // manifest.of)
@@ -102,14 +93,14 @@ class Injector(threading.Thread):
                 return
             except SplitsLost:
                 log.warning(
-                    "%s: Redis lost splits from %s, resending them", self._job, self._origin
+                    "%s: Redis lost splits from %s, resending them", self._job.name, self._origin
                 )
             except Unavailable as error:
                 self._wait(RETRY_SECONDS, str(error))
             except OSError as error:
                 self._wait(1.0, f"cannot record new files: {error}")
             except Exception:
-                log.exception("%s: failed to send splits from %s", self._job, self._origin)
+                log.exception("%s: failed to send splits from %s", self._job.name, self._origin)
                 self._wait(1.0, "unexpected error, see the driver log")
 
     def end(self) -> None:
@@ -144,11 +135,11 @@ class Injector(threading.Thread):
 
         If Redis has rolled back, the lost splits are sent again.
         """
-        status = self._home.job(self._job).status([self._origin]).origins[self._origin]
-        settled = self._settled_before = self._settled()
+        status = self._job.store.status([self._origin]).origins[self._origin]
+        settled = self._settled_before = self._job.settled_anywhere(self._origin, self._manifest)
         self.high = self._queued = status.high
         if self._sheds:  # under other policies, a retraction means that a file was replaced
-            dropped = self._home.job(self._job).dot_sets(self._origin).retracted
+            dropped = self._job.store.dot_sets(self._origin).retracted
             self.shed = sum(map(self._manifest.inputs_in, bitmap.members(dropped)))
         self.backlog = self._queue.backlog(self._origin)
         self.done = self.high
@@ -177,7 +168,7 @@ class Injector(threading.Thread):
             if new:
                 self._require_queued()
                 self.backlog = self._queue.inject(self._origin, new)
-                self._home.registry.wake(self._job)
+                self._job.own.registry.wake(self._job.name)
                 self._queued = new[-1].seq
             self.high = self.done = ready[-1].seq
         self.finished = not self._stop_event.is_set()
@@ -253,7 +244,7 @@ class Injector(threading.Thread):
         """
         settled = self._manifest.bytes_until(max(0, self.high - self.backlog))
         self._memory_until, self._measured_at = inf, time.monotonic()
-        for name, info in self._replicas.ask_all(lambda replica: replica.server()).items():
+        for name, info in self._job.replicas.ask_all(lambda replica: replica.server()).items():
             used, maximum = int(info["used_memory"]), int(info.get("maxmemory", 0))
             until = settled + (FULL * maximum - used) / self._manifest.of if maximum else inf
             if until < self._memory_until:
@@ -268,11 +259,9 @@ class Injector(threading.Thread):
         """
         new = [due for due in splits if not bitmap.contains(self._settled_before, due.seq)]
         marks = [(due.seq, b"") for due in new]
-        answers = self._replicas.ask_all(
-            lambda replica: replica.job(self._job).retract(self._origin, marks)
-        )
-        if self._home.name not in answers:
-            raise Unavailable(self._home.name, "no response while recording dropped files")
+        answers = self._job.counter.ask_all(lambda store: store.retract(self._origin, marks))
+        if self._job.host not in answers:
+            raise Unavailable(self._job.host, "no response while recording dropped files")
         self.shed += sum(due.inputs for due in new)
         self.done = splits[-1].seq
 

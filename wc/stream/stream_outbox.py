@@ -36,28 +36,14 @@ class StreamOutbox(Outbox):
         self._grows = bool(stream.watch) and not self.manifest.revision
         self._arrivals: Arrivals | None = None
         if self._grows and is_own and self.origin == spec.origins[0]:
-            self._arrivals = Arrivals(
-                stream.watch, spec.created, config.jobs / spec.name, spec.reading
-            )
-            last = max(bitmap.members(self._settled_anywhere()), default=0)
+            self._arrivals = Arrivals(stream.watch, spec.created, job.folder.path, spec.reading)
+            last = bitmap.last(self._job.settled_anywhere(self.origin, self.manifest))
             self._arrivals.begin(self.manifest, last)
-        self.injector = Injector(
-            job.replicas,
-            job.own,
-            job.name,
-            self.origin,
-            self.manifest,
-            stream,
-            self._settled_anywhere,
-            # Never drop adopted splits, because that would drop them for every driver.
-            drops_when_full=stream.policy == "shed" and is_own,
-            arrivals=self._arrivals,
-            accepts_files=self._grows,
-        )
+        self.injector = Injector(job, origin, self.manifest, stream, self._arrivals)
         self._windows: Windows | None = None
         if self._arrivals and stream.window:
             known = {self.origin: self.manifest}
-            self._windows = Windows(job.counter, job.host, stream, known, known)
+            self._windows = Windows(job, stream, known, known)
         self._closed_at = 0.0
         self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
         self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
@@ -141,7 +127,7 @@ class StreamOutbox(Outbox):
             )
             return None
         sent = [status.origins[self.origin].high for status in statuses.values()]
-        settled = max(bitmap.members(self._settled_anywhere()), default=0)
+        settled = bitmap.last(self._job.settled_anywhere(self.origin, self.manifest))
         return self.manifest.truncated(max(*sent, settled, self.injector.done))
 
     def close(self) -> None:

@@ -45,7 +45,7 @@ class StreamRun(JobRun):
 
     def __init__(self, job: JobContext) -> None:
         super().__init__(job)
-        self._windows = open_windows(job.counter, job.host, job.spec, job.folder)
+        self._windows = open_windows(job)
 
     def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
         if self.job.spec.stream and isinstance(manifest, StreamManifest):

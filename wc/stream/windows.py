@@ -17,17 +17,15 @@ import math
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
-from itertools import islice
 
-from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
-from wc.crdt.replicated_counter import ReplicatedCounter
+from wc.crdt.batching import slices
 from wc.crdt.status import JobStatus
-from wc.jobs.job_folder import JobFolder
+from wc.driver.job_context import JobContext
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.schedule import TICK
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import JobSpec, Stream
+from wc.jobs.spec import Stream
 
 #: How many top words to keep per window.
 WORDS = 20
@@ -44,18 +42,17 @@ class Windows:
 
     ``manifests`` contains the manifests available on this host. The other manifests are loaded from
     the replica as they appear. Each call examines only the windows that are still open, so the cost
-    does not grow over time.
+    does not grow over time. Methods raise Unavailable if the local replica does not respond.
     """
 
     def __init__(
         self,
-        counter: ReplicatedCounter[ResultStore],
-        host: str,
+        job: JobContext,
         stream: Stream,
         origins: Iterable[str],
         manifests: Mapping[str, StreamManifest],
     ) -> None:
-        self._counter, self._store = counter, counter.stores[host]
+        self._counter, self._store = job.counter, job.store
         self._seconds, self._begins = stream.window, stream.schedule.begins
         self._watches, self._sheds = bool(stream.watch), stream.policy == "shed"
         self._origins, self._manifests = set(origins), dict(manifests)
@@ -71,8 +68,6 @@ class Windows:
 
         Returns True once all windows are closed and their results are stored on every reachable
         replica. ``away`` lists the unreachable replicas.
-
-        Raises Unavailable if the local replica does not respond.
         """
         if not self._has_all_manifests() or not self._close(status, time.time() - self._begins):
             return False
@@ -88,8 +83,6 @@ class Windows:
 
         This is used while a stream is watching a directory. Every file that arrived before
         ``until`` must already be in the manifest.
-
-        Raises Unavailable if the local replica does not respond.
         """
         now = until - self._begins
         self._length = now + self._seconds  # keep the current window open
@@ -164,9 +157,9 @@ class Windows:
         for name, numbers in stored.items():
             store = self._counter.stores[name]
             for source, others in stored.items():
-                lacks = iter(sorted(others - numbers))
+                lacks = sorted(others - numbers)
                 numbers.update(others)
-                while batch := list(islice(lacks, BATCH)):
+                for batch in slices(lacks, BATCH):
                     found = self._counter.stores[source].packed_windows(batch)
                     for number, window in zip(batch, found, strict=True):
                         if window is not None:
@@ -192,8 +185,7 @@ class Windows:
         """
         tally, total = kernel.new_tally(), 0
         for origin, inputs in counted.items():
-            seqs = iter(inputs)
-            while batch := list(islice(seqs, BATCH)):
+            for batch in slices(list(inputs), BATCH):
                 deltas = self._counter.find_deltas(origin, batch)
                 tally.add(*deltas.values())
                 total += sum(inputs[seq] for seq in deltas)
@@ -220,21 +212,20 @@ def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) 
     return max((m.due[total - 1] + TICK for m, total in last.items() if total), default=0.0)
 
 
-def open_windows(
-    counter: ReplicatedCounter[ResultStore], host: str, spec: JobSpec, folder: JobFolder
-) -> Windows | None:
+def open_windows(job: JobContext) -> Windows | None:
     """Create the object that tracks a stream's time windows.
 
     Returns None if the job does not use windows, or if its files were updated or retracted after
     the stream finished (wc/stream/ended.py).
     """
+    spec, folder = job.spec, job.folder
     if spec.stream is None or not spec.stream.window:
         return None
     manifests = {origin: folder.planned_manifest(origin) for origin in spec.origins}
-    manifests[host] = folder.manifest()
-    if not isinstance(manifests[host], StreamManifest):
+    manifests[job.host] = folder.manifest()
+    if not isinstance(manifests[job.host], StreamManifest):
         return None
     if spec.stream.watch:  # the file list is not known until the stream ends
         del manifests[spec.origins[0]]
     known = {o: m for o, m in manifests.items() if isinstance(m, StreamManifest)}
-    return Windows(counter, host, spec.stream, spec.origins, known)
+    return Windows(job, spec.stream, spec.origins, known)

@@ -19,9 +19,7 @@ from wc.protocol.replies import ExportReply
 def export(replica: Replica, job: str, out: Path) -> ExportReply:
     """Export one job, or all jobs if ``job`` is empty.
 
-    ``out`` is created atomically with mode 0600. Return a dict with the keys "replica", "jobs",
-    "dots", "bytes" and "without_deltas". "dots" is the number of splits exported, including
-    compacted ones. "without_deltas" lists the jobs that were skipped because they store no deltas.
+    ``out`` is created atomically with mode 0600.
 
     Raises StateError if a job cannot be exported or ``out`` cannot be written. Raises Unavailable
     if the replica does not respond, or Rejected if it returns an error.
@@ -45,7 +43,9 @@ def export(replica: Replica, job: str, out: Path) -> ExportReply:
         if out.is_symlink() or (out.exists() and not out.is_file()):
             raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
         with atomic_file.replacing(out, mode=0o600) as file:
-            dots = _write(Path(file.name), replica, specs)
+            with closing(Writer(Path(file.name))) as writer:
+                dots = sum(write_job(writer, replica, spec) for spec in specs)
+                writer.finish()
             size = os.fstat(file.fileno()).st_size
     except (OSError, sqlite3.Error) as error:
         reason = error.strerror if isinstance(error, OSError) else error
@@ -70,13 +70,6 @@ def _specs(replica: Replica, job: str) -> list[JobSpec]:
         latest = ", ".join(spec.name for spec in specs[-5:])
         raise StateError(f"Replica {replica.name} has no job named {job!r}. Recent jobs: {latest}.")
     return matching
-
-
-def _write(path: Path, replica: Replica, specs: list[JobSpec]) -> int:
-    with closing(Writer(path)) as writer:
-        dots = sum(write_job(writer, replica, spec) for spec in specs)
-        writer.finish()
-    return dots
 
 
 def write_job(writer: Writer, replica: Replica, spec: JobSpec, *, as_stored: bool = False) -> int:

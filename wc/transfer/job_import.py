@@ -29,10 +29,6 @@ def merge_file(
     ``job`` names the job to merge. If it is empty, all jobs are merged. ``jobs`` is this host's
     jobs directory. The archives there may contain per-split counts that the merge requires.
 
-    Returns {"jobs", "targets": {replica: {"copied", "left", "digests": {job: digest}}}}. "copied"
-    is the number of splits added to the replica, and "left" is the number still missing. A split
-    and its retraction are counted separately.
-
     Raises StateError if a target is unknown or the file cannot be merged, Unavailable if a replica
     does not respond, or Rejected if a replica returns an error. If the file is corrupt, nothing is
     merged.

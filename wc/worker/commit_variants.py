@@ -103,11 +103,5 @@ class PerWord(Deltas):
         return EMPTY
 
 
-def variants(crash: CrashPoints) -> dict[str, Deltas]:
-    """Return the available commit strategies, keyed by the names used in job specifications."""
-    return {
-        "delta": Deltas(crash),
-        "fcall": OneCall(crash),
-        "pipeline": Pipeline(crash),
-        "per-word": PerWord(crash),
-    }
+#: The variants, by the names that job specifications use.
+VARIANTS = {"delta": Deltas, "fcall": OneCall, "pipeline": Pipeline, "per-word": PerWord}

@@ -12,15 +12,18 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from faultline_common.wording import plural
 from wc.backends.backend_types import Claim, Commit
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.jobs.findings import RecordNotes
 from wc.jobs.job_folder import JobFolder
+from wc.replication import record_notes
 from wc.worker.commit_variants import Deltas
 from wc.worker.crash_points import CrashPoints
 
@@ -36,30 +39,21 @@ class ShutdownRequested(Exception):
     """The process was asked to stop while waiting for a write quorum."""
 
 
+@dataclass
 class Committer:
-    """Commits one worker's splits, retrying until it succeeds or ``stopping`` returns True.
+    """Commits one worker's splits, retrying until it succeeds or ``stopping`` returns True."""
 
-    ``jobs`` is the host's jobs directory, and ``worker`` is a name such as worker-0.
-    """
-
-    def __init__(
-        self,
-        replicas: ReplicaSet,
-        jobs: Path,
-        worker: str,
-        crash: CrashPoints,
-        stopping: Callable[[], bool],
-    ) -> None:
-        self._note = WaitNote(jobs, worker)
-        self._replicas = replicas
-        self._crash = crash
-        self._stopping = stopping
+    replicas: ReplicaSet
+    note: WaitNote
+    crash: CrashPoints
+    stopping: Callable[[], bool]
 
     def commit(
         self,
         job: str,
         claims: Sequence[Claim],
         deltas: Sequence[bytes],
+        notes: Mapping[int, RecordNotes],
         write_quorum: int,
         variant: Deltas,
     ) -> list[bool]:
@@ -74,7 +68,7 @@ class Committer:
         ShutdownRequested if the worker is stopped while waiting.
         """
         origin, home = claims[0].origin, claims[0].home
-        quorum = min(write_quorum, len(self._replicas.all))
+        quorum = min(write_quorum, len(self.replicas.all))
         commits = [
             Commit(claim.seq, claim.entry, delta)
             for claim, delta in zip(claims, deltas, strict=True)
@@ -82,41 +76,41 @@ class Committer:
 
         def write(replica: Replica) -> list[bool]:
             store, settle = replica.job(job), replica.name == home
+            if notes:
+                record_notes.keep(store, origin, notes)
             new = variant.commit(store, origin, commits, settle=settle)
-            self._crash.at("after-first-ack")
+            self.crash.at("after-first-ack")
             return new
 
         acknowledged: dict[str, list[bool]] = {}
         warn_at = time.monotonic() + WRITE_TIMEOUT
         while True:
-            pending = [r for r in self._replicas.available() if r.name not in acknowledged]
-            if self._crash.armed("between-commits"):
-                acknowledged |= self._replicas.ask_all(write, pending[:1])
-                self._crash.at("between-commits")
+            pending = [r for r in self.replicas.available() if r.name not in acknowledged]
+            if self.crash.armed("between-commits"):
+                acknowledged |= self.replicas.ask_all(write, pending[:1])
+                self.crash.at("between-commits")
             # Committing to the queue's replica also releases the lease, so write to it last if the
             # quorum is larger than one.
             first = [r for r in pending if quorum == 1 or r.name != home]
-            acknowledged |= self._replicas.ask_all(write, first)
+            acknowledged |= self.replicas.ask_all(write, first)
             if len(acknowledged) >= quorum - 1:
-                acknowledged |= self._replicas.ask_all(
-                    write, [r for r in pending if r not in first]
-                )
+                acknowledged |= self.replicas.ask_all(write, [r for r in pending if r not in first])
             if len(acknowledged) >= quorum:
-                self._crash.at("before-ack-handled")
-                self._note.write(job, "")
+                self.crash.at("before-ack-handled")
+                self.note.write(job, "")
                 return acknowledged.get(home) or next(iter(acknowledged.values()))
-            if self._stopping():
+            if self.stopping():
                 raise ShutdownRequested
             if time.monotonic() > warn_at:
                 reason = (
-                    f"{len(acknowledged)} of {plural(len(self._replicas.all), 'replica')} "
+                    f"{len(acknowledged)} of {plural(len(self.replicas.all), 'replica')} "
                     f"acknowledged {plural(len(commits), 'split')} from {origin}, but the write "
                     f"quorum is {quorum}"
                 )
-                for name, trouble in self._replicas.failure_reasons().items():
+                for name, trouble in self.replicas.failure_reasons().items():
                     reason += f"; replica {name}: {trouble}"
                 log.warning("%s: %s", job, reason)
-                self._note.write(job, reason)
+                self.note.write(job, reason)
                 warn_at = time.monotonic() + WRITE_TIMEOUT
             time.sleep(RETRY_SECONDS)
 

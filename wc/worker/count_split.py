@@ -19,13 +19,10 @@ from wc.backends.backend_types import Claim
 from wc.crdt.batching import LARGEST_VALUE
 from wc.inputs import split_counts
 from wc.inputs.split_counts import Pieces
-from wc.inputs.split_counts import csv_part as csv_part  # noqa: PLC0414 - goes with `reader`
-from wc.jobs.manifests.splits import SharedSplit, Split
+from wc.jobs.manifests.splits import SharedSplit
 from wc.jobs.spec import JobSpec
 
 log = logging.getLogger(__name__)
-
-LARGEST_DELTA = LARGEST_VALUE
 
 
 class TaskFailed(Exception):
@@ -68,10 +65,10 @@ def count_split(
     split = claim.split
     try:
         delta = count()
-        if len(delta) > LARGEST_DELTA:
+        if len(delta) > LARGEST_VALUE:
             raise TooManyWords(
                 f"{split.describe()}: The counts take up {len(delta):,} bytes, which exceeds the "
-                f"Redis limit of {LARGEST_DELTA:,}. Use a smaller --split-size. If the file is "
+                f"Redis limit of {LARGEST_VALUE:,}. Use a smaller --split-size. If the file is "
                 "counted as a single split, divide it into smaller files."
             )
         return delta
@@ -102,8 +99,3 @@ def count_split(
             # For example, a mount may be missing only on this host.
             spec.shared and isinstance(error, OSError | TaskFailed),
         )
-
-
-def reader(spec: JobSpec, split: Split) -> Pieces:
-    """Create the appropriate reader for a split."""
-    return split_counts.open_pieces(split, spec.reading)

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -27,23 +27,21 @@ from typing import NamedTuple
 
 from faultline_common.background_call import BackgroundCall
 from wc import hold_points, plugins
-from wc.backends.backend_types import Claim, Commit
-from wc.backends.redis.result_store import ResultStore
+from wc.backends.backend_types import Claim
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.compressed import compress
 from wc.errors import Rejected, Unavailable
 from wc.host.config import Config
 from wc.host.work_log import Work, WorkLog
-from wc.inputs.split_counts import notes_of
+from wc.inputs.split_counts import csv_part, notes_of, open_pieces
 from wc.jobs import repair_logs
 from wc.jobs.findings import RecordNotes
 from wc.jobs.spec import JobSpec
-from wc.replication import record_notes
 from wc.worker.claim_order import ClaimOrder
-from wc.worker.commit_variants import Deltas, variants
+from wc.worker.commit_variants import VARIANTS
 from wc.worker.committer import Committer, ShutdownRequested, WaitNote
-from wc.worker.count_split import Failure, SplitAbandoned, count_split, csv_part, reader
+from wc.worker.count_split import Failure, SplitAbandoned, count_split
 from wc.worker.crash_points import CrashPoints
 from wc.worker.lease_keeper import LeaseKeeper
 
@@ -64,19 +62,6 @@ class Counted(NamedTuple):
     notes: RecordNotes | None = None
 
 
-class _WithNotes(Deltas):
-    """Stores the splits' notes on each replica, and then commits there as ``variant`` does."""
-
-    def __init__(self, variant: Deltas, notes: dict[int, RecordNotes]) -> None:
-        self._variant, self._notes = variant, notes
-
-    def commit(
-        self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
-    ) -> list[bool]:
-        record_notes.keep(store, origin, self._notes)
-        return self._variant.commit(store, origin, commits, settle=settle)
-
-
 @dataclass
 class Stepper:
     """Claims, counts and commits batches of splits for the worker called ``name``."""
@@ -91,8 +76,9 @@ class Stepper:
         jobs = self.config.jobs
         self._leases = LeaseKeeper(self.replicas, self.name, self.config.lease_seconds)
         self._worker = self.name.rpartition("/")[2].partition(":")[0]
-        self._committer = Committer(self.replicas, jobs, self._worker, self.crash, self.stopping)
-        self._variants = variants(self.crash)
+        note = WaitNote(jobs, self._worker)
+        self._committer = Committer(self.replicas, note, self.crash, self.stopping)
+        self._variants = {name: variant(self.crash) for name, variant in VARIANTS.items()}
         self._background = BackgroundCall("commit")
         self._orders: dict[tuple[str, float], ClaimOrder] = {}  # by job name and creation time
         self._refused = WaitNote(jobs, self._worker)
@@ -227,7 +213,7 @@ class Stepper:
             task = plugins.load("map-reduce task")(spec, claim, self.replicas, self.config)
             leased = self._under_lease(spec.name, claim, task)
             return count_split(spec, claim, self.name, task, lambda: task.counters(leased))
-        pieces = reader(spec, claim.split)
+        pieces = open_pieces(claim.split, spec.reading)
         leased = self._under_lease(spec.name, claim, pieces)
         store = self.replicas.by_name[claim.home].job(spec.name)
 
@@ -274,11 +260,10 @@ class Stepper:
                 self.crash.at("before-commit")
                 quorum = spec.write_quorum or self.config.write_quorum
                 variant = self._variants[spec.commit]
-                if notes := {c.claim.seq: c.notes for c in batch if c.notes}:
-                    variant = _WithNotes(variant, notes)
+                notes = {c.claim.seq: c.notes for c in batch if c.notes}
                 claims = [counted.claim for counted in batch]
                 deltas = [compress(c.delta) if spec.compressed else c.delta for c in batch]
-                new = self._committer.commit(spec.name, claims, deltas, quorum, variant)
+                new = self._committer.commit(spec.name, claims, deltas, notes, quorum, variant)
                 results = list(zip(batch, new, strict=True))
                 if wasted := sum(counted.seconds for counted, was_new in results if not was_new):
                     self._note_waste(spec, claims[0], wasted)

@@ -13,8 +13,10 @@ from tests.machine import skip
 from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting
+from wc.counts.delta import DeltaError
 from wc.protocol.word_groups import tsv_rows
 from wc.text import split_boundaries
+from wc.text.utf8_stream import BadEncoding
 
 
 @pytest.fixture(scope="module", params=["c", "python"], autouse=True)
@@ -84,7 +86,7 @@ def test_a_split_fails_only_if_it_contains_an_invalid_byte(data, split, piece):
     for start, stop in split_regions(data, split):
         in_split = [offset for offset in bad if start <= offset < stop]
         if in_split:
-            with pytest.raises(counting.BadEncoding) as caught:
+            with pytest.raises(BadEncoding) as caught:
                 count(data[start:stop], piece)
             assert start + caught.value.offset == in_split[0]
             assert caught.value.reason
@@ -187,7 +189,7 @@ def test_a_corrupt_delta_leaves_the_tally_unchanged():
     tally = counting.new_tally()
     tally.add(delta.pack({"a": 1}))
     for change in (tally.add, tally.subtract):
-        with pytest.raises(counting.DeltaError):
+        with pytest.raises(DeltaError):
             change(delta.pack({"a": 1})[:-1])
     assert dict(tally.items()) == {"a": 1}
 
@@ -211,7 +213,7 @@ def test_a_delta_is_divided_by_hash_range_into_canonical_deltas(counts, parts):
 
 
 def test_a_corrupt_delta_cannot_be_divided():
-    with pytest.raises(counting.DeltaError, match="checksum"):
+    with pytest.raises(DeltaError, match="checksum"):
         counting.divide(delta.pack({"a": 1})[:-1] + b"b", 2)
 
 

@@ -11,9 +11,10 @@ from hypothesis import strategies as st
 from tests.wc.support import csv_truth
 from tests.wc.support.strategies import cut, piece_sizes
 from wc.counts import delta, python_kernel
-from wc.counts.kernel import BadEncoding, BadRecord
 from wc.text import csv_records
+from wc.text.csv_header import BadRecord
 from wc.text.tweets_csv import Part, read_header
+from wc.text.utf8_stream import BadEncoding
 from wc.text.word_limit import LONGEST_WORD
 
 

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
-from wc.counts.kernel import BadEncoding
+from wc.text.utf8_stream import BadEncoding
 from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
 ERRORS = st.sampled_from(["strict", "replace"])

@@ -13,6 +13,7 @@ from wc.inputs.csv_reader import record_batches
 from wc.inputs.field_reader import FieldReader
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
+from wc.text.csv_header import BadRecord
 from wc.verify import file_text, serial_csv
 
 
@@ -65,7 +66,7 @@ def test_a_csv_file_cannot_be_streamed_if_its_records_cannot_be_decoded_separate
 ) -> None:
     path = tmp_path / "tweets.csv"
     path.write_bytes("text\n차\n차\n".encode("iso2022_kr"))
-    with pytest.raises(kernel.BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):
+    with pytest.raises(BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):
         record_batches(str(path), 1, Reading("tweets-csv-4", encoding="iso2022_kr"))
 
 

@@ -16,11 +16,12 @@ from tests.wc.support.recount import count_tweets
 from wc.counts import delta, kernel
 from wc.inputs import csv_reader, encodings
 from wc.inputs.csv_reader import Boundaries
+from wc.inputs.split_counts import csv_part, open_pieces
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.text import csv_records
 from wc.text.csv_header import Layout
-from wc.worker.count_split import Failure, count_split, csv_part, reader
+from wc.worker.count_split import Failure, count_split
 
 EXAMPLES = 100
 
@@ -55,7 +56,7 @@ def count_splits(path, size, **options):
 
     def run(seq):
         claim = SimpleNamespace(split=manifest.split(seq))
-        pieces = reader(spec, claim.split)
+        pieces = open_pieces(claim.split, spec.reading)
         arguments = pieces, spec.rule, spec.errors, spec.column
         return count_split(
             spec, claim, "", pieces, lambda: kernel.count(*arguments, csv_part(pieces))

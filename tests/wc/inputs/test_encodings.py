@@ -10,6 +10,7 @@ import pytest
 
 from wc.inputs.encodings import WrongEncoding
 from wc.inputs.expand import InputError, expand
+from wc.inputs.split_counts import open_pieces
 from wc.inputs.split_reader import BadInput
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest, group_small_files
@@ -17,7 +18,6 @@ from wc.jobs.manifests.splits import Split
 from wc.jobs.spec import JobSpec
 from wc.mapreduce.formats.readers import records
 from wc.text.charset import codec_name
-from wc.worker.count_split import reader
 
 # Sample text. In UTF-16, the adjacent bytes of U+0A05 and U+4E00 could be mistaken for a newline.
 UNICODE = "un café\r\n\n\u4e00\u0a05\u4e00 😀\nlast"
@@ -33,7 +33,9 @@ def splits(pattern: Path, encoding: str, size: int = 1000, errors: str = "strict
 def words(parts: list[Split], encoding: str, errors: str = "strict") -> list[str]:
     spec = JobSpec("j", "/in", "whitespace", errors, 1, 1, ("h1",), True, 0, encoding=encoding)
     return [
-        word for part in parts for word in b"".join(reader(spec, part)).decode("utf-8-sig").split()
+        word
+        for part in parts
+        for word in b"".join(open_pieces(part, spec.reading)).decode("utf-8-sig").split()
     ]
 
 

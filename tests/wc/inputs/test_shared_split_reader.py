@@ -15,6 +15,7 @@ from tests.wc.support import strategies
 from wc.counts import delta, kernel
 from wc.inputs.split_reader import PIECE_BYTES, InputChanged, SharedSplitReader
 from wc.jobs.manifests.splits import SharedFile, SharedSplit
+from wc.text.utf8_stream import BadEncoding
 
 
 def shared(folder: Path, contents: list[bytes]) -> SharedSplit:
@@ -56,7 +57,7 @@ def test_an_invalid_byte_is_traced_to_its_file_and_offset(
     if not bad:
         kernel.count(pieces, "whitespace")
         return
-    with pytest.raises(kernel.BadEncoding) as caught:
+    with pytest.raises(BadEncoding) as caught:
         kernel.count(pieces, "whitespace")
     assert pieces.place(caught.value.offset) == bad[0]
 

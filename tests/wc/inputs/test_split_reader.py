@@ -20,6 +20,7 @@ from wc.inputs.expand import expand
 from wc.inputs.split_reader import PIECE_BYTES, BadInput, InputChanged, SplitReader
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
+from wc.text.utf8_stream import BadEncoding
 
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -91,7 +92,7 @@ def test_the_file_offset_of_an_invalid_byte_is_correct_even_in_the_second_split(
     path = tmp_path / "input"
     path.write_bytes(b"ab " * 100 + b"\xff" + b" cd" * 100)
     pieces = SplitReader(splits(whole_file(path), 200)[1], Reading())
-    with pytest.raises(kernel.BadEncoding) as caught:
+    with pytest.raises(BadEncoding) as caught:
         kernel.count(pieces, "whitespace")
     assert pieces.start + caught.value.offset == 300
 

@@ -7,11 +7,12 @@ import pytest
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.crdt import bitmap
+from wc.driver.job_context import JobContext
+from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.jobs.spec import Stream
+from wc.jobs.spec import JobSpec, Stream
 from wc.stream.injector import LOSS_SECONDS, Injector
 
 pytestmark = pytest.mark.cluster
@@ -24,15 +25,9 @@ def start_injector(cluster, stream):
     injectors = []
 
     def inject(config):
-        replicas = ReplicaSet(config, "driver")
-        home, manifest = replicas.by_name["h1"], StreamManifest(stream.schedule, [FILE], 0, 1)
-
-        def settled():
-            dots = home.job("job").dot_sets("h1")
-            return bitmap.union([dots.applied, dots.retracted])
-
-        arguments = replicas, home, "job", "h1", manifest, stream, settled
-        injectors.append(Injector(*arguments, drops_when_full=stream.policy == "shed"))
+        spec = JobSpec("job", "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
+        job = JobContext(spec, JobFolder(config.jobs / "job"), ReplicaSet(config, "driver"), config)
+        injectors.append(Injector(job, "h1", StreamManifest(stream.schedule, [FILE], 0, 1), stream))
         injectors[0].run()
 
     process = cluster.call("h1", inject)

@@ -12,6 +12,7 @@ import pytest
 from wc.backends.backend_types import Claim
 from wc.counts import kernel
 from wc.inputs.expand import expand
+from wc.inputs.split_counts import open_pieces
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
@@ -30,7 +31,7 @@ def count(path: Path, tokenizer: str = "whitespace", errors: str = "strict") -> 
     spec = JobSpec("job", "", tokenizer, errors, 4 * MIB, 1, ("h1",), True, 0.0)
 
     def count_one(seq: int, split: Split) -> object:
-        pieces, claim = count_split.reader(spec, split), Claim("h1", "h1", "", seq, split, 1)
+        pieces, claim = open_pieces(split, spec.reading), Claim("h1", "h1", "", seq, split, 1)
         one = partial(kernel.count, pieces, tokenizer, errors)
         return count_split.count_split(spec, claim, "worker", pieces, one)
 
@@ -81,7 +82,7 @@ def test_a_split_fails_if_its_counts_are_too_large_for_redis(
 ) -> None:
     path = tmp_path / "words"
     path.write_text(" ".join(map(str, random.Random(1).sample(range(10**6), 1000))))
-    monkeypatch.setattr(count_split, "LARGEST_DELTA", 1000)
+    monkeypatch.setattr(count_split, "LARGEST_VALUE", 1000)
     error = permanent_error(count(path))
     assert f"{path} bytes 0 to " in error
     assert "smaller --split-size" in error

@@ -71,8 +71,8 @@ class RaftJobRegistry(JobRegistry):
     RedisRaft does not support streams, so idle workers poll a counter to detect new work.
     """
 
-    def _wake(self, client: Any, job: str) -> None:  # noqa: ARG002
-        client.incr(keys.WAKE)
+    def wake(self, job: str) -> None:  # noqa: ARG002
+        self._redis.incr(keys.WAKE)
 
     def wait(self, seconds: float, since: bytes) -> bytes:
         for _ in attempts(seconds, host_speed.scaled(POLL_SECONDS)):

@@ -42,10 +42,7 @@ class JobRegistry:
 
     def wake(self, job: str) -> None:
         """Notify idle workers that the job has splits available."""
-        self._wake(self._redis, job)
-
-    def _wake(self, client: Any, job: str) -> None:
-        client.xadd(keys.WAKE, {"job": job}, maxlen=WAKE_LENGTH)
+        self._redis.xadd(keys.WAKE, {"job": job}, maxlen=WAKE_LENGTH)
 
     def register(self, specs: Iterable[JobSpec]) -> None:
         """Register jobs without opening them, skipping any that have been deleted."""

@@ -45,12 +45,11 @@ class Outbox:
 
     def blocked_reason(self) -> str:
         """Explain why some splits cannot be retracted, or return "" if nothing is blocked."""
-        lost = max(self._refused.values(), default=0)
+        if not (lost := max(self._refused.values(), default=0)):
+            return ""
         return (
             f"{plural(lost, 'compacted split')} from {self.origin} cannot be retracted yet because "
             "the original counts are not on any replica or in this host's archive"
-            if lost
-            else ""
         )
 
     def enqueue(self, high: int) -> bool:
@@ -63,7 +62,7 @@ class Outbox:
         queued = self.backlog()
         if queued > BACKLOG_FILES:
             return False
-        settled = self._settled_anywhere()
+        settled = self._job.settled_anywhere(self.origin, self.manifest)
         total = self.manifest.total
         # Skip dots that repair can copy from a replica. Always enqueue the last split, so that the
         # high-water mark reaches the end of the manifest.
@@ -104,7 +103,8 @@ class Outbox:
         ``high`` is given, only splits up to that sequence number are considered.
         """
         sent = bitmap.bits_up_to(self.manifest.total if high is None else high)
-        unsettled = bitmap.members(bitmap.difference(sent, self._settled_anywhere()))
+        settled = self._job.settled_anywhere(self.origin, self.manifest)
+        unsettled = bitmap.members(bitmap.difference(sent, settled))
         dead = self._job.store.dead()
         seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
         splits, _ = next(_batches((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
@@ -171,12 +171,6 @@ class Outbox:
                     name,
                 )
             self._refused[name] = refused
-
-    def _settled_anywhere(self) -> bytes:
-        """Return a bitmap of the splits that have been applied or retracted anywhere."""
-        answers = self._job.counter.dot_sets(self.origin)
-        bitmaps = [bits for dots in answers.values() for bits in (dots.applied, dots.retracted)]
-        return bitmap.union([*bitmaps, bitmap.from_members(self.manifest.retracted())])
 
 
 def _batches(
