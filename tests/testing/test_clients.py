@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import mimetypes
 import os
 import re
 import socket
@@ -222,6 +223,7 @@ def visible_values():
         "library object": settings.LOCK.name,
         "library module": redis.VERSION,
         "library class": redis.Redis().ping(),
+        "library dict": mimetypes.suffix_map.get(".level"),
         "environment": os.environ["LEVEL"],
     }
 
@@ -243,9 +245,11 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     monkeypatch.setenv("LEVEL", level)
     with (
         mock.patch("redis.Redis.ping", lambda _: level),  # noqa: PT008 - must be picklable
-        cluster.clients(reports_values) as history,
+        mock.patch.dict(mimetypes.suffix_map),
     ):
-        expected = visible_values()
+        mimetypes.suffix_map[".level"] = level
+        with cluster.clients(reports_values) as history:
+            expected = visible_values()
     assert [one.value for one in operations(history) if one.of == "values"] == [expected] * 2
     # The random number generator is not copied, so each client draws a different number.
     assert len({one.value for one in operations(history) if one.of == "random"}) == 2

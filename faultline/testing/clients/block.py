@@ -35,8 +35,10 @@ from faultline.imports import PREAMBLE
 from faultline.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.tasks.command import Error
 from faultline.testing.clients import client_process
+from faultline.testing.clients.active_patches import patched_keys
 from faultline.testing.clients.channel import Functions, serving
-from faultline.testing.clients.globals_snapshot import Modules, dumps, warning_of_changes
+from faultline.testing.clients.globals_snapshot import Modules, dumps
+from faultline.testing.clients.late_changes import warning_of_changes
 from faultline.testing.fixture_environment import cluster_environment, current_test
 from faultline.testing.saved_runs import run_name, save_run
 from faultline_common.reporting.exit_codes import CommandError
@@ -162,7 +164,7 @@ def run_clients(
 ) -> Iterator[Sequence[Client]]:
     """Run clients during a `with` block. They write their output to the directory ``logs``."""
     __tracebackhide__ = True
-    work, modules = _pickled(plan.function, plan.no_answer), Modules(plan.function)
+    work, modules = _pickled(plan.function, plan.no_answer), Modules(plan.function, patched_keys())
     running: list[Client] = []
     history._allow = [*plan.allow]
     history._servers = [host.name for host in inventory.hosts if inventory.programs_of(host)]

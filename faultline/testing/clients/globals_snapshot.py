@@ -18,17 +18,14 @@ and it silently misses patched packages and modules that are imported inside a f
 
 from __future__ import annotations
 
-import dis
-import gc
 import io
 import marshal
 import os
 import pickle
 import sys
 import threading
-import warnings
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import EnumType
 from functools import cache, partial
@@ -179,17 +176,17 @@ def settings_of(value: object, depth: int = 3) -> dict[str, Any]:
     return found
 
 
-# In the test's process: take snapshots, and warn if the test later changes what clients copied.
+# In the test's process: take snapshots.
 
 
 class Modules:
     """The modules that the test has imported.
 
     ``files`` maps their names to their paths. ``copied`` lists those that clients need a snapshot
-    of: the user's own modules, and any others that are patched.
+    of: the user's own modules, and any others that are ``patched`` (active_patches.py).
     """
 
-    def __init__(self, client: object) -> None:
+    def __init__(self, client: object, patched: Mapping[int, set[Any]]) -> None:
         self._modules = {
             name: module
             for name, module in sys.modules.copy().items()
@@ -199,7 +196,7 @@ class Modules:
         self._own = {name for name, file in self.files.items() if _is_own(file)}
         # The tests themselves may be part of an installed package.
         self._own.add(getattr(getattr(client, "func", client), "__module__", "__main__"))
-        self._patched = _patched_keys()
+        self._patched = patched
         self.copied = {
             name
             for name, module in self._modules.items()
@@ -296,77 +293,6 @@ def _is_import(name: str, value: Any) -> bool:
     owner = value.__self__ if is_a(value, (MethodType, BuiltinMethodType)) else value
     homes = map(attributes, (sys, sys.modules.get(type(owner).__module__)))
     return any(home.get(name, ...) is value and not _is_own(home.get("__file__")) for home in homes)
-
-
-def _patched_keys() -> dict[int, set[Any]]:
-    """Map the `id()` of each patched object to the attribute names or keys that are patched."""
-    patched: dict[int, set[Any]] = {}
-    for target, key in _patches():
-        if not _is_process_state(target):
-            patched.setdefault(id(target), set()).add(key)
-    return patched
-
-
-def _is_process_state(target: object) -> bool:
-    """Return True if a patched object belongs to the interpreter or to pytest."""
-    is_pytest = origin_of(target).split()[-1].startswith("_pytest")
-    return is_pytest or any(target is one for one in (sys, sys.modules, os.environ))
-
-
-def _patches() -> Iterator[tuple[object, Any]]:
-    """Yield the target and key of each active patch made by `monkeypatch` or `mock.patch`."""
-    pytest, mock = (attributes(sys.modules.get(name)) for name in ("pytest", "unittest.mock"))
-    for one in gc.get_objects():  # neither library keeps a list of all active patches
-        if type(one) is pytest.get("MonkeyPatch"):
-            yield from (patch[:2] for patch in one._setattr + one._setitem)
-        elif type(one) is mock.get("_patch") and hasattr(one, "target"):
-            yield one.target, one.attribute
-        elif type(one) is mock.get("_patch_dict") and one._original is not None:
-            yield from ((one.in_dict, key) for key in one.values)
-
-
-@contextmanager
-def warning_of_changes(client: object) -> Iterator[None]:
-    """Warn if the block changes a variable that the client function refers to."""
-    before = _variables(client)
-    yield
-    after = _variables(client)
-    if changed := sorted(name for name in before if after.get(name, before[name]) != before[name]):
-        warnings.warn(
-            f"The test changed {', '.join(changed)} while its clients were running, but they kept"
-            " the value from when they started. Pass such changes through a file or your system.",
-            stacklevel=1,
-        )
-
-
-def _variables(client: Any) -> dict[str, object]:
-    """Return a copy of the plain data in a function's globals and closure, by name."""
-    if not is_a(function := getattr(client, "func", client), FunctionType):
-        return {}
-    values = {name: function.__globals__.get(name) for name in _globals(function.__code__)}
-    cells = parts_of(function)
-    values |= {name: cells.get(number) for number, name in enumerate(function.__code__.co_freevars)}
-    with suppress(RecursionError, RuntimeError):  # it is circular, or a thread is changing it
-        return {name: _copy(value) for name, value in values.items()}
-    return {}
-
-
-def _globals(code: CodeType) -> Iterator[str]:
-    yield from (one.argval for one in dis.get_instructions(code) if one.opname == "LOAD_GLOBAL")
-    for nested in code.co_consts:
-        if isinstance(nested, CodeType):
-            yield from _globals(nested)
-
-
-def _copy(value: Any) -> object:
-    """Copy plain data for comparison. Other objects, such as connections, all become None."""
-    if is_a(value, (dict, list, tuple)):
-        return {key: _copy(part) for key, part in parts_of(value).items()}
-    if is_a(value, threading.Event):
-        return value.is_set()
-    if is_a(value, set):
-        return frozenset(value)
-    return repr(value) if is_a(value, (str, bytes, int, float)) else None
 
 
 # In a client's process: update its modules to match the snapshots.
