@@ -9,11 +9,10 @@ record and check client operations. A command that fails raises `Error`. For exa
     cluster.verify()
 """
 
-import sys
+# pytest imports this package in every project, so importing it must not affect other imports.
 from importlib import import_module
 
-from faultline.imports import InstalledFirst, SiblingPackages
-from faultline.moved import MovedModules
+from faultline.imports import InstalledFirst
 
 TYPE_CHECKING = False  # `typing` imports many modules, which a user's files could shadow
 if TYPE_CHECKING:
@@ -27,8 +26,7 @@ _MODULES = {
     "Error": "faultline.tasks.command",
     "History": "faultline.history.recording",
 }
-sys.meta_path.insert(0, SiblingPackages())
-sys.meta_path.append(MovedModules())  # last, so that it only handles modules that were not found
+__path__.append(f"{__path__[0]}/old_names")  # see faultline_common/moved.py
 
 
 def __getattr__(name: str) -> object:

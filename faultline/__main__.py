@@ -2,11 +2,12 @@
 
 import sys
 
-from faultline.imports import installed_first
+from faultline.imports import installed_first, load_packages
 
 
 def main() -> None:
     sys.path[:] = installed_first()
+    load_packages()
     from provision.build.extras import install_command  # noqa: PLC0415 - needs the new path
 
     try:

@@ -6,10 +6,9 @@ fabfile's directory. This module loads before that can be corrected, so it impor
 
 import os
 import sys
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib import import_module
 
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-_PACKAGES = ("faultline", "faultline_common", "wc", "provision", "cgroups")
 #: The start of a `python -P -c` program that uses this copy of faultline, installed or not.
 PREAMBLE = (
     f"import importlib.machinery, sys, types; sys.path.insert(0, {_ROOT!r});"
@@ -42,20 +41,23 @@ class InstalledFirst:
         sys.path[:] = self._original
 
 
-class SiblingPackages:
-    """An importer that makes our packages find each other, regardless of `sys.path`.
+def load_packages(names: tuple[str, ...] = ("provision", "cgroups", "wc")) -> None:
+    """Import our other top-level packages from beside this one, regardless of `sys.path`.
 
-    Imports from other code are left alone. pytest loads our plugin in every project, including
-    those that test a wc.py of their own.
+    Every subpackage that a program may import first calls this. Importing `provision` also enables
+    the old module names in faultline_common/moved.py.
+
+    Raises ImportError if a user's module has already taken one of the names.
     """
-
-    def find_spec(self, name: str, *_: object, **__: object) -> ModuleSpec | None:
-        if name not in _PACKAGES:
-            return None
-        frame = sys._getframe(1)
-        while frame.f_back and frame.f_globals.get("__name__", "").startswith("importlib"):
-            frame = frame.f_back
-        importer = getattr(frame.f_globals.get("__spec__"), "name", "")
-        if importer.partition(".")[0] not in _PACKAGES:
-            return None
-        return PathFinder.find_spec(name, [_ROOT])
+    sys.path.insert(0, _ROOT)
+    try:
+        modules = [import_module(name) for name in names]
+    finally:
+        sys.path.remove(_ROOT)
+    for module in modules:
+        parents = map(os.path.dirname, getattr(module, "__path__", ()))
+        if not any(os.path.isdir(f"{parent}/faultline_common") for parent in parents):
+            raise ImportError(
+                f"faultline needs its own {module.__name__} package, but {module} is already"
+                " imported. Rename that module, or move it into a package."
+            )

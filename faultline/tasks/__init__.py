@@ -2,3 +2,7 @@
 
 A single declaration defines both a `fab` task and a `faultline.Cluster` method.
 """
+
+from faultline.imports import load_packages
+
+load_packages()

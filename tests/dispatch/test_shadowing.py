@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from faultline_common.moved import MOVED
 from provision.build import wheels
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -66,9 +67,43 @@ def test_the_pytest_plugin_does_not_hide_a_users_wc_module(tmp_path: Path) -> No
     assert python(tmp_path, "-c", "import faultline.pytest_plugin, wc") == "mine\n"
 
 
+def test_the_pytest_plugin_leaves_the_import_system_alone(tmp_path: Path) -> None:
+    program = """
+import pytest, sys
+before, modules = [*sys.meta_path, *sys.path_hooks, *sys.path], set(sys.modules)
+import faultline.pytest_plugin
+assert [*sys.meta_path, *sys.path_hooks, *sys.path] == before
+print(*sorted(sys.modules.keys() - modules))
+"""
+    imported = python(tmp_path, "-c", program).split()
+    assert imported == ["faultline", "faultline.imports", "faultline.pytest_plugin"]
+
+
+@pytest.mark.parametrize("name", PACKAGES)
+def test_the_api_names_a_users_module_that_clashes_with_ours(name: str, tmp_path: Path) -> None:
+    (tmp_path / f"{name}.py").touch()
+    program = f"import faultline, {name}\ntry: faultline.Cluster\nexcept ImportError as e: print(e)"
+    message = python(tmp_path, "-c", program)
+    assert f"{tmp_path}/{name}.py" in message
+    assert "Rename" in message
+
+
+def test_a_history_can_be_used_with_a_users_wc_module(tmp_path: Path) -> None:
+    (tmp_path / "wc.py").write_text("print('mine')")
+    assert python(tmp_path, "-c", "import faultline; faultline.History(); import wc") == "mine\n"
+
+
+# One old name from each subpackage.
+@pytest.mark.parametrize("old", list({old.split(".")[1]: old for old in MOVED}.values()))
+def test_an_old_module_name_can_be_a_programs_first_import(old: str, tmp_path: Path) -> None:
+    if old.startswith("faultline."):
+        add_decoys(tmp_path, *PACKAGES)
+    python(tmp_path, "-c", f"from importlib.util import find_spec; assert find_spec({old!r})")
+
+
 def test_helper_processes_ignore_user_files_in_the_checkout(tmp_path: Path) -> None:
     # Copy the checkout, and add a user's files to the root of the copy.
-    for name in ("faultline", *PACKAGES):
+    for name in ("faultline", "faultline_common", *PACKAGES):
         shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pyc*"))
     for name in ("setup.py", "inventory.toml", "labs"):
         (tmp_path / name).symlink_to(CHECKOUT / name)

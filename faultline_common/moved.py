@@ -1,4 +1,9 @@
-"""Keep old import paths and `python -m` entry points working."""
+"""Keep old import paths and `python -m` entry points working.
+
+The importer is installed by `provision`, because `import faultline` must have no side effects. An
+old name therefore needs a parent that calls `load_packages` (see faultline/imports.py). Parents
+that no longer exist have placeholders in faultline/old_names/.
+"""
 
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
@@ -34,6 +39,11 @@ MOVED = {
     "faultline.replicas.read_repair": "faultline.replicas.read_repair_command",
     "provision.commands": "provision.doctor",
     "provision.report": "provision.step_reporter",
+    "provision.reporting.exit_codes": "faultline_common.reporting.exit_codes",
+    "provision.reporting.formats": "faultline_common.reporting.formats",
+    "provision.reporting.output": "faultline_common.reporting.output",
+    "provision.reporting.printer": "faultline_common.reporting.printer",
+    "provision.reporting.result": "faultline_common.reporting.result",
 }
 FORWARD = """
 import importlib, runpy, sys
@@ -51,7 +61,7 @@ class MovedModules:
     """
 
     def find_spec(self, name: str, *_: object, **__: object) -> ModuleSpec | None:
-        is_package = name.startswith("faultline.") and any(o.startswith(f"{name}.") for o in MOVED)
+        is_package = "." in name and any(old.startswith(f"{name}.") for old in MOVED)
         if name in MOVED or is_package:
             return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]
         return None
