@@ -12,14 +12,13 @@ from typing import NamedTuple
 TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
 #: The states of a process that has exited.
 GONE = "ZX"
-PF_KTHREAD = 0x200000
 
 
 class Process(NamedTuple):
     """A snapshot of a process.
 
     `start` is in clock ticks since boot, and `state` is the kernel's one-letter state code.
-    `used_ns` is the process's own CPU time, and `waited_ns` is the CPU time of its exited children.
+    `waited_ns` is the CPU time of the process's exited children.
     The defaults describe a process that does not exist.
     """
 
@@ -31,8 +30,6 @@ class Process(NamedTuple):
     threads: int = 0
     has_terminal: bool = False
     waited_ns: int = 0
-    used_ns: int = 0
-    is_kernel: bool = False
 
     @property
     def is_alive(self) -> bool:
@@ -74,8 +71,8 @@ def find(pid: int, start: int) -> Process:
     return process if process.start == start else Process(pid)
 
 
-def all_pids(proc: str = "/proc") -> list[int]:
-    return [int(name) for name in os.listdir(proc) if name.isdigit()]
+def all_pids() -> list[int]:
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
 
 def all_processes() -> list[Process]:
@@ -144,6 +141,4 @@ def parse_stat(pid: int, stat: bytes) -> Process:
         threads=int(fields[17]),
         has_terminal=fields[4] != "0",
         waited_ns=(int(fields[13]) + int(fields[14])) * TICK_NS,
-        used_ns=(int(fields[11]) + int(fields[12])) * TICK_NS,
-        is_kernel=bool(int(fields[6]) & PF_KTHREAD),
     )

@@ -1,9 +1,7 @@
 """Measure how much CPU time other programs use while an experiment runs.
 
-The experiment consists of this process and everything it starts. Daemons are hard to track because
-they change their parent, session, user and cgroup. We therefore mark our processes by setting a
-resource limit that Linux does not enforce. Children inherit the limit, and any user can read it.
-When a process exits, its CPU time is charged to its parent.
+The experiment consists of this process, its cluster's daemons and all their descendants (see
+`_ours`). When a process exits, its CPU time is charged to its parent.
 
 Background load is the CPU time of all other processes plus hypervisor steal time. We cannot always
 measure it directly. In a container, other processes are hidden. If we are restricted to certain
@@ -15,61 +13,63 @@ half of the experiment's own CPU time.
 from __future__ import annotations
 
 import os
-import re
-import resource
-import secrets
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache
-from pathlib import Path
 from typing import NamedTuple
 
-from cgroups.processes import TICK_NS, Process, all_pids, parse_stat
+import psutil
 
-#: The limit on file locks. The `resource` module has no constant for it.
-RLIMIT_LOCKS = 10
 #: The kernel's CPU accounting is too coarse to measure anything shorter than this.
 MIN_SECONDS = 0.1
 
-Processes = Mapping[int, Process]
+
+class _Process(NamedTuple):
+    """A snapshot of a process. The CPU seconds in ``by_children`` are those of exited children."""
+
+    identity: psutil.Process  # unlike a PID, this is never reused
+    started: float
+    parent: int
+    command: str
+    is_kernel: bool
+    by_itself: float
+    by_children: float
+
+
+Processes = Mapping[int, _Process]
 
 
 class _Reading(NamedTuple):
     """A snapshot of CPU usage, taken at the monotonic time ``at``.
 
-    ``idle`` and ``stolen`` are in ticks, summed over the cores available to us. ``sees_all`` is
+    ``idle`` and ``stolen`` are in seconds, summed over the cores available to us. ``sees_all`` is
     true if we can see every process and use every core on the machine.
     """
 
     at: float
     cores: int
-    idle: int
-    stolen: int
+    idle: float
+    stolen: float
     processes: Processes
-    marked: set[int]
     sees_all: bool
 
 
 @cache
-def mark_this_process() -> tuple[int, Path]:
-    """Mark this process and its future children as part of the experiment.
+def open_proc() -> str:
+    """Return a path to /proc that lists all the machine's processes, even in rootless mode.
 
-    Return the marker and a path to /proc. That path lists all of the machine's processes, even
-    after this process enters a user namespace. Call this function before entering a namespace or
-    starting any daemons.
+    Call this before entering the namespaces, which have a /proc of their own.
     """
-    _, most = resource.getrlimit(RLIMIT_LOCKS)
-    mark = 2**30 + secrets.randbelow(2**30) if most == resource.RLIM_INFINITY else most // 2
-    resource.setrlimit(RLIMIT_LOCKS, (mark, most))
-    return mark, Path(f"/proc/self/fd/{os.open('/proc', os.O_RDONLY)}")
+    return f"/proc/self/fd/{os.open('/proc', os.O_RDONLY)}"
 
 
 class Meter:
-    """Measures background load on the cores available to this process."""
+    """Measures the load on our cores that comes from neither this process nor ``cluster``."""
 
-    def __init__(self) -> None:
-        mark_this_process()
+    def __init__(self, cluster: str) -> None:
+        open_proc()
+        self._cluster = cluster
         self._since: tuple[_Reading, float] | None = None
         self._taken = self._available = 0.0
         self.estimates = False
@@ -109,24 +109,23 @@ class Meter:
             (before, began), self._since = self._since, None
             if time.monotonic() - began >= MIN_SECONDS:
                 after = _read()
-                self._taken += _taken(before, after)
+                self._taken += _taken(before, after, self._cluster)
                 self.estimates |= not after.sees_all
                 self._available += (after.at - before.at) * after.cores
 
 
-def _taken(before: _Reading, after: _Reading) -> float:
+def _taken(before: _Reading, after: _Reading, cluster: str) -> float:
     """Return the CPU seconds that other programs used between two readings."""
-    tick = TICK_NS / 1e9
     used = _used(before.processes, after.processes)
-    ours = _ours(after.processes, after.marked)
+    itself = int(os.readlink(f"{open_proc()}/self"))
+    ours = _ours(after.processes, itself, cluster)
     # The CPU time of our orphans is charged to the process that adopts them, usually init.
-    itself = int((mark_this_process()[1] / "self").readlink().name)
     adopters = {1, *(after.processes[pid].parent for pid in ours - {itself})} - ours
     own = sum(sum(used[pid]) for pid in ours)
     stolen = after.stolen - before.stolen
-    left = (after.at - before.at) * after.cores / tick - own
+    left = (after.at - before.at) * after.cores - own
     if after.sees_all:
-        taken: float = stolen + sum(
+        taken = stolen + sum(
             by_itself + (0 if pid in adopters else by_children)
             for pid, (by_itself, by_children) in used.items()
             if pid not in ours
@@ -139,41 +138,58 @@ def _taken(before: _Reading, after: _Reading) -> float:
         taken = max(stolen, left - idle - orphans - min(own, idle) / 2)
     else:  # some sandboxes show 0 for all times
         taken = 0
-    return tick * max(0, min(taken, left))
+    return max(0, min(taken, left))
 
 
 def _read() -> _Reading:
-    mark, proc = mark_this_process()
-    processes, marked = {}, set()
-    for pid in all_pids(str(proc)):
-        with suppress(OSError):  # the process has exited or is hidden
-            if re.search(rb"file locks +%d " % mark, (proc / f"{pid}/limits").read_bytes()):
-                marked.add(pid)
-            processes[pid] = parse_stat(pid, (proc / f"{pid}/stat").read_bytes())
-    rows = map(str.split, (proc / "stat").read_text().splitlines()[1:])
-    times = {int(name[3:]): list(map(int, row)) for name, *row in rows if name.startswith("cpu")}
+    processes = {}
+    usual, psutil.PROCFS_PATH = psutil.PROCFS_PATH, open_proc()
+    try:
+        for pid in psutil.pids():
+            with suppress(psutil.Error):  # the process has exited or is hidden
+                processes[pid] = _snapshot(psutil.Process(pid))
+    finally:
+        psutil.PROCFS_PATH = usual
+    times = dict(enumerate(psutil.cpu_times(percpu=True)))
     allowed = os.sched_getaffinity(0)
     # A container may list only its own cores, and may renumber them.
     cores = [times[n] for n in allowed] if allowed < times.keys() else list(times.values())
     return _Reading(
         at=time.monotonic(),
         cores=len(cores),
-        idle=sum(core[3] + core[4] for core in cores),  # idle and iowait
-        stolen=sum(core[7] for core in cores),
+        idle=sum(core.idle + core.iowait for core in cores),
+        stolen=sum(core.steal for core in cores),
         processes=processes,
-        marked=marked,
         sees_all=len(cores) == len(times) and any(one.is_kernel for one in processes.values()),
     )
 
 
-def _ours(processes: Processes, marked: set[int]) -> set[int]:
-    """Return the PIDs that belong to the experiment.
+def _snapshot(process: psutil.Process) -> _Process:
+    info = process.as_dict(["ppid", "name", "cmdline", "create_time"])
+    times = process.cpu_times()
+    return _Process(
+        identity=process,
+        started=info["create_time"],
+        parent=info["ppid"],
+        command=" ".join(info["cmdline"] or ()),
+        is_kernel=info["name"] == "kthreadd",  # the parent of all kernel threads
+        by_itself=times.user + times.system,
+        by_children=times.children_user + times.children_system,
+    )
 
-    Its processes are identified by a marker (see `mark_this_process`). Their descendants are
-    included too, because `runuser` clears the marker. Kernel threads are included because they do
-    our disk and network I/O.
+
+def _ours(processes: Processes, itself: int, cluster: str) -> set[int]:
+    """Return the PIDs of the following processes and their descendants.
+
+    - This process and its forks, which have the same command line and are no older.
+    - The hosts' daemons, which have the cluster's directory in their command line.
+    - Kernel threads, because they do our disk and network I/O.
     """
-    roots = marked | {pid for pid, one in processes.items() if one.is_kernel}
+    this, roots = processes[itself], set()
+    for pid, one in processes.items():
+        is_fork = one.command == this.command and one.started >= this.started
+        if is_fork or f"/{cluster}/" in one.command or one.is_kernel:
+            roots.add(pid)
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
 
 
@@ -184,20 +200,20 @@ def _lineage(pid: int, processes: Processes) -> Iterator[int]:
         pid = processes[pid].parent
 
 
-def _used(before: Processes, after: Processes) -> dict[int, tuple[int, int]]:
-    """Return the CPU time that each process used between two readings, in clock ticks.
+def _used(before: Processes, after: Processes) -> dict[int, tuple[float, float]]:
+    """Return the CPU time that each process used between two readings, in seconds.
 
     Each PID maps to a pair: the time used by the process itself, and the time used by any children
     that have exited.
     """
-    lasting = {pid for pid in before if pid in after and before[pid].start == after[pid].start}
-    earlier = {pid: before[pid].waited_ns for pid in lasting}
+    lasting = {pid for pid in before.keys() & after if before[pid].identity == after[pid].identity}
+    earlier = {pid: before[pid].by_children for pid in lasting}
     # Exclude time used before the first reading, which is also charged to the parent on exit.
     for pid in before.keys() - lasting:
         if heir := next((one for one in _lineage(pid, before) if one in lasting), None):
-            earlier[heir] += before[pid].used_ns + before[pid].waited_ns
-    ticks = {}
+            earlier[heir] += before[pid].by_itself + before[pid].by_children
+    seconds = {}
     for pid, now in after.items():
-        own = now.used_ns - (before[pid].used_ns if pid in lasting else 0)
-        ticks[pid] = own // TICK_NS, max(0, now.waited_ns - earlier.get(pid, 0)) // TICK_NS
-    return ticks
+        own = now.by_itself - (before[pid].by_itself if pid in lasting else 0)
+        seconds[pid] = own, max(0, now.by_children - earlier.get(pid, 0))
+    return seconds

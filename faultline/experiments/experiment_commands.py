@@ -15,7 +15,7 @@ from typing import Any, TypedDict
 
 from faultline.dispatch.temporary_cluster import enter_place_of_hosts
 from faultline.experiments import report_pages
-from faultline.experiments.background_load import mark_this_process
+from faultline.experiments.background_load import open_proc
 from faultline.experiments.conclusions import answer
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.experiment_runner import Plan, answers, as_dict, run, stored
@@ -185,7 +185,7 @@ def _run(
     result is reused unless ``again`` is true.
     """
     if is_linux():
-        mark_this_process()
+        open_proc()
     enter_place_of_hosts()
     handle_hangup()  # the hosts would survive a logout
     plan.folder.mkdir(parents=True, exist_ok=True)

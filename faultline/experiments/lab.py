@@ -94,7 +94,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.scale = 1
         self.conditions: list[str] = []
         self.workers = 0
-        self.meter = Meter()
+        self.meter = Meter(name)
         self.inventory = folder / "inventory.toml"
         self.wrong: list[str] = []
         self.effects: list[str] = []

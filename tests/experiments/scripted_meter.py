@@ -11,7 +11,7 @@ class ScriptedMeter(Meter):
     """Reports the given CPU shares, one for each measurement, and 0 after that."""
 
     def __init__(self, *shares: float) -> None:
-        super().__init__()
+        super().__init__("unused")
         self.left = list(shares)
         self._share = 0.0
 

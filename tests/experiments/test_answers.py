@@ -123,7 +123,7 @@ def save(folder, result, save=experiment_runner.save):
         signal.raise_signal(signal.SIGINT)
 
 experiment_runner.save = save
-lab.Meter = ScriptedMeter
+lab.Meter = lambda _: ScriptedMeter()
 lab.LabCluster.pick = lambda *_: 0.01
 program.run()
 """

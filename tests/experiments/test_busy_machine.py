@@ -11,9 +11,11 @@ from itertools import count
 from pathlib import Path
 from subprocess import PIPE
 
+import psutil
 import pytest
 
 from faultline.experiments import experiment_runner, report_pages
+from faultline.experiments.background_load import Meter
 from faultline.experiments.conclusions import answer
 from faultline.experiments.experiment_result import Result, Yes
 from faultline.experiments.experiment_runner import Plan
@@ -39,12 +41,12 @@ from faultline.experiments import background_load
 
 # Hide the ancestors that can adopt orphans. The meter would take other tests' orphans for its own.
 hidden = {{ancestor.pid for ancestor in psutil.Process().parents()[1:]}}
-all_pids = background_load.all_pids
-background_load.all_pids = lambda proc: set(all_pids(proc)) - hidden
+all_pids = psutil.pids
+psutil.pids = lambda: set(all_pids()) - hidden
 
 cores = sorted(os.sched_getaffinity(0))[:int(sys.argv[1])]
 os.sched_setaffinity(0, cores)
-meter, (burnt, tell), (end, hold) = background_load.Meter(), os.pipe(), os.pipe()
+meter, (burnt, tell), (end, hold) = background_load.Meter("unused"), os.pipe(), os.pipe()
 began = time.monotonic()
 with meter.measuring():
     if not (child := os.fork()):
@@ -73,6 +75,26 @@ def test_background_load_includes_only_processes_outside_the_experiment(cores: i
         background, remaining = map(float, measuring.communicate("\n")[0].split())
     assert background >= BURN / 2
     assert remaining >= 1.5 * BURN
+
+
+@pytest.mark.parametrize("cluster", ["mine", "mine2"])
+def test_only_the_daemons_of_other_clusters_are_background_load(
+    cluster: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = f"{DEFINE_BURN}print(os.getpid()); input(); burn(); burn(); print(); sys.stdin.read()"
+    command = ["setsid", "-f", sys.executable, "-uc", script, f"/var/lib/faultline/{cluster}/h1"]
+    with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, bufsize=0) as daemon:
+        # Show the meter a machine with no steal time, and with this process as its kernel.
+        pids = [os.getpid(), int(daemon.stdout.readline())]
+        cores = [psutil.cpu_times()]
+        monkeypatch.setattr(psutil, "pids", lambda: pids)
+        monkeypatch.setattr(psutil, "cpu_times", lambda percpu: cores)
+        monkeypatch.setattr(psutil.Process, "name", lambda p: "kthreadd" * (p.pid == os.getpid()))
+        meter = Meter("mine")
+        with meter.measuring():
+            daemon.stdin.write(b"\n")
+            daemon.stdout.readline()
+    assert (meter.share == 0) == (cluster == "mine")
 
 
 @pytest.fixture(autouse=True)
