@@ -1,14 +1,37 @@
-"""Build the C extensions. All other settings are in pyproject.toml."""
+"""Build the C extensions and copy the data files. All other settings are in pyproject.toml."""
 
 import sysconfig
 from glob import glob
+from pathlib import Path
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
 
+#: Files that live outside our packages, but are installed in faultline/data/.
+DATA = (
+    "fabfile.py", "inventory.toml", "setup.py", "supervisor/*.j2", "apps/*.py", "labs/*.py",
+    "labs/**/reference/*.*", "labs/**/starter/*.*",
+)  # fmt: skip
 NATIVE = "wc/counts/native"
 #: Free-threaded Python does not support the 3.11 stable ABI, so setuptools would reject the tag.
 WHEEL = {} if sysconfig.get_config_var("Py_GIL_DISABLED") else {"py_limited_api": "cp311"}
+
+
+class BuildWithData(build_py):
+    """Add DATA to wheels and source distributions."""
+
+    files = tuple(name for pattern in DATA for name in glob(pattern, recursive=True))
+
+    def run(self) -> None:
+        super().run()
+        for name in self.files:
+            target = Path(self.build_lib, "faultline/data", name)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            self.copy_file(name, str(target))
+
+    def get_source_files(self) -> list[str]:
+        return [*super().get_source_files(), *self.files]
 
 
 class BuildForAllPythons(build_ext):
@@ -35,7 +58,7 @@ def extension(name: str, source: str, **options: list[str]) -> Extension:
 
 
 setup(
-    cmdclass={"build_ext": BuildForAllPythons},
+    cmdclass={"build_ext": BuildForAllPythons, "build_py": BuildWithData},
     options={"bdist_wheel": WHEEL},
     ext_modules=[
         extension(

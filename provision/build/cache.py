@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
+import functools
 import os
-import re
-import sys
+import tomllib
+from importlib import resources
 from pathlib import Path
 
 #: The directory that contains our packages, either a source checkout or site-packages.
 PACKAGES = Path(__file__).resolve().parents[2]
 #: True when running from a source checkout, where data files sit next to the packages.
 IN_CHECKOUT = (PACKAGES / "setup.py").exists()
-#: Installers put data files next to the packages (with --target) or in a parent directory. Check
-#: sys.prefix too, because the packages may be symlinks.
-_INSTALLED = (path / "share/faultline" for path in (PACKAGES, *PACKAGES.parents, Path(sys.prefix)))
-#: The directory that contains the fabfile and other data files. Look for the fabfile itself,
-#: because rootless clusters also create ~/.local/share/faultline.
-DATA = PACKAGES if IN_CHECKOUT else next(p for p in _INSTALLED if (p / "fabfile.py").exists())
+#: The directory that contains the fabfile, templates, apps and labs. setup.py installs them.
+DATA = PACKAGES if IN_CHECKOUT else Path(str(resources.files("faultline") / "data"))
 
 
+@functools.cache
 def version() -> str:
-    """Read the project version from pyproject.toml without importing a TOML parser."""
-    match = re.search(r'^version = "(.+)"$', (DATA / "pyproject.toml").read_text(), re.MULTILINE)
-    return match[1] if match else ""
+    """Return the version of this copy of faultline."""
+    if IN_CHECKOUT:  # its metadata may be missing or out of date
+        return str(tomllib.loads((PACKAGES / "pyproject.toml").read_text())["project"]["version"])
+    from importlib import metadata  # noqa: PLC0415 - slow to import
+
+    return metadata.version("faultline")
 
 
 def cache() -> Path:

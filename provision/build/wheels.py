@@ -19,14 +19,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import tomllib
 import zipfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from provision.agent.old_modules import OLD_NAMES
-from provision.build.cache import DATA, PACKAGES, cache
+from provision.build.cache import PACKAGES, cache, version
 from provision.build.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
@@ -71,17 +69,16 @@ class Bundle:
 
 def bundle(platform: Platform) -> Bundle:
     """Return the runnable bundle for a platform. Raises WheelError if a download fails."""
-    project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
     wheels = {path.name: path.read_bytes() for path in dependency_wheels(platform)}
     compiled = extension(platform.machine)
     sources = {"installer": INSTALLER.read_bytes(), **wheels, **_sources()}
     if compiled is not None:
         sources |= {path.name: path.read_bytes() for path in kernel_sources()}
     python = ".".join(map(str, platform.python))
-    key = hashlib.sha256(f"{python} {platform.machine} {_metadata(project)}\n".encode())
+    key = hashlib.sha256(f"{python} {platform.machine} {version()}\n".encode())
     for name, data in sorted(sources.items()):
         key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
-    name, content = project_wheel(project, compiled)
+    name, content = project_wheel(compiled)
     wheels[name] = content
     return Bundle(key.hexdigest()[:16], runnable(wheels))
 
@@ -109,15 +106,17 @@ def _sources() -> dict[str, bytes]:
     return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
 
 
-def project_wheel(project: dict[str, Any], compiled: dict[str, bytes] | None) -> tuple[str, bytes]:
+def project_wheel(compiled: dict[str, bytes] | None) -> tuple[str, bytes]:
     """Build the project's wheel and return its file name and contents.
 
     ``compiled`` has the C extensions to include, by path, or is None for a pure Python wheel.
     """
-    label = f"{project['name']}-{project['version']}"
+    label = f"faultline-{version()}"
     members = _sources() | (compiled or {})
     info = f"{label}.dist-info"
-    members[f"{info}/METADATA"] = _metadata(project).encode()
+    # The dependencies are not listed, because the bundle already contains them.
+    metadata = f"Metadata-Version: 2.1\nName: faultline\nVersion: {version()}\n"
+    members[f"{info}/METADATA"] = metadata.encode()
     tag = "py3-none-any" if compiled is None else f"cp311-abi3-linux_{os.uname().machine}"
     pure = "true" if compiled is None else "false"
     members[f"{info}/WHEEL"] = (
@@ -128,35 +127,27 @@ def project_wheel(project: dict[str, Any], compiled: dict[str, bytes] | None) ->
     return f"{label}-{tag}.whl", _zip(members, zipfile.ZIP_DEFLATED)
 
 
-def _metadata(project: dict[str, Any]) -> str:
-    requires = "".join(f"Requires-Dist: {line}\n" for line in project["dependencies"])
-    return (
-        f"Metadata-Version: 2.1\nName: {project['name']}\nVersion: {project['version']}\n"
-        f"Requires-Python: {project['requires-python']}\n{requires}"
-    )
-
-
 def dependency_wheels(platform: Platform) -> list[Path]:
     """Return the dependency wheels for a platform, downloading them if they are not cached."""
     requirements = locked(platform)
-    version = f"{platform.python[0]}.{platform.python[1]}"
-    text = f"{requirements}{version}\n{platform.machine}"
+    python = f"{platform.python[0]}.{platform.python[1]}"
+    text = f"{requirements}{python}\n{platform.machine}"
     folder = cache() / "wheels" / hashlib.sha256(text.encode()).hexdigest()[:16]
     if not folder.is_dir():
-        download(requirements, version, platform.machine, folder, "--no-deps", "--require-hashes")
+        download(requirements, python, platform.machine, folder, "--no-deps", "--require-hashes")
     return sorted(folder.glob("*.whl"))
 
 
 def locked(platform: Platform) -> str:
     """Return the pinned requirements for a platform, including their hashes."""
     text = LOCK.read_text()
-    for name, version in ONLY_BEFORE.items():
-        if platform.python >= version:
+    for name, python in ONLY_BEFORE.items():
+        if platform.python >= python:
             text = re.sub(rf"^{name}==(.*\\\n)*.*\n", "", text, flags=re.MULTILINE)
     return text
 
 
-def download(requirements: str, version: str, machine: str, folder: Path, *flags: str) -> None:
+def download(requirements: str, python: str, machine: str, folder: Path, *flags: str) -> None:
     """Download the wheels for ``requirements`` into a new directory, ``folder``.
 
     The directory is only created if every download succeeds. Otherwise, WheelError is raised.
@@ -165,7 +156,7 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
     staging = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
     options = [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
-    command += [f"--dest={staging}", f"--python-version={version}", "--implementation=cp"]
+    command += [f"--dest={staging}", f"--python-version={python}", "--implementation=cp"]
     command += [*flags, "--disable-pip-version-check", f"--requirement={staging / LOCK.name}"]
     try:
         (staging / LOCK.name).write_text(requirements)
@@ -178,7 +169,7 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
         )
         if done.returncode != 0:
             raise WheelError(
-                f"Cannot download the wheels for Python {version} on {machine}. Access to a "
+                f"Cannot download the wheels for Python {python} on {machine}. Access to a "
                 f"package index is required until they are cached in {folder.parent}. "
                 f"pip reported: {done.stderr.strip()[-600:]}"
             )

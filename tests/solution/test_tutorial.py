@@ -31,6 +31,7 @@ SANDBOX_PACKAGES = ("async_timeout", "msgspec", "psutil", "redis")
 
 def install(user, package):
     """Install the wheel as the tutorial does, but with the packages that the tests already have."""
+    shutil.copytree(CHECKOUT / "labs", user.home / "faultline/labs", dirs_exist_ok=True)
     environment = user.home / "labs"
     base = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
     subprocess.run([base, "-m", "venv", "--without-pip", environment], check=True)

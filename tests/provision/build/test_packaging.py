@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.build.cache import PACKAGES
+from provision.build.cache import PACKAGES, version
 from tests.environments import preinstall
 from tests.netns import netns_cluster
 from tests.provision.support import MINIMAL, wait_for_programs
@@ -20,7 +20,7 @@ from tests.provision.support import MINIMAL, wait_for_programs
 pytestmark = pytest.mark.cluster
 
 FOLDERS = ("faultline", "faultline_common", "wc", "provision", "cgroups")
-DATA = "faultline-0.1.0.data/data/share/faultline"
+DATA = "faultline/data"
 #: A script that imports every module in the packages named on the command line.
 IMPORT_ALL = """
 import importlib, pkgutil, sys
@@ -78,9 +78,10 @@ def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) 
         for pattern in ("*.py", "*.lua", "*.pyi", "*.[ch]"):
             expected |= {str(p.relative_to(PACKAGES)) for p in (PACKAGES / folder).rglob(pattern)}
     expected |= {f"{DATA}/supervisor/{p.name}" for p in (PACKAGES / "supervisor").glob("*.j2")}
+    expected |= {f"{DATA}/apps/grep.py", f"{DATA}/labs/lab5/starter/inventory.toml"}
     assert expected <= names, sorted(expected - names)
     tops = {name.partition("/")[0] for name in names if ".dist-info" not in name}
-    assert tops == {*FOLDERS, DATA.partition("/")[0]}
+    assert tops == set(FOLDERS)
 
 
 def test_the_wheel_builds_without_warnings_from_setuptools(wheel: Path) -> None:
@@ -95,7 +96,12 @@ def test_templates_are_found_if_faultline_is_imported_from_another_environment(
     """`uv run --with` puts the installed packages on the path of a different environment."""
     code = f"import sys; sys.path.insert(0, '{site}'); import provision.build.cache as c"
     found = run(sys.executable, "-c", f"{code}; print(c.DATA)", cwd=tmp_path)
-    assert Path(found.strip()) == site.parents[2] / "share/faultline"
+    assert Path(found.strip()) == site / DATA
+
+
+def test_the_installed_package_knows_its_version(site: Path, tmp_path: Path) -> None:
+    printed = run(site.parents[2] / "bin/faultline", "--version", cwd=tmp_path)
+    assert printed == f"faultline {version()}\n"
 
 
 def test_every_installed_module_can_be_imported(site: Path, tmp_path: Path) -> None:
