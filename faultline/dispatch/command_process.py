@@ -13,7 +13,7 @@ import sys
 import threading
 from contextlib import suppress
 
-from cgroups import dispositions
+from cgroups import dispositions, processes
 from faultline.imports import PREAMBLE
 from faultline.tasks.command import Options, Reply
 from faultline_common.reporting.exit_codes import CommandError
@@ -27,6 +27,11 @@ SERVER = (
     f"{PREAMBLE} from faultline.api import COMMANDS;"
     " from faultline.dispatch.command_server import main; main(int(sys.argv[1]), COMMANDS)"
 )
+
+
+def server_label() -> str:
+    """Return the last argument of this process's server, which shows whom the server works for."""
+    return f"caller={os.getpid()},started={processes.look(os.getpid()).start}"
 
 
 def reply(name: str, inventory: str | None, options: Options, timeout: float | None) -> Reply:
@@ -93,7 +98,7 @@ class _Server:
                     # The server detaches immediately, in case this process waits for all its
                     # children.
                     subprocess.run(
-                        [*PYTHON, "-c", SERVER, str(theirs.fileno())],
+                        [*PYTHON, "-c", SERVER, str(theirs.fileno()), server_label()],
                         stdin=subprocess.DEVNULL,
                         stdout=subprocess.DEVNULL,
                         stderr=subprocess.DEVNULL,

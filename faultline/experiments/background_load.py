@@ -1,6 +1,6 @@
 """Measure how much CPU time other programs use while an experiment runs.
 
-The experiment consists of this process, its cluster's daemons and all their descendants (see
+The experiment consists of this process, the daemons it starts and all their descendants (see
 `_ours`). When a process exits, its CPU time is charged to its parent.
 
 Background load is the CPU time of all other processes plus hypervisor steal time. We cannot always
@@ -20,6 +20,8 @@ from functools import cache
 from typing import NamedTuple
 
 import psutil
+
+from faultline.dispatch.command_process import server_label
 
 #: The kernel's CPU accounting is too coarse to measure anything shorter than this.
 MIN_SECONDS = 0.1
@@ -182,13 +184,15 @@ def _ours(processes: Processes, itself: int, cluster: str) -> set[int]:
     """Return the PIDs of the following processes and their descendants.
 
     - This process and its forks, which have the same command line and are no older.
+    - Its command server and that server's forks, such as the timers of faults.
     - The hosts' daemons, which have the cluster's directory in their command line.
     - Kernel threads, because they do our disk and network I/O.
     """
-    this, roots = processes[itself], set()
+    this, label = processes[itself], server_label()
+    roots = set()
     for pid, one in processes.items():
         is_fork = one.command == this.command and one.started >= this.started
-        if is_fork or f"/{cluster}/" in one.command or one.is_kernel:
+        if is_fork or one.command.endswith(label) or f"/{cluster}/" in one.command or one.is_kernel:
             roots.add(pid)
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
 

@@ -14,6 +14,7 @@ from subprocess import PIPE
 import psutil
 import pytest
 
+from faultline.dispatch import command_process
 from faultline.experiments import experiment_runner, report_pages
 from faultline.experiments.background_load import Meter
 from faultline.experiments.conclusions import answer
@@ -77,6 +78,27 @@ def test_background_load_includes_only_processes_outside_the_experiment(cores: i
     assert remaining >= 1.5 * BURN
 
 
+def show_only(pid: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Show the meter a machine that runs only ``pid``, with this process posing as its kernel."""
+    cores = [psutil.cpu_times()]
+    monkeypatch.setattr(psutil, "pids", lambda: [os.getpid(), pid])
+    monkeypatch.setattr(psutil, "cpu_times", lambda percpu: cores)
+    monkeypatch.setattr(psutil.Process, "name", lambda p: "kthreadd" * (p.pid == os.getpid()))
+
+
+def test_the_command_server_is_not_background_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    command_process.start()
+    label = command_process.server_label()
+    found = [p for p in psutil.process_iter(["cmdline"]) if label in (p.info["cmdline"] or ())]
+    server = min(found, key=psutil.Process.create_time)
+    show_only(server.pid, monkeypatch)
+    meter = Meter("unused")
+    with meter.measuring():
+        for _ in range(3):
+            command_process.reply("experiments", None, {}, None)
+    assert meter.share == 0
+
+
 @pytest.mark.parametrize("cluster", ["mine", "mine2"])
 def test_only_the_daemons_of_other_clusters_are_background_load(
     cluster: str, monkeypatch: pytest.MonkeyPatch
@@ -84,12 +106,7 @@ def test_only_the_daemons_of_other_clusters_are_background_load(
     script = f"{DEFINE_BURN}print(os.getpid()); input(); burn(); burn(); print(); sys.stdin.read()"
     command = ["setsid", "-f", sys.executable, "-uc", script, f"/var/lib/faultline/{cluster}/h1"]
     with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, bufsize=0) as daemon:
-        # Show the meter a machine with no steal time, and with this process as its kernel.
-        pids = [os.getpid(), int(daemon.stdout.readline())]
-        cores = [psutil.cpu_times()]
-        monkeypatch.setattr(psutil, "pids", lambda: pids)
-        monkeypatch.setattr(psutil, "cpu_times", lambda percpu: cores)
-        monkeypatch.setattr(psutil.Process, "name", lambda p: "kthreadd" * (p.pid == os.getpid()))
+        show_only(int(daemon.stdout.readline()), monkeypatch)
         meter = Meter("mine")
         with meter.measuring():
             daemon.stdin.write(b"\n")
