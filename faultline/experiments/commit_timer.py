@@ -15,7 +15,7 @@ from wc.counts.delta import pack
 from wc.host.config import load
 from wc.jobs.manifests.splits import FileSplit
 from wc.worker.commit_variants import Deltas
-from wc.worker.committer import Committer
+from wc.worker.committer import Committer, WaitNote
 from wc.worker.crash_points import CrashPoints
 
 #: The number of commits to time, and the number of distinct words in each.
@@ -25,13 +25,13 @@ COMMITS, WORDS = 15, 100
 def main(file: str, job: str) -> None:
     config = load(Path(file))
     replicas, crash = ReplicaSet(config, "worker"), CrashPoints(config.jobs / job)
-    committer = Committer(replicas, config.jobs, job, crash, lambda: False)
+    committer = Committer(replicas, WaitNote(config.jobs, job), crash, lambda: False)
     delta, seconds = pack({f"word{number}": 1 for number in range(WORDS)}), []
     split = FileSplit(job, 0, 0, 0, 0, "none")
     for seq in range(1, COMMITS + 1):
         claim = Claim(replicas.all[0].name, config.host, "", seq, split, 1)
         began = time.monotonic()
-        committer.commit(job, [claim], [delta], config.write_quorum, Deltas(crash))
+        committer.commit(job, [claim], [delta], {}, config.write_quorum, Deltas(crash))
         seconds.append(time.monotonic() - began)
     print(1000 * statistics.median(seconds))
 
