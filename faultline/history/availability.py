@@ -12,11 +12,10 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from operator import attrgetter
 from typing import Any, NamedTuple
 
 from faultline.history.inconclusive import LAST_TRIES, format_clients, vanished_faults
-from faultline.history.operation import OK, READS, Operation, grouped
+from faultline.history.operation import OK, READS, Operation, by_begin, by_end, grouped
 from faultline.history.progress import Progress, idle_faults, is_on_client
 from faultline.history.verdict import (
     INVALID,
@@ -75,7 +74,7 @@ def judge_availability(
     progress = Progress(history, given)
     # A failed swap may only have lost a race.
     kinds = [*map(progress.served_before, sorted({one.kind for one in history} - {"swap"}))]
-    kinds = [{n: sorted(own, key=attrgetter("ended")) for n, own in one.items()} for one in kinds]
+    kinds = [{n: sorted(own, key=by_end) for n, own in one.items()} for one in kinds]
     selected = [
         _Client(name, own, _stalls(name, given), within, start, kinds)
         for name, own in _select(history, given, clients).items()
@@ -171,7 +170,7 @@ def _select(
     A host's name selects all of its clients. Raises ValueError if a name matches no client.
     """
     found: dict[str, list[Operation]] = {name: [] for name in given.clients}
-    found |= grouped(sorted(history, key=attrgetter("ended")), given.client_of)
+    found |= grouped(sorted(history, key=by_end), given.client_of)
     if names is None or names == MAJORITY or not found:
         return dict(sorted(found.items()))
     wanted = {names} if isinstance(names, str) else set(names)
@@ -275,7 +274,7 @@ class _Client:
     def _outages(self, period: _Period) -> Iterator[_Outage]:
         """Yield the outage at the start of a period, and one after each success in it."""
         operations, began = self.operations, period.began
-        first = bisect_left(operations, began, key=attrgetter("ended"))
+        first = bisect_left(operations, began, key=by_end)
         for place in range(first, len(operations)):
             if operations[place].result != OK and place < len(operations) - 1:
                 continue
@@ -314,7 +313,7 @@ class _Client:
             f" ({self._span(began, until)}, limit {self.within:g} s) after {period.text}"
         )
         shown = {id(one): one for one in (*outage.before, attempts[first], *attempts[first:][-2:])}
-        witness = tuple(sorted(shown.values(), key=attrgetter("began")))
+        witness = tuple(sorted(shown.values(), key=by_begin))
         return Verdict(INVALID, reason + quote_errors(attempts), witness)
 
     def _ran_long_enough(self, period: _Period) -> bool:

@@ -31,7 +31,6 @@ from faultline.history.verdict import (
     VALID,
     Circumstances,
     Evidence,
-    Fault,
     Verdict,
     abridged,
     gather,
@@ -51,13 +50,7 @@ _MODELS = {kind: model for model in (REGISTERS, SETS, COUNTERS) for kind in mode
 
 
 def judge(
-    history: Sequence[Operation],
-    seconds: float = 60,
-    kinds: Sequence[str] = KINDS,
-    faults: Sequence[Fault] = (),
-    clients: Sequence[str] = (),
-    gaps: Sequence[str] = (),
-    **more: Any,
+    history: Sequence[Operation], seconds: float = 60, kinds: Sequence[str] = KINDS, **known: Any
 ) -> Verdict:
     """Check every key, and return the worst verdict along with its evidence.
 
@@ -70,28 +63,25 @@ def judge(
       operations, the check can overrun it by about a second.
     - ``kinds``: the kinds of operation to check. Problems with other kinds make the verdict
       unknown.
-    - ``faults``: the faults from `fab faults`, converted to the history's clock.
-    - ``clients``: the clients that must each have received a response.
-    - ``gaps``: descriptions of anything that could not be recorded.
-    - ``more``: the other fields of `Circumstances`.
+    - ``known``: the fields of `Circumstances`, such as ``faults``.
 
     The verdict is also unknown without enough evidence (see progress.py and inconclusive.py).
     """
     deadline = time.monotonic() + seconds
-    given = Circumstances(tuple(faults), tuple(clients), tuple(gaps), **more)
+    given = Circumstances(**known)
     evidence = gather(history, given)
     unknown_reason, note = inconclusive.last_fault(history, evidence)
     if NO_RECOVERY in given.allow:
         unknown_reason, note = "", note or unknown_reason
     keys, left_out = _group_by_key(history)
-    vanished = [*inconclusive.vanished_faults(history, faults)]
+    vanished = [*inconclusive.vanished_faults(history, given.faults)]
     failures = [Verdict(INVALID, reason, anomalies=(name,)) for name, reason in given.failures]
     failures += (one for _, one in Progress(history, given).shortfalls())
-    unknown = [*vanished, *gaps, *left_out, *idle_faults(history, given)]
+    unknown = [*vanished, *given.gaps, *left_out, *idle_faults(history, given)]
     unknown += (one.reason for one in failures if one.verdict == UNKNOWN)
     problems = [*_check_keys(keys, kinds, given, deadline)]
     caveats = [UNSHARED] if _has_no_shared_key(history, given) else []
-    caveats += inconclusive.refused_clients(history, evidence, clients)
+    caveats += inconclusive.refused_clients(history, evidence, given.clients)
     caveats += (one.reason for _, one in problems if one.verdict == VALID)
     caveats += (one.reason for one in failures if one.verdict == VALID and not note)
     violations = [one for _, one in problems if one.verdict == INVALID]
@@ -105,9 +95,8 @@ def judge(
         if unclear and time.monotonic() > deadline:  # the verdict is unknown anyway
             unknown += filter(None, [unknown_reason, *reasons])
         elif evidence.total.answered:
-            unknown += filter(
-                None, [unknown_reason, *_weak_evidence(history, evidence, given), *reasons]
-            )
+            weak = _weak_evidence(history, evidence, given)
+            unknown += filter(None, [unknown_reason, *weak, *reasons])
             unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
         elif history:
             error = quote_errors(history)

@@ -17,10 +17,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import accumulate, pairwise, takewhile
-from operator import attrgetter
 
 from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
-from faultline.history.operation import FAIL, OK, READS, Operation, shortened
+from faultline.history.operation import FAIL, OK, READS, Operation, by_begin, by_end, shortened
 from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict
 from faultline_common.wording import plural
@@ -126,7 +125,7 @@ def _wrong_total(
         else:
             reason += f" would only allow {low:,} to {high:,}"
     # The last increment shows how much time the replicas had to converge.
-    last = [max(increments, key=attrgetter("ended"))] if increments else []
+    last = [max(increments, key=by_end)] if increments else []
     anomaly = "undercounted" if read.value < total else "overcounted"
     return Verdict(INVALID, reason, (*last, read), anomalies=(anomaly,))
 
@@ -135,7 +134,7 @@ def _out_of_bounds(
     operations: Sequence[Operation], increments: Sequence[Operation]
 ) -> Iterator[Verdict]:
     """Yield a verdict for the first read that is too high or too low, even for a stale replica."""
-    increments = sorted(increments, key=attrgetter("began"))
+    increments = sorted(increments, key=by_begin)
     starts = [one.began for one in increments]
     lows = [0, *accumulate(min(one.value, 0) for one in increments)]
     highs = [0, *accumulate(max(one.value, 0) for one in increments)]
@@ -195,7 +194,7 @@ def _missing_reads(
     """
     if failed := failed_final_reads(name, late):
         yield Verdict(VALID if NO_RECOVERY in given.allow else UNKNOWN, failed)
-    others = sorted((one for one in operations if one.process not in late), key=attrgetter("began"))
+    others = sorted((one for one in operations if one.process not in late), key=by_begin)
     last_result = {one.process: one.result for one in others}
     readers = {one.process for one in others if one.kind in READS}
     required = {client for client in readers if last_result[client] in (OK, FAIL)}

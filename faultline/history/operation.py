@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from json.encoder import encode_basestring_ascii
 from numbers import Integral, Real
+from operator import attrgetter
 from sys import intern
 from typing import Any, TypeVar
 
@@ -37,6 +38,8 @@ _SCALARS = frozenset((str, int, float, bool, type(None)))
 #: Matches the default `repr` of an object.
 _ADDRESS = re.compile(r"<[^<>]* at 0x[0-9a-f]+>")
 T = TypeVar("T")
+K = TypeVar("K")
+by_begin, by_end = attrgetter("began"), attrgetter("ended")
 
 
 @dataclass
@@ -101,8 +104,8 @@ class Operation:
         return json.dumps(fields | {"value": plain(self.value)})
 
 
-def grouped(items: Iterable[T], key: Callable[[T], str]) -> dict[str, list[T]]:
-    groups: dict[str, list[T]] = {}
+def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
+    groups: dict[K, list[T]] = {}
     for item in items:
         groups.setdefault(key(item), []).append(item)
     return groups

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 
 from faultline.history.inconclusive import LAST_TRIES, LATE_SECONDS, was_served
-from faultline.history.operation import OK, READS, UNKNOWN, Operation, grouped
+from faultline.history.operation import OK, READS, UNKNOWN, Operation, by_begin, grouped
 from faultline.history.verdict import INVALID, VALID, Circumstances, Fault, Verdict, quote_errors
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
@@ -79,7 +79,7 @@ class Progress:
 
     def __init__(self, history: Operations, given: Circumstances, relapse: float = RELAPSE_SECONDS):
         self._given, self._relapse = given, relapse
-        history = sorted(history if given.faults else (), key=attrgetter("began"))
+        history = sorted(history if given.faults else (), key=by_begin)
         self._clients = grouped(history, given.client_of)
         self._kinds = grouped(history, attrgetter("kind"))
         end = given.stopped or (history[-1].began if history else -math.inf)

@@ -11,10 +11,9 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
-from faultline.history.operation import OK, READS, Operation, grouped, shortened
+from faultline.history.operation import OK, READS, Operation, by_begin, grouped, shortened
 from faultline_common.reporting.result import Result
 
 #: A fault on one host, as reported by `fab faults` (began, ended, host, target and text).
@@ -59,6 +58,7 @@ class Circumstances:
 
     This is saved so that a run can be checked again later.
 
+    - ``faults``: the faults from `fab faults`, converted to the history's clock.
     - ``clients``: the clients that must keep working to the end of the history.
     - ``gaps``: descriptions of anything that could not be recorded.
     - ``allow``: the requirements that the test has waived (see progress.py).
@@ -200,7 +200,7 @@ def _spans(faults: Sequence[Fault]) -> list[During]:
         early = [max(began, part["ended"]) for part in own if "vanished" in part]
         ended = min(early) if early else None if None in ends else max(ends)
         spans.append(During(" ".join(filter(None, words)), began, ended, Tally()))
-    return sorted(spans, key=lambda span: span.began)
+    return sorted(spans, key=by_begin)
 
 
 def _effects(parts: Sequence[Fault]) -> str:
@@ -217,7 +217,7 @@ def quote_errors(operations: Sequence[Operation]) -> str:
     """
     if not (usual := _most_frequent(operations)):
         return ""
-    last = {(one.process, one.of): one for one in sorted(operations, key=attrgetter("began"))}
+    last = {(one.process, one.of): one for one in sorted(operations, key=by_begin)}
     final = _most_frequent(one for one in last.values() if one.kind in READS)
     return f": {usual}" if final in ("", usual) else f": {usual} (final read: {final})"
 
@@ -277,7 +277,7 @@ class Verdict:
         shown = {id(one): one for found in ordered[:REASONS] for one in found.witness}
         return replace(
             cls.of([found.reason for found in ordered], ()),
-            witness=tuple(sorted(shown.values(), key=lambda one: one.began)),
+            witness=tuple(sorted(shown.values(), key=by_begin)),
             lost=tuple(one for found in ordered for one in found.lost),
             anomalies=tuple(dict.fromkeys(one for found in ordered for one in found.anomalies)),
         )
@@ -318,9 +318,6 @@ class Verdict:
     def result(self, answer: A, lines: Sequence[str]) -> Result[A]:
         """Convert the verdict to a command result, with exit code 1 if invalid or 2 if unknown."""
         text = "\n".join(lines)
-        return Result(
-            answer,
-            lines,
-            failed=text if self.verdict == INVALID else "",
-            unknown=text if self.verdict == UNKNOWN else "",
-        )
+        if self.verdict == INVALID:
+            return Result(answer, lines, failed=text)
+        return Result(answer, lines, unknown=text if self.verdict == UNKNOWN else "")

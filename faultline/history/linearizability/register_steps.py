@@ -6,7 +6,6 @@ import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
-from operator import attrgetter
 from typing import TypeVar
 
 import msgspec
@@ -17,8 +16,6 @@ T = TypeVar("T")
 
 #: The possible initial values of a register. False is treated as 0.
 EMPTY = tuple(map(canonical, (None, 0, "", [], {})))
-
-by_begin, by_end = attrgetter("began"), attrgetter("ended")
 
 
 class RegisterStep(msgspec.Struct, frozen=True, gc=False):

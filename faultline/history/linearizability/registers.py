@@ -17,15 +17,13 @@ from functools import partial
 from faultline.history.linearizability.register_steps import (
     EMPTY,
     RegisterStep,
-    by_begin,
-    by_end,
     effect,
     steps_of,
     timed,
 )
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.zones import Zones
-from faultline.history.operation import FAIL, Operation, canonical, shortened
+from faultline.history.operation import FAIL, Operation, by_begin, by_end, canonical, shortened
 from faultline.history.shrinking import shrink
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict, quote_errors
 from faultline_common.wording import plural

@@ -21,13 +21,8 @@ from operator import attrgetter
 
 import msgspec
 
-from faultline.history.linearizability.register_steps import (
-    EMPTY,
-    RegisterStep,
-    by_begin,
-    by_end,
-    timed,
-)
+from faultline.history.linearizability.register_steps import EMPTY, RegisterStep, timed
+from faultline.history.operation import by_begin, by_end
 
 #: The initial number of states that a walk may visit without progress before it counts as stuck.
 PATIENCE = 1000

@@ -21,13 +21,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from faultline.history.linearizability.register_steps import (
-    EMPTY,
-    RegisterStep,
-    by_begin,
-    by_end,
-    timed,
-)
+from faultline.history.linearizability.register_steps import EMPTY, RegisterStep, timed
+from faultline.history.operation import by_begin, by_end
 
 
 class _Zone(msgspec.Struct, gc=False):
