@@ -20,13 +20,13 @@ import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from itertools import pairwise
+from operator import attrgetter
 from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 
 from faultline.chaos.scenario import NONE
 from faultline.history.inconclusive import last_fault
-from faultline.history.operation import OK, UNKNOWN, Operation
+from faultline.history.operation import OK, UNKNOWN, Operation, grouped
 from faultline.history.operation import read as read_history
 from faultline.history.verdict import (
     INVALID,
@@ -70,17 +70,17 @@ class Check:
         self.witness = self.witness or guilty
 
 
-def _of(history: Sequence[Operation], kind: str) -> list[Operation]:
-    return [operation for operation in history if (operation.kind, operation.result) == (kind, OK)]
+def _tried(history: Sequence[Operation], kind: str) -> list[Operation]:
+    return [one for one in history if one.kind == kind]
+
+
+def _succeeded(history: Sequence[Operation], kind: str) -> list[Operation]:
+    return [one for one in _tried(history, kind) if one.result == OK]
 
 
 def _faults(history: Sequence[Operation]) -> list[Operation]:
     """Return the planned faults, whether they took effect or not."""
-    return [
-        operation
-        for operation in history
-        if operation.process == "nemesis" and operation.kind != "heal"
-    ]
+    return [one for one in history if one.process == "nemesis" and one.kind != "heal"]
 
 
 def _dots(value: dict[str, Any]) -> set[tuple[str, int]]:
@@ -97,16 +97,16 @@ def _dots(value: dict[str, Any]) -> set[tuple[str, int]]:
 
 
 def lost_splits(history: Sequence[Operation]) -> Check:
-    reads, finals = _of(history, "read"), _of(history, "final")
+    reads, finals = _succeeded(history, "read"), _succeeded(history, "final")
     compared = {final.of for final in finals}
     check = Check(seen=sum(read.of in compared for read in reads))
-    tried = dict.fromkeys(operation.process for operation in history if operation.kind == "read")
+    tried = dict.fromkeys(read.process for read in _tried(history, "read"))
     read_once = {read.process for read in reads}
     check.unseen += [f"{name} never responded" for name in tried if name not in read_once]
     check.unseen += [
         f"the final read of {operation.of} failed on {operation.process}: {operation.value}"
-        for operation in history
-        if operation.kind == "final" and operation.result != OK
+        for operation in _tried(history, "final")
+        if operation.result != OK
     ]
     for job in sorted(compared):
         seen: dict[tuple[str, int], Operation] = {}
@@ -131,9 +131,7 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
     losses = [
         (f.began, f.value.get("until", math.inf), f.value["forgets"]) for f in _faults(history)
     ]
-    reads: dict[tuple[str, str], list[Operation]] = {}
-    for read in _of(history, "read"):
-        reads.setdefault((read.process, read.of), []).append(read)
+    reads = grouped(_succeeded(history, "read"), attrgetter("process", "of"))
     for (replica, job), in_order in reads.items():
         for earlier, read in pairwise(in_order):
             if any(
@@ -155,14 +153,13 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
 
 def impossible_counts(history: Sequence[Operation]) -> Check:
     check = Check()
-    finals = {operation.of: operation.value["words"] for operation in _of(history, "final")}
+    finals = {operation.of: operation.value["words"] for operation in _succeeded(history, "final")}
     # After a revision, a replica may hold both the old and the new counts of a changed file.
     revised = {
         operation.of: -math.inf if operation.value == SHRINKS else operation.began
-        for operation in reversed(history)
-        if operation.kind == "revise"
+        for operation in reversed(_tried(history, "revise"))
     }
-    for read in _of(history, "read"):
+    for read in _succeeded(history, "read"):
         if read.of not in finals or read.ended >= revised.get(read.of, math.inf):
             continue
         check.seen += 1
@@ -178,8 +175,8 @@ def impossible_counts(history: Sequence[Operation]) -> Check:
 
 def wrong_results(history: Sequence[Operation]) -> Check:
     check = Check()
-    answers = {operation.of: operation.value for operation in _of(history, "verify")}
-    for job in dict.fromkeys(operation.of for operation in history if operation.kind == "start"):
+    answers = {operation.of: operation.value for operation in _succeeded(history, "verify")}
+    for job in dict.fromkeys(start.of for start in _tried(history, "start")):
         answer = answers.get(job, {"verdict": UNKNOWN})
         reason = answer.get("reason") or answer.get("error", {}).get("message")
         if answer["verdict"] == UNKNOWN:
@@ -192,7 +189,7 @@ def wrong_results(history: Sequence[Operation]) -> Check:
 
 
 def unfinished(history: Sequence[Operation]) -> Check:
-    ends = [operation for operation in history if operation.kind == "end"]
+    ends = _tried(history, "end")
     return Check(
         [f"{end.of}: {end.value}" for end in ends if end.result not in (OK, UNKNOWN)],
         sum(end.result != UNKNOWN for end in ends),
@@ -200,25 +197,26 @@ def unfinished(history: Sequence[Operation]) -> Check:
     )
 
 
-def found_on_hosts(history: Sequence[Operation], kind: str) -> Check:
-    """Collect the problems found on the hosts. ``kind`` selects the check, such as "ready"."""
-    looks = [operation for operation in history if operation.kind == kind]
-    return Check(
-        [text for look in looks if look.result == OK for text in look.value],
-        sum(look.result == OK for look in looks),
-        [f"{look.of}: {look.value or 'interrupted'}" for look in looks if look.result != OK],
-    )
-
-
 class NamedChecker(NamedTuple):
-    """A checker and the label shown to users.
-
-    ``unit`` names what the checker examines, such as "read" or "job".
-    """
+    """A checker, what it examines (such as "read" or "job"), and the label shown to users."""
 
     checker: Callable[[Sequence[Operation]], Check]
     unit: str
     label: str
+
+
+def _on_hosts(kind: str, label: str) -> NamedChecker:
+    """Return a checker that collects the problems of one kind that were found on the hosts."""
+
+    def check(history: Sequence[Operation]) -> Check:
+        looks = _tried(history, kind)
+        return Check(
+            [text for look in looks if look.result == OK for text in look.value],
+            sum(look.result == OK for look in looks),
+            [f"{look.of}: {look.value or 'interrupted'}" for look in looks if look.result != OK],
+        )
+
+    return NamedChecker(check, "host", label)
 
 
 #: These keys appear in the JSON output of `fab chaos` and `fab check`, so they must not change.
@@ -238,18 +236,12 @@ COUNTS = {
     "every job comes to its end": NamedChecker(unfinished, "job", "every job finished"),
 }
 READY = "every program is ready again"
-OWN_PROGRAMS = {
-    READY: NamedChecker(partial(found_on_hosts, kind="ready"), "host", READY),
-}
+OWN_PROGRAMS = {READY: _on_hosts("ready", READY)}
 EXITS = {
-    "no program ends unless a fault ends it": NamedChecker(
-        partial(found_on_hosts, kind="exits"), "host", "no program exited unexpectedly"
-    ),
+    "no program ends unless a fault ends it": _on_hosts("exits", "no program exited unexpectedly")
 }
 LEFTOVERS = {
-    "every fault ends, and leaves nothing": NamedChecker(
-        partial(found_on_hosts, kind="settled"), "host", "every fault healed cleanly"
-    ),
+    "every fault ends, and leaves nothing": _on_hosts("settled", "every fault healed cleanly")
 }
 CHECKERS = COUNTS | OWN_PROGRAMS | EXITS | LEFTOVERS
 
@@ -273,12 +265,8 @@ def _caveat(kinds: set[str]) -> str:
 
 def _client_reads(history: Sequence[Operation]) -> list[Operation]:
     """Return the clients' reads, ignoring any that failed because the job did not exist yet."""
-    return [
-        operation
-        for operation in history
-        if operation.kind == "read"
-        and (operation.result == OK or not str(operation.value).startswith(NO_SUCH_JOB))
-    ]
+    reads = _tried(history, "read")
+    return [one for one in reads if one.result == OK or not str(one.value).startswith(NO_SUCH_JOB)]
 
 
 def _as_fault(fault: Operation, vanished: Sequence[Operation]) -> Fault:
@@ -292,10 +280,7 @@ def _as_fault(fault: Operation, vanished: Sequence[Operation]) -> Fault:
 
 
 def judge(history: Sequence[Operation]) -> dict[str, Any]:
-    """Run all applicable checkers and return the verdict as a JSON-compatible dictionary.
-
-    Three extra keys give details for each checker: "findings" lists the violations, "seen" counts
-    the comparisons, and "unseen" lists anything that could not be compared.
+    """Run all applicable checkers and return the verdict, with keys from `CheckedRun`.
 
     A run is only valid if every checker made at least one comparison and skipped none. It is
     inconclusive if none of the planned faults took effect, if one ended early, or if no read
@@ -306,9 +291,9 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     for check in checks.values():
         if not check.seen and not check.unseen:
             check.unseen.append("there was nothing to compare")
-    planned, vanished = _faults(history), _of(history, "vanished")
+    planned, vanished = _faults(history), _succeeded(history, "vanished")
     hits = [_as_fault(fault, vanished) for fault in planned if fault.result == OK]
-    finals = [replace(one, kind="read") for one in history if one.kind == "final"]
+    finals = [replace(one, kind="read") for one in _tried(history, "final")]
     # A failed read has no response. Its reason is in `value`, so it would look like a refusal.
     asked = [
         one if one.result == OK else replace(one, result=UNKNOWN)
@@ -319,7 +304,7 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     if planned and not hits:
         unknown_reason = "no fault took effect, so the run proves nothing"
     caveat = _caveat(kinds)
-    notes = abridged([*filter(None, [note]), *(one.of for one in _of(history, "note"))])
+    notes = abridged([*filter(None, [note]), *(one.of for one in _succeeded(history, "note"))])
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
         [
@@ -400,11 +385,11 @@ def judged(run: str, text: str) -> Judgement:
     operations = read_history(text, HISTORY)
     reads = _client_reads(operations)
     failed = [step for step in operations if step.process == "nemesis" and step.result != OK]
-    ends = (end.value for end in _of(operations, "end"))
+    ends = (end.value for end in _succeeded(operations, "end"))
     found = {
         "run": run,
         **judge(operations),
-        "jobs": [operation.of for operation in operations if operation.kind == "start"],
+        "jobs": [start.of for start in _tried(operations, "start")],
         "faults": dict(Counter(fault.kind for fault in _faults(operations) if fault.result == OK)),
         "failed": [
             f"{step.of}: {(step.value or {}).get('error', 'interrupted')}" for step in failed
@@ -419,9 +404,9 @@ def judged(run: str, text: str) -> Judgement:
 def lines(judged: Judgement) -> list[str]:
     hits = ", ".join(f"{number} {kind}" for kind, number in sorted(judged["faults"].items()))
     seed = f" (seed {judged['seed']})" if judged.get("seed") is not None else ""
-    reads = plural(judged["reads"], "read") + (
-        f" ({judged['failed_reads']:,} more failed)" if judged["failed_reads"] else ""
-    )
+    reads = plural(judged["reads"], "read")
+    if judged["failed_reads"]:
+        reads += f" ({judged['failed_reads']:,} more failed)"
     has_work = COUNTS.keys() <= judged["findings"].keys()
     work = f"{plural(len(judged['jobs']), 'job')}, {reads}, " if has_work else ""
     verdict = judged["verdict"]

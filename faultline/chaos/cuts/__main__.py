@@ -23,6 +23,7 @@ from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.experiments.experiment_runner import machine
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cut, Cuts, representative
+from faultline.history.operation import grouped
 from faultline.history.verdict import INVALID, VALID
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.output import exit_on_broken_pipe
@@ -107,11 +108,8 @@ def _hosts(path: str) -> list[str]:
     """Return the inventory's host names. Raises UsageError if the cluster is unsuitable."""
     inventory = open_inventory(path)
     hosts = [host.name for host in inventory.replicas]
-    if (
-        not capabilities(inventory).is_local
-        or len(hosts) not in (2, 3)
-        or len(hosts) != len(inventory.hosts)
-    ):
+    is_suitable = len(hosts) in (2, 3) and len(hosts) == len(inventory.hosts)
+    if not (is_suitable and capabilities(inventory).is_local):
         raise UsageError("--inventory must describe 2 or 3 local hosts, each with a replica.")
     return hosts
 
@@ -156,7 +154,7 @@ def _tried(runner: Runner, links: Cuts) -> Trial:
     for tries in range(1, TRIES + 1):
         trial = Trial(tuple(sorted(links)), tries=tries, is_long=is_long)
         try:
-            trial = _played(runner, Scenario("slow-job", seconds, tuple(steps)), trial)
+            _play(runner, Scenario("slow-job", seconds, tuple(steps)), trial)
         except CommandError as error:
             trial.reason = str(error)
         if trial.in_the_middle or trial.verdict != EXACT:
@@ -164,7 +162,7 @@ def _tried(runner: Runner, links: Cuts) -> Trial:
     return replace(trial, seconds=time.monotonic() - began)
 
 
-def _played(runner: Runner, plan: Scenario, trial: Trial) -> Trial:
+def _play(runner: Runner, plan: Scenario, trial: Trial) -> None:
     found = runner.play(plan, lambda _: None)
     vars(trial).update(found["figures"], job=found["jobs"][0])
     trial.verdict = {VALID: EXACT, INVALID: INEXACT}.get(found["verdict"], UNKNOWN)
@@ -172,7 +170,6 @@ def _played(runner: Runner, plan: Scenario, trial: Trial) -> Trial:
     trial.reason = "; ".join(texts[0] for texts in reasons if texts)
     file = runner.runs.path / found["run"] / SCENARIO
     trial.replay = f"fab chaos --inventory {runner.inventory.path} --schedule {file}"
-    return trial
 
 
 @dataclass
@@ -250,6 +247,7 @@ class Coverage:
 
     def as_dict(self) -> dict[str, Any]:
         verdicts = [trial.verdict for trial in self.trials]
+        by_links = grouped(self.trials, lambda trial: len(trial.links))
         return {
             "sets": self.chosen_sets,
             "chosen": self.chosen,
@@ -264,10 +262,7 @@ class Coverage:
             "takeovers": sum(trial.takeovers for trial in self.trials),
             "adoptions": sum(trial.adoptions for trial in self.trials),
             "seconds": round(time.monotonic() - self.began, 1),
-            "by_links": [
-                _row(count, [trial for trial in self.trials if len(trial.links) == count])
-                for count in sorted({len(trial.links) for trial in self.trials})
-            ],
+            "by_links": [_row(links, by_links[links]) for links in sorted(by_links)],
             "trials": [
                 asdict(trial) | {"in_the_middle": trial.in_the_middle} for trial in self.trials
             ],

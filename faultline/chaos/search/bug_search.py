@@ -141,7 +141,7 @@ class Search:
         player = replace(self.player, is_strict=bool(written) and not self.options.replay)
         seeds, began, redrawn = itertools.count(planned.start, planned.step), clock(), 0
         found: list[Finding] = []
-        with self._folders.holding(self.inventory.runs.keep):
+        with RunFolders(self.inventory.runs.folder).holding(self.inventory.runs.keep):
             while len(found) < len(planned):
                 scenario = written or self._draw(drawn := next(seeds))
                 seed = None if written else drawn
@@ -169,10 +169,6 @@ class Search:
                     found[-1] = self._shrink(found[-1], played, player)
                     break
         return found
-
-    @property
-    def _folders(self) -> RunFolders:
-        return RunFolders(self.inventory.runs.folder)
 
     def _draw(self, seed: int) -> Scenario:
         options, kinds = self.options, kinds_of(self.inventory)
@@ -226,7 +222,7 @@ class Search:
         smallest, path, seed = minimizer.smallest, found.path, found.seed
         if smallest is not played:
             path = self._save(smallest, seed)
-            with self._folders.as_owner():
+            with RunFolders(self.inventory.runs.folder).as_owner():
                 found.path.rename(path / ORIGINAL)
         story = f"{found.story} {minimizer.summary(len(played.scenario.steps))}".strip()
         shrunk = Finding(smallest.scenario, smallest.verdict, seed, path, story, smallest.missed)
