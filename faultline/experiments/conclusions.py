@@ -48,10 +48,7 @@ def interval(values: Sequence[float]) -> Interval:
 
 
 class Comparison(NamedTuple):
-    """A comparison between one arm of an experiment and its baseline.
-
-    ``found`` is the conclusion for this arm: "yes", "no" or "not clear".
-    """
+    """A comparison between one arm and its baseline. ``found`` is the conclusion for this arm."""
 
     label: str
     base: str
@@ -194,16 +191,11 @@ def _busy(result: Result) -> str:
     )
 
 
-def ratio_adjective(unit: str) -> str:
-    """Return the adjective that suits a unit, such as "long" in "2 times as long"."""
-    return "long" if unit.startswith("seconds") else "high"
-
-
 def _ratio_text(result: Result, item: Comparison, *, with_base: bool) -> str:
     arm, base = result.arm_name(item.label), result.arm_name(item.base)
     if item.ratio == inf:
         return f'the result was 0 for "{base}" but not for "{arm}"'
-    if ratio_adjective(result.unit) == "long":
+    if result.is_duration:
         text = f'"{arm}" took {format_ratio(item.ratio)} times as long'
         baseline = f' as "{base}"'
     else:

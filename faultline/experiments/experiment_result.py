@@ -154,23 +154,11 @@ class Expected(TypedDict):
 
 @dataclass
 class Result:
-    """The stored result of an experiment.
+    """The stored result of an experiment. `experiment_commands.Report` describes the fields.
 
-    - ``figures``: each arm's measurements, one per run.
-    - ``base``: the baseline arm that each arm is compared with.
-    - ``effects``: how the faults affected each run.
-    - ``wrong``: one explanation per invalid run, prefixed with the arm's label.
-    - ``timelines``: the file name of the timeline chart for each arm's last run.
-    - ``conditions``: descriptions of the input, the cluster and its limits.
-    - ``scale``: how much the workload was scaled up so that the faults would affect it.
-    - ``file``: the source file of a custom experiment.
-    - ``compared``: whether the counts were checked against a serial count.
-    - ``others``: the background CPU load during each run, or None if it was not measured.
-    - ``estimated``: whether that load was only estimated from idle time.
-    - ``repeated``: how many runs were repeated because of background load.
-    - ``why``, ``expected``: the theory, and its prediction for each arm.
-    - ``divergence``: how the replicas drifted apart in the last run that recorded it, for each arm.
-    - ``code``: the solution that was measured, or "" for faultline's own word count.
+    Each message in ``wrong`` starts with its arm's label. ``timelines`` and ``divergence`` come
+    from each arm's last run that recorded them. ``scale`` is how much the workload was scaled up so
+    that the faults would affect it.
     """
 
     name: str
@@ -235,6 +223,11 @@ class Result:
     def unit_name(self) -> str:
         """The unit as it is displayed in reports."""
         return UNITS.get(self.unit, self.unit)
+
+    @property
+    def is_duration(self) -> bool:
+        """Whether a ratio reads "2 times as long" rather than "2 times as high"."""
+        return self.unit.startswith("seconds")
 
     def arm_name(self, label: str) -> str:
         """Return the display name for an arm of the experiment."""

@@ -136,12 +136,7 @@ def _new(experiment: Experiment, plan: Plan, scale: int = 1) -> Result:
 def _measure_until_quiet(
     result: Result, arms: Mapping[str, Measure], lab: LabCluster, folder: Path, show: Show
 ) -> None:
-    """Take all measurements, then repeat any that were skewed by background load.
-
-    This waits for the load to drop before repeating them.
-
-    Raises CommandError if the experiment is invalid or a run fails.
-    """
+    """Take all measurements, then wait for the load to drop and repeat any that it skewed."""
     began = time.monotonic()
     _measure(result, arms, lab, folder, show)
     patience = min(PATIENCE_SECONDS, PATIENCE * (time.monotonic() - began))
@@ -180,8 +175,6 @@ def _measure(
     """Take an experiment's remaining measurements.
 
     If the experiment is already complete, repeat the runs that were skewed by background load.
-
-    Raises CommandError if the experiment is invalid or a run fails.
     """
     began, again = time.monotonic(), result.disturbed if result.complete else []
     order = [

@@ -118,19 +118,15 @@ def _speed_up(result: Result) -> Figure:
     """Plot speed-up and efficiency against the number of workers, alongside the ideal values."""
     workers = [int(label.split()[0]) for label in result.figures]
     figure = Figure(figsize=(8, 3.6), dpi=110, layout="constrained")
-    panels = {
-        "speed-up Ts / Tp": (workers, workers),
-        "efficiency Ts / (p Tp)": ([1] * len(workers), [1] * len(workers)),
-    }
-    for axes, (title, (factors, ideal)) in zip(figure.subplots(1, 2), panels.items(), strict=True):
+    # The figures are efficiencies, so each one is a fraction of the ideal value in both panels.
+    ideals = {"speed-up Ts / Tp": workers, "efficiency Ts / (p Tp)": [1] * len(workers)}
+    for axes, (title, ideal) in zip(figure.subplots(1, 2), ideals.items(), strict=True):
         runs = [
-            [factor * value for value in values]
-            for factor, values in zip(factors, result.figures.values(), strict=True)
+            [best * value for value in values]
+            for best, values in zip(ideal, result.figures.values(), strict=True)
         ]
         axes.plot(workers, ideal, "--", color=GREY, label="ideal")
-        axes.plot(
-            workers, [statistics.median(values) for values in runs], color=BLUE, label="median"
-        )
+        axes.plot(workers, [*map(statistics.median, runs)], color=BLUE, label="median")
         for number, values in zip(workers, runs, strict=True):
             axes.plot([number] * len(values), values, "o", color=DARK, markersize=4)
         axes.set(xlabel="number of workers (p)", ylabel=title, xticks=workers, ylim=(0, None))

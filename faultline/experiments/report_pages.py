@@ -12,6 +12,7 @@ from pathlib import Path
 from textwrap import fill
 
 from faultline.experiments import conclusions
+from faultline.experiments.conclusions import format_number, format_ratio, format_share
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.theory import explanation
 from faultline_common.reporting.formats import format_times
@@ -112,20 +113,17 @@ def table(result: Result) -> list[list[str]]:
         item = ratios.get(label)
         met = result.effects.get(label) or [[]]
         shares = result.others.get(label, [])
-        rows.append(
-            [
-                result.arm_name(label),
-                str(verdicts.get(label, "")),
-                conclusions.format_number(statistics.median(values)),
-                ", ".join(map(conclusions.format_number, values)) if len(values) > 1 else "",
-                conclusions.format_ratio(item.ratio) if item else "",
-                result.arm_name(item.base) if item else "",
-                ", ".join(
-                    "?" if share is None else conclusions.format_share(share) for share in shares
-                ),
-                "; ".join(met[-1]),
-            ]
-        )
+        row = [
+            result.arm_name(label),
+            str(verdicts.get(label, "")),
+            format_number(statistics.median(values)),
+            ", ".join(map(format_number, values)) if len(values) > 1 else "",
+            format_ratio(item.ratio) if item else "",
+            result.arm_name(item.base) if item else "",
+            ", ".join("?" if share is None else format_share(share) for share in shares),
+            "; ".join(met[-1]),
+        ]
+        rows.append(row)
     kept = [number for number in range(len(rows[0])) if any(row[number] for row in rows[1:])]
     return [[row[number] for number in kept] for row in rows]
 
@@ -146,7 +144,7 @@ def method(result: Result) -> str:
 def _background_load(result: Result) -> str:
     if not result.shares:
         return "The CPU usage of other programs was not measured"
-    text = f"Other programs used up to {conclusions.format_share(max(result.shares))} of the CPU"
+    text = f"Other programs used up to {format_share(max(result.shares))} of the CPU"
     if result.estimated:
         text += " (estimated from idle time, so the true figure may be higher)"
     if result.repeated:

@@ -91,7 +91,7 @@ def explanation(result: Result) -> str:
     """Describe the theory behind an experiment, and whether the measurements support it."""
     if not result.why or not result.complete:
         return ""
-    verb = "take" if conclusions.ratio_adjective(result.unit) == "long" else "be"
+    verb = "take" if result.is_duration else "be"
     parts = [
         f"{_subject(result, label)} should {verb} {_bounds(result, expected)}"
         for label, expected in result.expected.items()
@@ -109,7 +109,7 @@ def explanation(result: Result) -> str:
         within = f" to within {TOLERANCE:.0%}" if has_values else ""
         return f"Why: {theory} The measurements agree{within}."
     against = [
-        f"{_subject(result, label)} {'took' if verb == 'take' else 'was'} "
+        f"{_subject(result, label)} {'took' if result.is_duration else 'was'} "
         f"{_quantity(result, result.expected[label], measured)}"
         for label, (measured, finding) in _checks(result).items()
         if finding == "no"
@@ -123,14 +123,13 @@ def explanation(result: Result) -> str:
 
 def _subject(result: Result, label: str) -> str:
     arm = f'"{result.arm_name(label)}"'
-    return arm if conclusions.ratio_adjective(result.unit) == "long" else f"the result for {arm}"
+    return arm if result.is_duration else f"the result for {arm}"
 
 
 def _bounds(result: Result, expected: Expected) -> str:
     low, high = expected["low"], expected["high"]
     if low is None and high is None:
-        is_time = conclusions.ratio_adjective(result.unit) == "long"
-        times = {"higher": "longer", "lower": "less time"} if is_time else {}
+        times = {"higher": "longer", "lower": "less time"} if result.is_duration else {}
         return times.get(expected["kind"], expected["kind"])
     if low is None or high is None:
         word = "at most" if low is None else "at least"
@@ -141,7 +140,6 @@ def _bounds(result: Result, expected: Expected) -> str:
 
 def _quantity(result: Result, expected: Expected, value: float) -> str:
     if expected["kind"] != "figure":
-        return (
-            f"{conclusions.format_ratio(value)} times as {conclusions.ratio_adjective(result.unit)}"
-        )
+        adjective = "long" if result.is_duration else "high"
+        return f"{conclusions.format_ratio(value)} times as {adjective}"
     return f"{conclusions.format_number(value)} {result.unit.rpartition(', ')[2]}"

@@ -48,13 +48,8 @@ def state(lab: LabCluster, host: str, job: str) -> PNCounter:
     file = lab.folder / "state.sqlite"
     lab.fab("merge-counters", "--export", host, "--job", job, "--file", str(file))
     records = [record for record in read(file) if isinstance(record, Dots)]
-    return PNCounter(
-        {
-            Dot(record.origin, seq): delta.unpack(packed)
-            for record in records
-            for seq, packed in record.deltas
-        }
-    )
+    packed = {Dot(record.origin, seq): data for record in records for seq, data in record.deltas}
+    return PNCounter({dot: delta.unpack(data) for dot, data in packed.items()})
 
 
 def partitioned_job(lab: LabCluster, text: str, hosts: Sequence[str], duration: str) -> float:

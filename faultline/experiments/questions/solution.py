@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from faultline.experiments.lab import HOSTS, PER_HOST, WORKERS
+from faultline.experiments.lab import HOSTS, WORKERS
 from faultline.experiments.model import Arms, Experiment
 from faultline.experiments.questions import lab1, lab2, lab3, lab4, lab5
 from faultline.experiments.solution_lab import SolutionLab
@@ -182,12 +182,10 @@ def kills(lab: SolutionLab) -> Arms:
 @answers(lab5.replicas)
 def replicas(lab: SolutionLab) -> Arms:
     text = lab.long_text()
-
-    def count(hosts: int) -> float:
-        lab.cluster(slow=True, hosts=hosts, workers={"per_host": HOSTS * PER_HOST // hosts})
-        return lab.seconds(text)
-
-    return {"one Redis": partial(count, 1), "three replicas": partial(count, HOSTS)}
+    return {
+        label: lab.timed_job(text, slow=True, hosts=hosts, workers={"per_host": WORKERS // hosts})
+        for label, hosts in (("one Redis", 1), ("three replicas", HOSTS))
+    }
 
 
 def heal_and_repair(lab: SolutionLab) -> float:
@@ -240,9 +238,5 @@ def partitions(lab: SolutionLab) -> Arms:
 @answers(lab5.sides)
 def sides(lab: SolutionLab) -> Arms:
     text = lab.text(1.2, (1,) * 30)
-
-    def unharmed() -> float:
-        lab.cluster()
-        return lab.seconds(text)
-
+    unharmed = lab.timed_job(text)
     return {"no partition": unharmed, "one host isolated": lambda: isolated_job(lab, text)[0]}
