@@ -17,12 +17,6 @@ from faultline_common.reporting.formats import format_duration
 #: The baseline is the median latency over the BEFORE seconds preceding a fault. The stream has
 #: recovered once latency stays within LIMIT times the baseline for QUIET seconds.
 BEFORE, QUIET, LIMIT = 10, 3, 3.0
-#: Kinds of events that are consequences, not faults.
-CONSEQUENCES = {
-    *("checkpoint", "takeover", "backpressure", "driver-away"),
-    *("repair", "read-repair", "adoption"),
-    *("worker-gone", "worker-back", "redis-away", "redis-back", "alike"),
-}
 
 
 def recoveries(
@@ -75,7 +69,7 @@ def _faults(events: Sequence[Event], start: float) -> list[dict[str, Any]]:
     faults: list[dict[str, Any]] = []
     kind, latest = "", 0.0
     for event in events:
-        if event["kind"] in CONSEQUENCES:
+        if "id" not in event:  # a consequence, such as a restart, rather than a fault
             continue
         at, until = event["at"] - start, (event["until"] or event["at"]) - start
         text = f"{event['host']} {event['text']}"
@@ -93,12 +87,9 @@ def line(recovery: Mapping[str, Any]) -> str:
     if recovery["peak_ms"] <= LIMIT * recovery["before_ms"]:
         return f"{recovery['text']}: latency stayed normal (peak {recovery['peak_ms']:,.0f} ms)"
     before, peak = (f"{recovery[key]:,.0f} ms" for key in ("before_ms", "peak_ms"))
-    seconds = recovery["seconds"]
-    after = (
-        "no recovery observed"
-        if seconds is None
-        else "recovered within a second"  # measurements are one second apart
-        if seconds < 1
-        else f"recovered after {format_duration(seconds)}"
-    )
-    return f"{recovery['text']}: latency rose from {before} to {peak}, {after}"
+    text = f"{recovery['text']}: latency rose from {before} to {peak}"
+    if recovery["seconds"] is None:
+        return f"{text}, no recovery observed"
+    if recovery["seconds"] < 1:  # measurements are one second apart
+        return f"{text}, recovered within a second"
+    return f"{text}, recovered after {format_duration(recovery['seconds'])}"
