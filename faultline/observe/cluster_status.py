@@ -379,11 +379,7 @@ def _sentinels(servers: list[dict[str, Any]]) -> int:
 
 
 def _errors(states: Iterable[HostState]) -> dict[str, dict[str, dict[str, Any]]]:
-    """Sum the hosts' error counts into {replica: {kind: {"count", "text", "seconds_ago"}}}.
-
-    The kind is a Redis error code, `protocol` or `no answer`. "text" and "seconds_ago" describe the
-    most recent error.
-    """
+    """Sum the hosts' error counts, keeping the details of the latest error (see `Status`)."""
     total: dict[str, dict[str, dict[str, Any]]] = {}
     for state in states:
         for replica, kinds in state["errors"].items():

@@ -141,11 +141,7 @@ def timeline(
 
 
 def _no_timeline(chaos: Run, folder: RunFolders) -> str:
-    """Return a message explaining that a chaos run has no timeline.
-
-    Each job in a chaos run has its own recording. If any of these recordings still exist, the
-    message suggests plotting one instead.
-    """
+    """Say that a chaos run has no timeline, and suggest the runs of its jobs if they exist."""
     text = f"{chaos.name} is a chaos run, which has no timeline."
     jobs = f"{chaos.facts['name']}-"
     names = [str(run.path) for run in folder.all() if run.facts["name"].startswith(jobs)]

@@ -59,9 +59,8 @@ def _problems(status: Status) -> list[str]:
         ]
     replicas = status["replicas"].items()
     found += [f"{name}: {one['error']}" for name, one in replicas if not one["reachable"]]
-    found += [
-        f"{name}: {one['error']}" for name, one in replicas if one["error"] and status["solution"]
-    ]
+    if status["solution"]:
+        found += [f"{name}: {one['error']}" for name, one in replicas if one["error"]]
     return list(dict.fromkeys([*found, *status["problems"]]))
 
 

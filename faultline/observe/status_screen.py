@@ -235,11 +235,9 @@ def _faults(status: Status) -> list[Text]:
     """Format one line per fault. A partition gets a single line that covers all its hosts."""
     rows: dict[str, tuple[str, list[str]]] = {}
     for fault in status["faults"]:
-        left = (
-            "stale, run `fab provision`"
-            if fault["stale"]
-            else f"{fault['seconds_left']:.0f} s left"
-        )
+        left = f"{fault['seconds_left']:.0f} s left"
+        if fault["stale"]:
+            left = "stale, run `fab provision`"
         target, text = f"{fault['host']} {fault['target']}", fault["text"]
         if fault["target"] == fault["id"]:
             target, text = fault["id"], f"{fault['host']}: {text}"
@@ -308,15 +306,10 @@ def _table(heading: list[str], rows: list[list[str]], sides: str) -> list[Text]:
 def _origins(status: Status) -> list[Text]:
     if not (job := status["job"]):
         return []
-    rows = [
-        [
-            name,
-            "enqueueing" if o["total"] is None else f"{o['total']:,}",
-            f"{o['applied']:,}",
-            f"{o['dead']:,}",
-        ]
-        for name, o in job["origins"].items()
-    ]
+    rows = []
+    for name, origin in job["origins"].items():
+        total = "enqueueing" if origin["total"] is None else f"{origin['total']:,}"
+        rows.append([name, total, f"{origin['applied']:,}", f"{origin['dead']:,}"])
     table = _table(["queued by", f"{status['unit']}s", "applied", "failed"], rows, "<>>>")
     return table + [_line(text) for text in repair_texts(job["repairs"])]
 
@@ -343,15 +336,11 @@ def _redis(status: Status) -> list[Text]:
 
 
 def _servers(status: Status) -> list[Text]:
-    rows = [
-        [
-            server["host"],
-            _role_label(server),
-            "-" if server["lag"] is None else format_size(server["lag"]),
-            "up" if server["sentinel"] else "unreachable",
-        ]
-        for server in status["servers"]
-    ]
+    rows = []
+    for server in status["servers"]:
+        lag = "-" if server["lag"] is None else format_size(server["lag"])
+        sentinel = "up" if server["sentinel"] else "unreachable"
+        rows.append([server["host"], _role_label(server), lag, sentinel])
     return _table(["server", "role", "lag", "sentinel"], rows, "<<><")
 
 
@@ -363,18 +352,11 @@ def _upkeep(status: Status) -> list[Text]:
 
 
 def _process_table(status: Status) -> list[Text]:
-    rows = [
-        [
-            name,
-            host["address"],
-            p["name"],
-            p["uptime"],
-            str(p["restarts"]),
-            f"{p['state']} {p['detail']}",
-        ]
-        for name, host in status["hosts"].items()
-        for p in host["processes"]
-    ]
+    rows = []
+    for name, host in status["hosts"].items():
+        for p in host["processes"]:
+            state = f"{p['state']} {p['detail']}"
+            rows.append([name, host["address"], p["name"], p["uptime"], str(p["restarts"]), state])
     heading = [f"cluster {status['cluster']}", "address", "process", "uptime", "restarts", "state"]
     return _table(heading, rows, "<<<>><")
 
@@ -404,15 +386,14 @@ def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
     """Describe a host's latest checkpoint and any recent checkpoint failures."""
     taken = [checkpoint for checkpoint in history if not checkpoint["error"]]
     failed = [checkpoint for checkpoint in history if checkpoint["error"]]
-    parts = [
-        f"checkpoint {format_age(taken[-1]['seconds_ago'])} ago, {format_checkpoint(taken[-1])}"
-        if taken
-        else "no checkpoint"
-    ]
+    text = "no checkpoint"
+    if taken:
+        age = format_age(taken[-1]["seconds_ago"])
+        text = f"checkpoint {age} ago, {format_checkpoint(taken[-1])}"
     if failed:
         age, error = format_age(failed[-1]["seconds_ago"]), failed[-1]["error"]
-        parts.append(f"{len(failed)} of {len(history)} failed, most recently {age} ago: {error}")
-    return f"{host}: {'; '.join(parts)}"
+        text += f"; {len(failed)} of {len(history)} failed, most recently {age} ago: {error}"
+    return f"{host}: {text}"
 
 
 def error_lines(status: Status) -> list[str]:

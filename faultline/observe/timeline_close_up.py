@@ -14,7 +14,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
-from operator import attrgetter
 from pathlib import Path
 from statistics import median
 from sys import intern
@@ -24,7 +23,7 @@ from typing import Any, NamedTuple
 import msgspec
 from rich.cells import cell_len
 
-from faultline.history.operation import Operation, canonical, read
+from faultline.history.operation import Operation, by_begin, canonical, read
 from faultline.runs.run_folders import HISTORY, VERDICT, Run
 
 #: The width of the lanes. Guilty operations that need more room make the picture wider.
@@ -40,7 +39,6 @@ NEIGHBOURS, CANDIDATES = 6, 200
 #: A time, and whether something ends at it. Operations that merely touch count as concurrent, so
 #: starts sort before ends.
 Point = tuple[float, bool]
-_began = attrgetter("began")
 
 
 class _Entry(msgspec.Struct, gc=False):
@@ -101,8 +99,8 @@ def read_witness(run: Run) -> list[Operation]:
     """Return the operations that prove a history invalid, or [] for any other run."""
     if run.facts["kind"] != "history" or run.verdict != "invalid":
         return []
-    witness = json.loads((run.path / VERDICT).read_text()).get("witness", ())
-    return sorted(read("\n".join(map(json.dumps, witness)), VERDICT), key=_began)
+    witness = run.saved_verdict.get("witness", ())
+    return sorted(read("\n".join(map(json.dumps, witness)), VERDICT), key=by_begin)
 
 
 def read_close_up(
@@ -124,11 +122,12 @@ def read_close_up(
         "fault": max(0, len(spans) - FAULTS),
         "guilty operation": len(witness) - len(guilty),
     }
-    spans = sorted(spans[:FAULTS], key=_began)
+    spans = sorted(spans[:FAULTS], key=by_begin)
     best = _arrange(bars, shown, spans)
     room = max(WIDTH, best.width)
     for entry in [entry for entry in nearby if entry.process in shown][:CANDIDATES]:
-        bar = _bar(_since(zero, _operation(file, entry)))
+        operation = _since(zero, _operation(file, entry))
+        bar = Bar(operation, _label(operation, 13), is_guilty=False)
         if (wider := _arrange([*bars, bar], shown, spans)).width <= room:
             best, bars = wider, [*bars, bar]
     x = {point: position * room / best.width for point, position in best.x.items()}
@@ -154,7 +153,7 @@ def _index(file: Path, zero: float) -> dict[str, list[_Entry]]:
                 clients[one.process].append(entry)
             offset += len(line)
     for entries in clients.values():
-        entries.sort(key=_began)
+        entries.sort(key=by_begin)
     return clients
 
 
@@ -162,10 +161,6 @@ def _operation(file: Path, entry: _Entry) -> Operation:
     with file.open("rb") as lines:
         lines.seek(entry.offset)
         return read(lines.readline().decode(errors="replace"), str(file))[0]
-
-
-def _bar(one: Operation) -> Bar:
-    return Bar(one, _label(one, 13), is_guilty=False)
 
 
 def _guilty_bar(one: Operation, guilty: Sequence[Operation]) -> Bar:
@@ -193,7 +188,7 @@ def _nearby(clients: Mapping[str, Sequence[_Entry]], guilty: Sequence[Operation]
     ranked: list[tuple[int, float, _Entry]] = []
     for operations in clients.values():
         for anchor in guilty:
-            middle = bisect_left(operations, anchor.began, key=_began)
+            middle = bisect_left(operations, anchor.began, key=by_begin)
             around = operations[max(0, middle - NEIGHBOURS) : middle + NEIGHBOURS]
             distances = [
                 (max(one.began - anchor.ended, anchor.began - one.ended), one) for one in around
@@ -216,7 +211,7 @@ def _spans(
     zero, end = run.facts["start"], run.facts["end"]
     kinds = {event["at"]: event["kind"] for event in events if "id" in event}
     # The verdict describes a partition once, but the events have an entry for each host.
-    evidence = json.loads((run.path / VERDICT).read_text()).get("evidence")
+    evidence = run.saved_verdict.get("evidence")
     spans = [
         Span(kinds.get(one["began"], ""), one["text"], one["began"], one["ended"] or end)
         for one in (evidence["faults"] if evidence else ())
@@ -290,7 +285,7 @@ def _omitted(
     edges = [first, *(point for bar in rows[0] for point in ends(bar.operation)), last]
     below = [bar.operation.began for row in rows[1:] for bar in row]
     for left, right in zip(edges[::2], edges[1::2], strict=True):
-        number = bisect_left(operations, right[0], key=_began)
-        number -= bisect_right(operations, left[0], key=_began)
+        number = bisect_left(operations, right[0], key=by_begin)
+        number -= bisect_right(operations, left[0], key=by_begin)
         if (number := number - sum(left[0] < began < right[0] for began in below)) > 0:
             yield Omitted(client, number, left, right)

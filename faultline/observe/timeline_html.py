@@ -9,6 +9,7 @@ from plotly import io as plotly_io  # type: ignore[import-untyped]
 from plotly.graph_objects import Figure, Scatter  # type: ignore[import-untyped]
 from plotly.subplots import make_subplots  # type: ignore[import-untyped]
 
+from faultline.history.operation import grouped
 from faultline.observe import timeline_chart as chart
 from faultline.observe import timeline_lanes
 from faultline.observe.timeline_chart import Timeline
@@ -100,14 +101,13 @@ def draw(timeline: Timeline, *, everything: bool = False) -> str:
         hovermode="x unified",
         hoversubplots="axis",
     )
-    if timeline.close_up:  # the page's heading already has the title
+    body = ""
+    if close_up := timeline.close_up:  # its heading replaces the figure's title
         figure.update_layout(title_text="", margin_t=30, height=height + REST - 70)
-    options = {"displaylogo": False, "responsive": True}
-    body = plotly_io.to_html(figure, options, include_plotlyjs=True, full_html=False)
-    if close_up := timeline.close_up:
         texts = {"reason": escape(close_up.reason, quote=False), "title": escape(timeline.title)}
-        picture = timeline_lanes.svg(close_up)
-        body = CLOSE_UP.format(colour=chart.RED, picture=picture, **texts) + body
+        body = CLOSE_UP.format(colour=chart.RED, picture=timeline_lanes.svg(close_up), **texts)
+    options = {"displaylogo": False, "responsive": True}
+    body += plotly_io.to_html(figure, options, include_plotlyjs=True, full_html=False)
     return PAGE.format(title=escape(timeline.title), body=body)
 
 
@@ -159,8 +159,7 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
             1, 1,
         )  # fmt: skip
     moments = [event for event in timeline.events if event["until"] is None]
-    for mark in dict.fromkeys(map(chart.mark, moments)):
-        marked = [event for event in moments if chart.mark(event) == mark]
+    for mark, marked in grouped(moments, chart.mark).items():
         figure.add_trace(
             Scatter(x=[event["at"] for event in marked],
                     y=[lanes.first[event["host"]] for event in marked], mode="markers",

@@ -89,13 +89,10 @@ def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
     for event in timeline.events:
         if event["until"] is None:
             mark = chart.mark(event)
+            point = event["at"], lanes.first[event["host"]]
+            size = 14 if mark.matplotlib == "*" else 8
             (legend[mark.label],) = axes.plot(
-                event["at"],
-                lanes.first[event["host"]],
-                mark.matplotlib,
-                color=mark.colour,
-                markersize=14 if mark.matplotlib == "*" else 8,
-                clip_on=False,
+                *point, mark.matplotlib, color=mark.colour, markersize=size, clip_on=False
             )
     for lane in list(lanes.first.values())[1:]:
         axes.axhline(lane - 0.5, color="#cccccc", linewidth=0.8)

@@ -8,7 +8,7 @@ the number of inputs remaining when the fault started.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Any
 
 from faultline.runs.seconds import Row
@@ -41,10 +41,9 @@ def of_fault(fault: dict[str, Any], end: float, left: int = 0) -> Event:
 
 
 def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
-    failed = checkpoint["error"]
-    text = (
-        f"checkpoint failed: {failed}" if failed else f"checkpoint: {format_checkpoint(checkpoint)}"
-    )
+    if error := checkpoint["error"]:
+        return event(host, "checkpoint", f"checkpoint failed: {error}", checkpoint["at"])
+    text = f"checkpoint: {format_checkpoint(checkpoint)}"
     return event(host, "checkpoint", text, checkpoint["at"])
 
 
@@ -134,12 +133,7 @@ def _spans(rows: Sequence[Row], holds: Callable[[Row, Row], bool]) -> Iterator[t
 
     The condition is tested by calling ``holds`` on each pair of consecutive rows.
     """
-    first: Row | None = None
-    for before, row in pairwise(rows):
-        if holds(before, row):
-            first = first or before
-        elif first:
-            yield first, before
-            first = None
-    if first:
-        yield first, rows[-1]
+    for is_span, group in groupby(pairwise(rows), lambda pair: holds(*pair)):
+        if is_span:
+            pairs = list(group)
+            yield pairs[0][0], pairs[-1][1]

@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from faultline.faults.past_faults import describe_losses
 from faultline.history.availability import AVAILABILITY
-from faultline.history.operation import OK, Operation, grouped
+from faultline.history.operation import OK, Operation, by_begin, grouped, shortened
 from faultline.history.verdict import INVALID, During, Evidence
 from faultline.runs.host_logs import EXITS
 from faultline.runs.log_lines import Line, continued, display_text, escaped, row, split_time
@@ -149,7 +149,7 @@ def last_lines(logs: Iterable[Path], zero: float, faults: Sequence[Row] = ()) ->
 
 def _first_violation(witness: Sequence[Operation]) -> list[Operation]:
     """Return the guilty operations of the key that went wrong first, sorted by start time."""
-    keys = grouped(sorted(witness, key=attrgetter("began")), attrgetter("of"))
+    keys = grouped(sorted(witness, key=by_begin), attrgetter("of"))
     guilty = min(keys.values(), key=lambda own: own[-1].began)
     del guilty[OPERATIONS // 2 : -OPERATIONS // 2]
     return guilty
@@ -303,13 +303,9 @@ def _collapsed(
     counts = Counter(max(0, bisect(places, place) - 1) for place in range(len(repeats)))
     for index, place in enumerate(places):
         at, number, text, _ = repeats[place]
-        text = _cut(display_text(Line(at, text)))
+        text = shortened(display_text(Line(at, text)), WIDTH)
         similar = f"  [+{counts[index] - 1:,} similar]" if counts[index] > 1 else ""
         yield number, Row(at, path.stem, text + similar, FAULT if path.name == EXITS else "")
-
-
-def _cut(text: str) -> str:
-    return text if len(text) <= WIDTH else f"{text[:WIDTH]}..."
 
 
 def _formatted(rows: Sequence[Row], window: Window) -> list[str]:
@@ -319,7 +315,7 @@ def _formatted(rows: Sequence[Row], window: Window) -> list[str]:
         row(f"{mark:3} {at - window.zero:8.3f} s", source, width, text)
         for at, source, text, mark in sorted(rows, key=attrgetter("at"))
     ]
-    texts += (f"note: {_cut(note)}" for note in window.notes[:NOTES])
+    texts += (f"note: {shortened(note, WIDTH)}" for note in window.notes[:NOTES])
     if more := window.notes[NOTES:]:
         texts.append(f"note: {plural(len(more), 'more log')} could not be shown in full.")
     return [*map(escaped, texts)]

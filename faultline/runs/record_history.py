@@ -13,7 +13,7 @@ from typing import Any, TypedDict, cast
 
 from faultline.faults.past_faults import checked_history, exits
 from faultline.history.checker import judge
-from faultline.history.operation import OK, Operation, read
+from faultline.history.operation import OK, Operation, by_end, read
 from faultline.history.verdict import INVALID, Verdict
 from faultline.runs.events import Event, event, of_fault
 from faultline.runs.host_logs import EXITS, KEPT_LINES, HostLog, exit_line, saved_log, unread_log
@@ -250,7 +250,7 @@ def _lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
     """
     is_shared = len({one.process for one in lost}) > LANES
     stretches: dict[str, list[list[Operation]]] = defaultdict(list)
-    for one in sorted(lost, key=lambda one: one.ended):
+    for one in sorted(lost, key=by_end):
         own = stretches["clients" if is_shared else one.process]
         if not own or one.began - own[-1][-1].ended > length / SHOWN:
             own.append([])

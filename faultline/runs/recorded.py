@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -27,8 +27,8 @@ class _HostData:
     rows: list[Row]
     faults: list[dict[str, Any]]
     checkpoints: list[dict[str, Any]]
-    repairs: Sequence[list[Any]] = ()
-    work: WorkReply | None = None
+    repairs: list[list[Any]]
+    work: WorkReply
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class RunData:
     @property
     def work(self) -> dict[str, WorkReply]:
         """What each host's workers have counted."""
-        return {name: data.work for name, data in self._host_data.items() if data.work}
+        return {name: data.work for name, data in self._host_data.items()}
 
     def faults(self, host: str, target: str) -> list[str]:
         """Describe the distinct faults that affected a process during the run."""
@@ -61,13 +61,9 @@ class RunData:
         """Return the events up to ``end`` in chronological order (see runs/events.py)."""
         all_events: list[Event] = []
         for name, data in self._host_data.items():
-            all_events += (
-                events.of_fault(fault, end, left(self.rows, fault["began"]))
-                for fault in data.faults
-            )
-            all_events += (
-                events.of_checkpoint(name, checkpoint) for checkpoint in data.checkpoints
-            )
+            for fault in data.faults:
+                all_events.append(events.of_fault(fault, end, left(self.rows, fault["began"])))
+            all_events += (events.of_checkpoint(name, one) for one in data.checkpoints)
             all_events += (events.of_repair(name, *row) for row in data.repairs)
             all_events += events.of_rows(name, self.rows[name])
         all_events += events.of_digests(self.rows)

@@ -137,45 +137,38 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
         # Counters can go backward when a replica loses data, so clamp the rates at zero.
         rate = {key: max(0.0, total[key] - before[key]) / (at - after) for key in COUNTERS}
         latest = {name: host.latest(at) for name, host in hosts.items()}
+        memory = [one.get("memory", {}) for one in latest.values()]
         latency = {
             part: merged(h for host in hosts.values() for h in host.latencies(after, at, part))
             for part in ("total", *PARTS)
         }
-        table.append(
-            {
-                "second": second,
-                "in": rate["injected"],
-                "out": rate["committed"],
-                "shed": rate["shed"],
-                "bytes": rate["bytes"],
-                "lag": total["due"] - total["committed"] - total["shed"],
-                "oldest": max(row.get("oldest") or 0.0 for row in latest.values()),
-                "workers": sum(len(row.get("workers", ())) for row in latest.values()),
-                **{
-                    f"{kind}_memory": sum(r.get("memory", {}).get(kind, 0) for r in latest.values())
-                    for kind in ("driver", "workers")
-                },
-                **latency_columns(latency["total"]),
-                **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
-                **_missing_splits({name: host.applied(at) for name, host in hosts.items()}),
-                **{f"redis_{n}": (r.get("redis") or {}).get("memory") for n, r in latest.items()},
-                **{
-                    f"speed_{name}/{worker}": speed
-                    for name, host in hosts.items()
-                    for worker, speed in host.speeds(at).items()
-                },
-            }
-        )
+        row = {
+            "second": second,
+            "in": rate["injected"],
+            "out": rate["committed"],
+            "shed": rate["shed"],
+            "bytes": rate["bytes"],
+            "lag": total["due"] - total["committed"] - total["shed"],
+            "oldest": max(one.get("oldest") or 0.0 for one in latest.values()),
+            "workers": sum(len(one.get("workers", ())) for one in latest.values()),
+            "driver_memory": sum(one.get("driver", 0) for one in memory),
+            "workers_memory": sum(one.get("workers", 0) for one in memory),
+            **latency_columns(latency["total"]),
+            **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
+            **_missing_splits({name: host.applied(at) for name, host in hosts.items()}),
+            **{f"redis_{n}": (r.get("redis") or {}).get("memory") for n, r in latest.items()},
+        }
+        for name, host in hosts.items():
+            row |= {f"speed_{name}/{worker}": speed for worker, speed in host.speeds(at).items()}
+        table.append(row)
         after, before = at, total
     return table
 
 
 def _missing_splits(applied: Mapping[str, Mapping[str, float]]) -> dict[str, float | None]:
     """Return how many splits each replica is missing compared with the most complete replica."""
-    maximum: dict[str, float] = {}
-    for splits in applied.values():
-        for origin, number in splits.items():
-            maximum[origin] = max(number, maximum.get(origin, 0))
+    origins = {origin for splits in applied.values() for origin in splits}
+    maximum = {o: max(splits.get(o, 0) for splits in applied.values()) for o in origins}
     return {
         f"lacks_{name}": round(sum(maximum[o] - splits[o] for o in splits)) if splits else None
         for name, splits in applied.items()
