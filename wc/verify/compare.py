@@ -8,7 +8,6 @@ only the sorted set is checked.
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import heapq
 import json
@@ -33,7 +32,6 @@ from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ComparisonReply, RecountReply
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv
-from wc.verify.file_text import Part, codec_of
 from wc.verify.serial_count import Progress
 from wc.verify.word_table import Table, drain
 
@@ -87,18 +85,17 @@ def _recount(
         files += {file.path: file for file in own}.values()
     for file in files:
         _require_unchanged(file, spec)
-    groups: dict[int, list[tuple[Part, int]]] = {}
+    groups: dict[int, list[Any]] = {}
     records: dict[str, dict[tuple[int, int], int]] = {}
     for file, times in inputs.items():
         if file.compression == "records":
             records.setdefault(file.path, {})[file.offset, file.length] = times
         else:
-            whole = all_cores.whole_file(file.path, file.compression, spec.reading)
-            groups.setdefault(times, []).append((whole, file.size))
+            groups.setdefault(times, []).append(file)
     try:
-        counts = all_cores.count(groups.pop(1, []), spec.rule, spec.errors, folder, progress)
+        counts = all_cores.count(groups.pop(1, []), spec.reading, folder, progress)
         for times, group in groups.items():
-            once = all_cores.count(group, spec.rule, spec.errors, folder, progress)
+            once = all_cores.count(group, spec.reading, folder, progress)
             for words, numbers in drain(once):
                 counts.add(words, [times * number for number in numbers])
         for path, batches in records.items():
@@ -111,12 +108,9 @@ def _recount(
 
 
 def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec) -> Counter[str]:
-    data = Path(path).read_bytes()
-    decoder = codecs.getincrementaldecoder(codec_of(data, spec.encoding))(spec.errors)
+    whole = all_cores.whole_file(path, "records", spec.reading)
     try:
-        words = serial_csv.count_records(
-            data, batches, decoder, spec.rules, spec.column, spec.quoting
-        )
+        words = serial_csv.count_records(whole, batches, spec.rules, spec.errors)
     except ValueError as error:
         error.add_note(f"The error occurred while counting {path!r}.")
         raise

@@ -24,7 +24,6 @@ from wc.mapreduce.word_count_job import text_bytes
 from wc.text.word_limit import LONGEST_WORD
 from wc.verify import all_cores, count_table
 from wc.verify.count_table import LINE_WORDS, Columns
-from wc.verify.file_text import Part
 from wc.verify.word_table import Table, drain, summed
 
 #: How much text to recount at once, unless a single file is larger. It is eight times as much if
@@ -102,22 +101,15 @@ def _recount(
     counted: CountedInput, batch_bytes: int, folder: Path, progress: Callable[[int], None]
 ) -> Iterator[Table]:
     """Yield the counts of one batch of files after another."""
-    reading, start = counted.reading, 0
-    batches: dict[int, list[tuple[Part, int]]] = {0: []}
+    start = 0
+    batches: dict[int, list[InputFile]] = {0: []}
     for file in counted.files:
-        part = all_cores.whole_file(file.path, file.compression, reading)
-        batches.setdefault(start // batch_bytes, []).append((part, file.size))
+        batches.setdefault(start // batch_bytes, []).append(file)
         start += text_bytes(file, file.size)
     done = 0
     for batch in batches.values():
-        yield all_cores.count(
-            batch,
-            reading.tokenizer,
-            reading.errors,
-            folder,
-            lambda read: progress(done + read),  # noqa: B023
-        )
-        done += sum(size for _, size in batch)
+        yield all_cores.count(batch, counted.reading, folder, lambda read: progress(done + read))  # noqa: B023
+        done += sum(file.size for file in batch)
 
 
 def _rows(part: str) -> Iterator[Columns]:

@@ -31,7 +31,7 @@ def count_parts(
     parts: Iterable[Part],
     tokenizer: str,
     errors: str,
-    progress: Progress | None = None,
+    progress: Progress = lambda _: None,
     open_file: Callable[[str], AbstractContextManager[BufferedReader]] | None = None,
 ) -> Iterator[Columns]:
     """Count several files or parts of files. A word's count may be spread over several items.
@@ -51,7 +51,7 @@ def count_parts(
         text = text_of(disk, part, errors)
         while block := text.read(CHUNK):
             unreported += len(block)
-            if progress and unreported >= REPORT_CHARACTERS:
+            if unreported >= REPORT_CHARACTERS:
                 progress(done + disk.tell() - part.start)
                 unreported = 0
             yield block
@@ -67,8 +67,7 @@ def count_parts(
                     raise
 
     counts = count_words(texts(), " " if csv_rules else None)
-    if progress:
-        progress(done)
+    progress(done)
 
     def adjusted(some: Columns) -> Columns:
         if tokenizer.startswith(("whitespace", "tweets-csv")):  # These change very few words.
@@ -110,11 +109,9 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
 def _texts(blocks: Iterator[str], part: Part, csv_rules: int) -> Iterator[str]:
     """Return the text to count in a part, as pieces that do not divide any word."""
     if part.by_field:
-        return map(" ".join, serial_csv.values(blocks, 4, part.column, part.quoting, by_field=True))
+        return map(" ".join, serial_csv.values(blocks, 4, part))
     if csv_rules:
-        return map(
-            serial_csv.tweets, serial_csv.values(blocks, csv_rules, part.column, part.quoting)
-        )
+        return map(serial_csv.tweets, serial_csv.values(blocks, csv_rules, part))
     return _whole_words(blocks)
 
 

@@ -17,7 +17,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from wc.verify import serial_json
-from wc.verify.file_text import CHUNK, Part
+from wc.verify.file_text import CHUNK, Part, codec_of
 
 _MISSING = """|#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA|NULL|NaN|None
 |n/a|nan|null"""
@@ -103,18 +103,16 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
 
 
 def count_records(
-    data: bytes,
-    parts: Mapping[tuple[int, int], int],
-    decoder: codecs.IncrementalDecoder,
-    rules: int = 2,
-    column: str = "text",
-    quoting: str = "standard",
+    whole: Part, parts: Mapping[tuple[int, int], int], rules: int, errors: str
 ) -> Counter[str]:
     """Count the words in selected byte ranges of a file, as tweets-csv does.
 
     `parts` maps each (offset, length) to the number of times it should be counted. Raises
     ValueError if a range contains a partial record.
     """
+    with open(whole.path, "rb") as file:
+        data = file.read()
+    decoder = codecs.getincrementaldecoder(codec_of(data, whole.encoding))(errors)
     cuts = sorted({0, len(data), *(offset for offset, _ in parts), *map(sum, parts)})
     chunks = [decoder.decode(data[start:end], end == len(data)) for start, end in pairwise(cuts)]
     characters = dict(zip(cuts, accumulate(map(len, chunks), initial=0), strict=True))
@@ -122,8 +120,8 @@ def count_records(
     if is_json := serial_json.is_json(text, has_titles=True):
         boundaries = {0, len(text), *(newline.end() for newline in re.finditer("\n", text))}
     else:
-        text = "".join(_masked([text], quoting))
-        dialect = _dialect(text[:HEADER_CHARACTERS], rules, column, quoting)
+        text = "".join(_masked([text], whole.quoting))
+        dialect = _dialect(text[:HEADER_CHARACTERS], rules, whole.column, whole.quoting)
         boundaries = {len(text), *_ends(text, dialect)}
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
@@ -131,7 +129,7 @@ def count_records(
         if not {start, end} <= boundaries:
             raise ValueError(f"Bytes {offset} to {offset + length} contain a partial record.")
         if is_json:
-            found = next(serial_json.values([text[start:end]], column), [])
+            found = next(serial_json.values([text[start:end]], whole.column), [])
         else:
             found = [_value(fields, dialect) for _, fields in _rows([text[start:end]], dialect)]
         for word in tweets(found).split(" ") if found else ():
@@ -139,29 +137,27 @@ def count_records(
     return counts
 
 
-def values(
-    chunks: Iterable[str], rules: int, column: str, quoting: str, *, by_field: bool = False
-) -> Iterator[list[str]]:
+def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]:
     """Yield the values of one or more records at a time. A missing value is "".
 
     Each chunk except the last must have at least CHUNK characters.
 
     ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
-    detecting the dialect. Version 4 skips title rows, and empty rows at the end. ``by_field`` is
-    True for a tokenizer other than tweets-csv. Raises ValueError if the file is malformed.
+    detecting the dialect. Version 4 skips title rows, and empty rows at the end. Raises ValueError
+    if the file is malformed.
     """
     chunks = iter(chunks)
     begin = "".join(islice(chunks, HEADER_CHARACTERS // CHUNK + 1))
-    is_empty = by_field and not begin.strip("\ufeff \t\r\n")
-    if is_empty or serial_json.is_json(begin, has_titles=not by_field):
-        yield from serial_json.values(_blocks(chain([begin], chunks), "\n"), column)
+    is_empty = part.by_field and not begin.strip("\ufeff \t\r\n")
+    if is_empty or serial_json.is_json(begin, has_titles=not part.by_field):
+        yield from serial_json.values(_blocks(chain([begin], chunks), "\n"), part.column)
         return
-    chunks = _masked(chain([begin], chunks), quoting)
+    chunks = _masked(chain([begin], chunks), part.quoting)
     begin = next(chunks)
-    dialect = _dialect(begin, rules, column, quoting)
+    dialect = _dialect(begin, rules, part.column, part.quoting)
     chunks = chain([begin[dialect.start :]], chunks)
     chunks = _without_empty_end(chunks, dialect) if rules >= 4 else chunks
-    found = filter(None, _column(chunks, dialect, is_masked=quoting != "standard"))
+    found = filter(None, _column(chunks, dialect, is_masked=part.quoting != "standard"))
     yield from filter(None, chain([next(found)[1:]], found))  # The first value is the header's.
 
 

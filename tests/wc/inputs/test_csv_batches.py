@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 from collections import Counter
 from pathlib import Path
 
@@ -14,21 +13,19 @@ from wc.inputs.field_reader import FieldReader
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit
 from wc.text.csv_header import BadRecord
-from wc.verify import file_text, serial_csv
+from wc.verify import all_cores, serial_csv
 
 
 def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
     """Return the word counts of each three-record batch, after checking them against `verify`."""
-    status, data, batches = path.stat(), path.read_bytes(), []
-    decoder = codecs.getincrementaldecoder(file_text.codec_of(data, reading.encoding))
+    status, batches = path.stat(), []
+    whole = all_cores.whole_file(str(path), "records", reading)
     rules = int(reading.tokenizer[-1])
     for batch in record_batches(str(path), 3, reading):
         split = FileSplit(str(path), *batch, status.st_size, status.st_mtime_ns, "records")
         pieces = FieldReader(split, reading)
         words = Counter(delta.unpack(kernel.count(pieces, reading.tokenizer, part=pieces.part())))
-        twice = serial_csv.count_records(
-            data, {batch: 2}, decoder(), rules, reading.column, reading.quoting
-        )
+        twice = serial_csv.count_records(whole, {batch: 2}, rules, "strict")
         assert twice == words + words
         batches.append(words)
     return batches

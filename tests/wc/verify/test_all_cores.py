@@ -8,6 +8,8 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from wc.jobs.job_options import Reading
+from wc.jobs.manifests.manifest import InputFile
 from wc.verify import all_cores
 from wc.verify.count_table import to_counter
 from wc.verify.serial_count import Part, cut
@@ -24,8 +26,8 @@ def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
     files = []
     for number, content in enumerate(contents):
         path = folder / f"{number}.txt"
-        files.append((Part(str(path)), path.write_bytes(content)))
-    return to_counter(drain(all_cores.count(files, tokenizer, "strict", folder, progress)))
+        files.append(InputFile(str(path), path.write_bytes(content), 0, "none", False))
+    return to_counter(drain(all_cores.count(files, Reading(tokenizer), folder, progress)))
 
 
 def test_a_parallel_recount_is_exact_for_both_plain_and_compressed_files(tmp_path):
@@ -65,7 +67,9 @@ def test_a_recount_fails_if_a_helper_process_is_killed(tmp_path):
     """The helpers block on a named pipe, so they cannot finish before they are killed."""
     (tmp_path / "text").write_bytes(b"a")
     os.mkfifo(tmp_path / "pipe")
-    files = [(Part(str(tmp_path / name)), 100) for name in ("text", "pipe", "pipe")]
+    files = [
+        InputFile(str(tmp_path / name), 100, 0, "none", False) for name in ("text", "pipe", "pipe")
+    ]
     before = set(psutil.Process().children())
 
     def kill(_):
@@ -74,4 +78,4 @@ def test_a_recount_fails_if_a_helper_process_is_killed(tmp_path):
                 helper.kill()
 
     with pytest.raises(ValueError, match="killed by signal 9"):
-        all_cores.count(files, "whitespace", "strict", tmp_path, kill)
+        all_cores.count(files, Reading(), tmp_path, kill)
