@@ -11,7 +11,7 @@ import tarfile
 import zlib
 from contextlib import suppress
 
-from wc.inputs import csv_check, encodings, json_check, storage
+from wc.inputs import csv_check, encodings, json_check
 from wc.inputs.csv_reader import holds_json
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
@@ -28,12 +28,13 @@ _SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
 _EXPORT = "Export its text as plain text or CSV."
 
 
-def _convert(command: str) -> str:
-    return f"Convert it to CSV, for example with `{command} > FILE.csv`."
+def _table(kind: str, command: str) -> str:
+    return f"is {kind}. Convert it to CSV, for example with `{command} > FILE.csv`."
 
 
-def _with_pandas(frame: str, modules: str = "pandas") -> str:
-    return _convert(f'python -c "import sys, {modules}; {frame}.to_csv(sys.stdout, index=False)"')
+def _data_frame(kind: str, frame: str, modules: str = "pandas") -> str:
+    script = f"import sys, {modules}; {frame}.to_csv(sys.stdout, index=False)"
+    return _table(kind, f'python -c "{script}"')
 
 
 def _compressed(name: str, command: str) -> str:
@@ -60,68 +61,43 @@ _EXTENSIONS = {
 _CONTROL = re.compile(rb"[\x01-\x07\x0e-\x19]")
 
 #: Signatures of unsupported formats, with their error messages. The first match wins.
-_FORMATS = tuple(
-    (re.compile(start, re.DOTALL), text)
-    for start, text in (
-        (rb"PK\x03\x04.*\0word/", f"is a Word document. {_SAVE_AS_TEXT}"),
-        (rb"PK\x03\x04.*\0xl/", "is an Excel workbook. Open it and save it as CSV in UTF-8."),
-        (rb"PK\x03\x04.*(\[Content|opendocument)", f"is an Office document. {_SAVE_AS_TEXT}"),
-        (rb"PK(\x03\x04|\x05\x06)", "is a zip archive. Extract it and count the files inside."),
-        (rb"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", f"is a legacy Office document. {_SAVE_AS_TEXT}"),
-        (rb"\{\\rtf", f"is a Rich Text Format document. {_SAVE_AS_TEXT}"),
-        (rb"%PDF-", "is a PDF document. Extract its text first, for example with `pdftotext`."),
-        (
-            rb"PAR1\x15",
-            "is a Parquet file. " + _with_pandas("pandas.read_parquet('FILE')"),
-        ),
-        (
-            rb"ARROW1\0\0|FEA1\0\0\0\0",
-            "is an Arrow or Feather file. " + _with_pandas("pandas.read_feather('FILE')"),
-        ),
-        (
-            rb"\xff{4}...\0.\0\0\0|...\0\x10\0{5}\n\0\x0c\0",  # since and before Arrow 0.15
-            "is an Arrow stream. "
-            + _with_pandas("pyarrow.ipc.open_stream('FILE').read_pandas()", "pyarrow"),
-        ),
-        (
-            rb"ORC(\n.{1,12}|.[\0-\x08])\0",
-            "is an ORC file. " + _with_pandas("pandas.read_orc('FILE')"),
-        ),
-        (
-            rb"Obj\x01",
-            "is an Avro file. "
-            + _with_pandas(
-                "pandas.DataFrame(fastavro.reader(open('FILE', 'rb')))", "pandas, fastavro"
-            ),
-        ),
-        (
-            rb"SQLite format 3\0",
-            "is an SQLite database. "  # noqa: S608 - advice, not a query
-            + _convert("sqlite3 -csv -header FILE 'SELECT * FROM my_table'"),
-        ),
-        (
-            rb".{8}DUCK..\0{6}",
-            "is a DuckDB database. " + _convert("duckdb -csv FILE 'FROM my_table'"),
-        ),
-        (rb"\x89HDF\r\n\x1a\n", f"is an HDF5 file. {_EXPORT}"),
-        (rb"\x93NUMPY[\1-\3]\0", f"is a NumPy array. {_EXPORT}"),
-        (rb"\x80[\4\5]\x95", f"is a Python pickle. {_EXPORT}"),
-        (rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18", _compressed("LZ4", "lz4 -dc FILE")),
-        (
-            rb"\xff\x06\0\0sNaPpY",
-            _compressed("Snappy", _decompress_with("cramjam", "snappy.decompress")),
-        ),
-        (rb"\]\0\0..(\xff{8}|.{5}\0{3})", _compressed("LZMA", "xz -dc FILE")),
-        (
-            rb"((?!\0{4})\0[\0-\4]..){2}[^\0]",  # a block's size before and after compression
-            _compressed("Hadoop's Snappy, LZ4 or LZO codec", "hadoop fs -text FILE"),
-        ),
-        (
-            rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x1f\x9d|\x82SNAPPY\0|LZ4Block|\x89LZO\0",
-            "uses an unsupported compression format. Decompress it first.",
-        ),
-    )
-)
+_SIGNATURES = {
+    rb"PK\x03\x04.*\0word/": f"is a Word document. {_SAVE_AS_TEXT}",
+    rb"PK\x03\x04.*\0xl/": "is an Excel workbook. Open it and save it as CSV in UTF-8.",
+    rb"PK\x03\x04.*(\[Content|opendocument)": f"is an Office document. {_SAVE_AS_TEXT}",
+    rb"PK(\x03\x04|\x05\x06)": "is a zip archive. Extract it and count the files inside.",
+    rb"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1": f"is a legacy Office document. {_SAVE_AS_TEXT}",
+    rb"\{\\rtf": f"is a Rich Text Format document. {_SAVE_AS_TEXT}",
+    rb"%PDF-": "is a PDF document. Extract its text first, for example with `pdftotext`.",
+    rb"PAR1\x15": _data_frame("a Parquet file", "pandas.read_parquet('FILE')"),
+    rb"ARROW1\0\0|FEA1\0\0\0\0": _data_frame(
+        "an Arrow or Feather file", "pandas.read_feather('FILE')"
+    ),
+    rb"\xff{4}...\0.\0\0\0|...\0\x10\0{5}\n\0\x0c\0": _data_frame(  # since and before Arrow 0.15
+        "an Arrow stream", "pyarrow.ipc.open_stream('FILE').read_pandas()", "pyarrow"
+    ),
+    rb"ORC(\n.{1,12}|.[\0-\x08])\0": _data_frame("an ORC file", "pandas.read_orc('FILE')"),
+    rb"Obj\x01": _data_frame(
+        "an Avro file", "pandas.DataFrame(fastavro.reader(open('FILE', 'rb')))", "pandas, fastavro"
+    ),
+    rb"SQLite format 3\0": _table(
+        "an SQLite database", "sqlite3 -csv -header FILE 'SELECT * FROM my_table'"
+    ),
+    rb".{8}DUCK..\0{6}": _table("a DuckDB database", "duckdb -csv FILE 'FROM my_table'"),
+    rb"\x89HDF\r\n\x1a\n": f"is an HDF5 file. {_EXPORT}",
+    rb"\x93NUMPY[\1-\3]\0": f"is a NumPy array. {_EXPORT}",
+    rb"\x80[\4\5]\x95": f"is a Python pickle. {_EXPORT}",
+    rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18": _compressed("LZ4", "lz4 -dc FILE"),
+    rb"\xff\x06\0\0sNaPpY": _compressed("Snappy", _decompress_with("cramjam", "snappy.decompress")),
+    rb"\]\0\0..(\xff{8}|.{5}\0{3})": _compressed("LZMA", "xz -dc FILE"),
+    rb"((?!\0{4})\0[\0-\4]..){2}[^\0]": _compressed(  # a block's size before and after compression
+        "Hadoop's Snappy, LZ4 or LZO codec", "hadoop fs -text FILE"
+    ),
+    rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x1f\x9d|\x82SNAPPY\0|LZ4Block|\x89LZO\0": (
+        "uses an unsupported compression format. Decompress it first."
+    ),
+}
+_FORMATS = [(re.compile(start, re.DOTALL), text) for start, text in _SIGNATURES.items()]
 #: Signatures of formats that can be mistaken for text.
 _ASCII_FORMATS = (b"PK\x03\x04", b"PK\x05\x06", b"%PDF-", b"{\\rtf", b"BZh", b"Obj\x01")
 
@@ -153,7 +129,7 @@ def examine(
             if findings:
                 csv_check.look_for_table(path, content, codec, findings)
         elif holds_json(content.decode(codec or "utf-8", "replace"), reading):
-            reason = reason or json_check.refusal(path, kind, content, reading, findings)
+            reason = reason or json_check.refusal(path, content, reading, findings)
         else:
             can_split = can_split and reading.csv_rules >= 4 and codec not in WIDE
             reason = reason or csv_check.refusal(path, kind, content, reading, findings)
@@ -179,7 +155,7 @@ def _other_format(kind: Compression, content: bytes) -> str:
 
 def _not_text(path: str, content: bytes, reading: Reading) -> str:
     """Explain why a file without a known signature cannot be decoded, or return ""."""
-    reason = encodings.refusal(path, content, reading, is_whole=len(content) < HEAD_BYTES)
+    reason = encodings.refusal(path, content, reading)
     codec, mark = codec_of(content, reading.encoding)
     by_name = _EXTENSIONS.get(path.rpartition(".")[2])
     if not (reason or by_name) or mark or codec in WIDE or is_wide(content):
@@ -217,5 +193,5 @@ def _decompressed_head(path: str, head: bytes, kind: Compression) -> bytes:
         return decompressed(io.BytesIO(head), kind).read(SMALL_BYTES)[:HEAD_BYTES]
     with suppress(Damaged):  # ``head`` may not contain enough data
         return decompressed(io.BytesIO(head), kind).read(HEAD_BYTES)
-    with storage.open_file(path) as file:
-        return decompressed(file, kind).read(HEAD_BYTES)
+    with encodings.open_content(path) as content:
+        return content.read(HEAD_BYTES)

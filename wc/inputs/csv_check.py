@@ -7,8 +7,8 @@ import re
 from contextlib import suppress
 
 from wc.inputs import storage
-from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
-from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of
+from wc.inputs.decompress import DECOMPRESSORS, Damaged
+from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of, open_content
 from wc.jobs.findings import Findings, SkippedRows
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
@@ -52,8 +52,7 @@ def refusal(
         )
     header = _header(text, reading.column, is_whole)
     if skips_rows and not is_whole and (header is None or kind in DECOMPRESSORS):
-        with storage.open_file(path) as file:
-            source = decompressed(file, kind) if kind in DECOMPRESSORS else file
+        with open_content(path) as source:
             content = source.read(HEADER_BYTES)
         text, is_whole = _text(content, codec, reading.quoting), len(content) < HEADER_BYTES
         header = _header(text, reading.column, is_whole)
@@ -71,7 +70,7 @@ def refusal(
         if rival := csv_titles.find_rival(text, header, reading.column):
             findings.unclear[path] = (header.line(text), rival.line(text))
         if not end and kind in DECOMPRESSORS:
-            end = _packed_end(path, kind, codec, findings)
+            end = _packed_end(path, codec, findings)
         rows = SkippedRows(
             title_rows=header.titles, empty_rows=count_empty_rows(end, header.layout)
         )
@@ -161,9 +160,7 @@ def _has_text_column(text: str, is_named: bool) -> bool:
     lines = text.lower().splitlines()[: csv_titles.MOST_TITLES + 1 if is_named else 1]
     if not any(COLUMN in names_in(line) for line in lines):
         return False
-    if not (header := _header(text, COLUMN, is_whole=True)) or len(header.names) < 2:
-        return False
-    return is_named or _regular_records(text, header, 1)
+    return _starts_table(text, COLUMN, records=0 if is_named else 1)
 
 
 def _is_table(text: str, is_named: bool) -> bool:
@@ -172,20 +169,20 @@ def _is_table(text: str, is_named: bool) -> bool:
     # pandas leaves the name of its index column empty.
     if not others or not all(map(_NAME.fullmatch, [first or "index", *others])):
         return False
-    if not (header := _header(text, others[-1], is_whole=True)) or len(header.names) < 2:
+    return _starts_table(text, others[-1], records=0 if is_named else REGULAR_RECORDS)
+
+
+def _starts_table(text: str, column: str, records: int) -> bool:
+    """Return True if a header has this column and others, and the first ``records`` match it."""
+    if not (header := _header(text, column, is_whole=True)) or len(header.names) < 2:
         return False
-    return is_named or _regular_records(text, header, REGULAR_RECORDS)
-
-
-def _regular_records(text: str, header: Header, number: int) -> bool:
-    """Return True if the first ``number`` records have a field for every column."""
     layout, end = header.layout, header.size
-    for _ in range(number):
+    for _ in range(records):
         record = layout.record.match(text + layout.line_end, end)
         if not record or len(layout.fields(record[1])) != len(header.names):
             return False
         end = record.end()
-    return not layout.padded  # Prose has a space after each comma.
+    return not (records and layout.padded)  # Prose has a space after each comma.
 
 
 def _text(content: bytes, codec: str, quoting: str = "standard") -> str:
@@ -214,12 +211,12 @@ def _end(path: str, codec: str) -> bytes:
             length *= 4
 
 
-def _packed_end(path: str, kind: Compression, codec: str, findings: Findings) -> bytes:
+def _packed_end(path: str, codec: str, findings: Findings) -> bytes:
     """Return a compressed file's text as UTF-8. If it is too large, note that and return b""."""
     if (limit := UNPACKED_BYTES - findings.unpacked) > 0:
         # The workers report any damage, as they do if it is further into the file.
-        with suppress(Damaged), storage.open_file(path) as file:
-            content = decompressed(file, kind).read(limit)
+        with suppress(Damaged), open_content(path) as source:
+            content = source.read(limit)
             findings.unpacked += len(content)
             if len(content) < limit:
                 return _text(content, codec).encode()

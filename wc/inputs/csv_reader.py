@@ -38,7 +38,6 @@ from faultline_common.files.redaction import printable
 from wc.inputs import encodings
 from wc.inputs.split_reader import SplitReader, inode_changed_ns, reading_at
 from wc.jobs.job_options import Reading
-from wc.jobs.manifests.manifest import InputFile
 from wc.text import csv_quoting
 from wc.text.csv_header import BadRecord, Header, Layout
 from wc.text.csv_records import LONGEST_RECORD
@@ -96,8 +95,8 @@ class RecordReader(SplitReader):
         BadEncoding for an invalid header.
         """
         split = self._split
-        file = InputFile(split.path, split.size, split.mtime_ns, split.compression, whole=False)
-        self._found = _findings(file, inode_changed_ns(file), self._reading)
+        version = split.size, split.mtime_ns, inode_changed_ns(split)
+        self._found = _findings(split.path, version, split.compression, self._reading)
         try:
             with reading_at(split, read_ahead=False) as read_at:
                 if not self._found.is_examined:
@@ -179,11 +178,9 @@ class RecordReader(SplitReader):
         def masked_at(offset: int, length: int) -> bytes:
             # The search only examines quotes on lines that it reads from their start, but it can
             # begin just before an escaped line break.
-            odd = (
-                (offset - _end_of_content(read_at, offset, b"\\")) % 2
-                if quoting == "escaped"
-                else 0
-            )
+            odd = 0
+            if quoting == "escaped":
+                odd = (offset - _end_of_content(read_at, offset, b"\\")) % 2
             return csv_quoting.mask(read_at(offset - odd, length + odd), quoting)[odd:]
 
         has_quotes = quoting not in ("none", "escaped")

@@ -14,7 +14,7 @@ import lzma
 import sys
 import zlib
 from collections.abc import Callable
-from typing import Any, BinaryIO, Protocol
+from typing import Any, BinaryIO
 
 from faultline_common.wording import sentence
 from wc.inputs.window_guard import NotEnoughMemory, WindowGuard
@@ -40,23 +40,8 @@ class Damaged(ValueError):
     """A compressed file is corrupt or truncated, or has trailing garbage."""
 
 
-class Decompressor(Protocol):
-    """The single-stream decompressor interface shared by bz2, lzma and zstd."""
-
-    @property
-    def eof(self) -> bool: ...
-
-    @property
-    def needs_input(self) -> bool: ...
-
-    @property
-    def unused_data(self) -> bytes: ...
-
-    def decompress(self, data: bytes, max_length: int) -> bytes: ...
-
-
 class _Gzip:
-    """Adapts zlib to the Decompressor interface."""
+    """Gives zlib the interface that the decompressors of bz2, lzma and zstd have in common."""
 
     def __init__(self) -> None:
         self._zlib = zlib.decompressobj(16 + zlib.MAX_WBITS)
@@ -72,7 +57,7 @@ class _Gzip:
         return self._zlib.decompress(self._zlib.unconsumed_tail + data, max_length)
 
 
-DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
+DECOMPRESSORS: dict[Compression, Callable[[], _Gzip | bz2.BZ2Decompressor | WindowGuard]] = {
     "gzip": _Gzip,
     "bzip2": bz2.BZ2Decompressor,
     "xz": lambda: WindowGuard(lzma.LZMADecompressor(lzma.FORMAT_XZ)),

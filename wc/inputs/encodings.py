@@ -10,6 +10,8 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import BinaryIO
 
 from faultline_common.files.redaction import printable
 from wc.inputs import storage
@@ -64,6 +66,15 @@ def compression(first: bytes) -> Compression:
     Returns "mark" for uncompressed text that starts with a byte order mark.
     """
     return next((kind for start, kind in _STARTS if start.match(first)), "none")
+
+
+@contextmanager
+def open_content(path: str) -> Iterator[BinaryIO]:
+    """Open a path or URL, and decompress it if necessary. Reading may raise OSError or Damaged."""
+    with storage.open_file(path) as file:
+        kind = compression(file.read(HEAD_BYTES))
+        file.seek(0)
+        yield decompressed(file, kind) if kind in DECOMPRESSORS else file
 
 
 def codec_of(first: bytes, encoding: str = "") -> tuple[str, int]:
@@ -169,25 +180,19 @@ def _is_evidently_utf8(path: str, excerpt: bytes) -> bool:
 
     The excerpt alone is not enough, because a few bytes can be valid UTF-8 by coincidence.
     """
-    return looks_like_utf8(excerpt) and looks_like_utf8(_sample(path) + excerpt)
+    if not looks_like_utf8(excerpt):
+        return False
+    with open_content(path) as content:
+        return looks_like_utf8(content.read(SAMPLE_BYTES) + excerpt)
 
 
-def _sample(path: str) -> bytes:
-    with storage.open_file(path) as file:
-        sample = file.read(SAMPLE_BYTES)
-        if (kind := compression(sample)) not in DECOMPRESSORS:
-            return sample
-        file.seek(0)
-        return decompressed(file, kind).read(SAMPLE_BYTES)
-
-
-def refusal(path: str, content: bytes, reading: Reading, *, is_whole: bool) -> str:
+def refusal(path: str, content: bytes, reading: Reading) -> str:
     """Explain why a file cannot be decoded, or return "" if it looks valid.
 
-    ``content`` is the start of the decompressed file, or all of it if ``is_whole`` is true.
+    ``content`` holds the first HEAD_BYTES of the decompressed file.
     """
     codec, mark = codec_of(content, reading.encoding)
-    at = _first_invalid(content, codec, is_whole)
+    at = _first_invalid(content, codec)
     if at is None and not codec and 0 not in content:  # a fast path for ordinary UTF-8
         return ""
     text = content.decode(codec or "utf-8", "replace")
@@ -195,7 +200,7 @@ def refusal(path: str, content: bytes, reading: Reading, *, is_whole: bool) -> s
         return reason
     if reading.errors == "strict" and at is not None:
         return _invalid(codec, at) if codec else _not_utf8(at, content)
-    if codec not in WIDE and 0 in content and _first_invalid(content, "", is_whole) is not None:
+    if codec not in WIDE and 0 in content and _first_invalid(content, "") is not None:
         return "is not a text file. It contains null bytes and is not valid UTF-8."
     if text.count("\0") > len(text) // 2:
         return (
@@ -218,9 +223,10 @@ def _mismatch(path: str, content: bytes, text: str, codec: str) -> str:
     return ""
 
 
-def _first_invalid(content: bytes, codec: str, final: bool) -> int | None:
+def _first_invalid(content: bytes, codec: str) -> int | None:
+    is_whole = len(content) < HEAD_BYTES
     try:
-        codecs.getincrementaldecoder(codec or "utf-8")().decode(content, final)
+        codecs.getincrementaldecoder(codec or "utf-8")().decode(content, is_whole)
     except UnicodeDecodeError as error:
         return error.start
     return None
@@ -260,11 +266,7 @@ def _not_utf8(offset: int, content: bytes, begin: int = 0) -> str:
 def explain_invalid_utf8(path: str, offset: int) -> str:
     """Describe the invalid UTF-8 at byte ``offset``, rereading the file for context."""
     try:
-        with storage.open_file(path) as file:
-            kind = compression(file.read(NEAR_BYTES))
-            file.seek(0)
-            packed = kind in DECOMPRESSORS
-            content = decompressed(file, kind) if packed else storage.buffered(file)
+        with open_content(path) as content:
             begin = 0
             if offset > SEARCHED_BYTES:
                 begin = content.seek(offset - NEAR_BYTES)

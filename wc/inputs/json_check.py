@@ -7,12 +7,9 @@ from collections.abc import Iterable
 from functools import partial
 from itertools import chain
 
-from wc.inputs import storage
-from wc.inputs.decompress import DECOMPRESSORS, decompressed
-from wc.inputs.encodings import HEAD_BYTES, codec_of
+from wc.inputs.encodings import HEAD_BYTES, codec_of, open_content
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
-from wc.jobs.manifests.splits import Compression
 from wc.text import json_field
 from wc.text.csv_header import BadRecord
 from wc.text.csv_records import Consumed
@@ -23,9 +20,7 @@ SEARCHED_BYTES, READ_BYTES = 64 << 20, 1 << 16
 LISTED_FILES = 5
 
 
-def refusal(
-    path: str, kind: Compression, content: bytes, reading: Reading, findings: Findings | None
-) -> str:
+def refusal(path: str, content: bytes, reading: Reading, findings: Findings | None) -> str:
     """Explain why a file cannot be counted, or return "" and note whether it has the field.
 
     ``content`` is the start of the decompressed file. Raises OSError or Damaged if more of the file
@@ -46,8 +41,7 @@ def refusal(
             elif findings.json_bytes > SEARCHED_BYTES:
                 findings.may_have_field = True
             else:
-                with storage.open_file(path) as file:
-                    source = decompressed(file, kind) if kind in DECOMPRESSORS else file
+                with open_content(path) as source:
                     pieces = iter(partial(source.read, READ_BYTES), b"")
                     texts = codecs.iterdecode(pieces, codec, "replace")
                     _search(path, map(str.encode, texts), reading.column, findings)

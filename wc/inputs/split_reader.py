@@ -262,7 +262,7 @@ def _changed(path: str, expected: str, actual: str) -> InputChanged:
     )
 
 
-def inode_changed_ns(file: InputFile) -> int:
+def inode_changed_ns(file: InputFile | FileSplit) -> int:
     """Return a file's ctime in nanoseconds.
 
     Returns 0 for URLs, missing files and files whose size or mtime has changed.
