@@ -13,7 +13,7 @@ class EmptyRows:
     """Hold back empty rows until something else follows them."""
 
     def __init__(self, layout: Layout) -> None:
-        self._filler, self._separator = layout.filler, layout.separator.encode()
+        self._filler = layout.filler
         self._newline = layout.newline.encode()
         self._in_row = False  # the current line is known not to be empty
         self._held: list[bytes] = []  # compressed, because there can be millions of rows
@@ -31,14 +31,9 @@ class EmptyRows:
         if end < len(piece):
             self._held.append(zlib.compress(piece[end:], 1))
 
-    def count(self) -> int:
-        """Return the number of rows that are being held back, not counting blank lines."""
-        lines = b"".join(map(zlib.decompress, self._held)).split(self._newline)
-        return sum(self._separator in line for line in lines)
-
 
 def count_empty_rows(end: bytes, layout: Layout) -> int:
-    """Return the number of rows that are skipped in ``end``, the last bytes of a file."""
-    rows = EmptyRows(layout)
-    list(rows.feed(end))
-    return rows.count()
+    """Count the rows that are skipped in ``end``, the last bytes of a file, except blank lines."""
+    kept = sum(map(len, EmptyRows(layout).feed(end)))
+    lines = end[kept:].split(layout.newline.encode())
+    return sum(layout.separator.encode() in line for line in lines)

@@ -144,20 +144,16 @@ class _Letters(Whitespace[str]):
         else:
             candidates = self._letters_or_numbers.findall(text)
             runs = [run for candidate in candidates for run in self._without_numbers(candidate)]
-        return self._lowered(self._complete(runs, text[0].isalpha(), text[-1].isalpha()))
+        return self._complete(runs, text[0].isalpha(), text[-1].isalpha())
 
-    def finish(self) -> list[str]:
-        return self._lowered(super().finish())
+    def _complete(self, runs: list[str], continues: bool, open_ended: bool) -> list[str]:
+        return [word.lower() for word in super()._complete(runs, continues, open_ended)]
 
     @staticmethod
     def _without_numbers(run: str) -> list[str]:
         if run.isalpha():
             return [run]
         return ["".join(part) for letters, part in groupby(run, str.isalpha) if letters]
-
-    @staticmethod
-    def _lowered(words: list[str]) -> list[str]:
-        return [word.lower() for word in words]
 
 
 class _MarkedLetters(Whitespace[str]):
@@ -176,15 +172,13 @@ class _MarkedLetters(Whitespace[str]):
         runs = self._candidates.findall(text)
         if not text.isascii():
             runs = [part for run in runs for part in ([run] if run.isalpha() else _marked(run))]
-        return self._finished(self._complete(runs, bool(_marked(text[0])), bool(_marked(text[-1]))))
-
-    def finish(self) -> list[str]:
-        return self._finished(super().finish())
+        return self._complete(runs, bool(_marked(text[0])), bool(_marked(text[-1])))
 
     _lower = staticmethod(str.lower)
 
-    def _finished(self, words: list[str]) -> list[str]:
+    def _complete(self, runs: list[str], continues: bool, open_ended: bool) -> list[str]:
         """Lowercase words and strip stray combining marks, such as those left by an emoji."""
+        words = super()._complete(runs, continues, open_ended)
         for index, word in enumerate(words):
             if not word[0].isalpha():
                 begin = (at for at, character in enumerate(word) if character.isalpha())
