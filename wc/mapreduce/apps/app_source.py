@@ -85,9 +85,8 @@ class AppSource:
         if self.files:
             for name, value in arguments.items():
                 here, beside = (os.path.join(directory, value) for directory in directories)
-                if all(map(os.path.isfile, (here, beside))) and not filecmp.cmp(
-                    here, beside, False
-                ):
+                both_exist = os.path.isfile(here) and os.path.isfile(beside)
+                if both_exist and not filecmp.cmp(here, beside, shallow=False):
                     raise CannotRunJob(
                         f"--arg {name}={value} could mean {here} or {beside}. Use an absolute "
                         "path, or run the command in the app's directory."

@@ -54,19 +54,19 @@ def _is_output(pattern: str) -> bool:
     return True
 
 
-def _numbers(names: list[str]) -> list[int]:
+def _numbers(names: set[str]) -> list[int]:
     # Parts may have a suffix, for example because they were compressed afterwards.
     return [int(match[1]) for name in names if (match := re.match(r"part-(\d+)", name))]
 
 
-def _require_parts(directory: str, names: list[str], contents: Contents) -> None:
+def _require_parts(directory: str, names: set[str], contents: Contents) -> None:
     """Raise InputError if a part is missing or has been cut short."""
     hint = f" If you changed it on purpose, remove {contents.name}." * (contents.name in names)
     expected = set(range(contents.parts))
     if missing := expected - set(_numbers(names)):
         raise _incomplete(directory, f"{PART.format(min(missing))} is missing", hint)
     parts = set(map(PART.format, expected))
-    if contents.size and parts <= set(names):
+    if contents.size and parts <= names:
         size = sum(storage.status(f"{directory.rstrip('/')}/{part}").size for part in parts)
         if size < contents.size:
             raise _incomplete(directory, f"it has only {size:,} of {contents.size:,} bytes", hint)
@@ -79,10 +79,8 @@ def _incomplete(directory: str, reason: str, hint: str = "") -> InputError:
     )
 
 
-def _names_in(directory: str) -> list[str]:
+def _names_in(directory: str) -> set[str]:
     """List a directory. Errors are ignored here, and reported when the pattern is expanded."""
     with suppress(OSError):
-        return (
-            list(listing.names(directory)) if storage.is_url(directory) else os.listdir(directory)
-        )
-    return []
+        return listing.names(directory) if storage.is_url(directory) else set(os.listdir(directory))
+    return set()

@@ -143,15 +143,12 @@ def _copy(folder: Path, output: Path) -> None:
 
 def digests(output: str) -> dict[str, str]:
     """Return the SHA-256 hash of each part file, keyed by name. Raises OSError on failure."""
-    if storage.is_url(output):
-        files = {name: f"{output.rstrip('/')}/{name}" for name in _remote_names(output)}
-        if not files:
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), output)
-    else:
-        files = {path.name: str(path) for path in Path(output).iterdir()}
+    names = _remote_names(output) if storage.is_url(output) else os.listdir(output)
+    if not names and storage.is_url(output):
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), output)
     digests = {}
-    for name, path in sorted(files.items()):
+    for name in sorted(names):
         if name != SUCCESS and not is_record(name):
-            with storage.open_file(path) as file:
+            with storage.open_file(f"{output.rstrip('/')}/{name}") as file:
                 digests[name] = hashlib.file_digest(storage.buffered(file), "sha256").hexdigest()
     return digests

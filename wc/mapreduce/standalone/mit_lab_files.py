@@ -57,5 +57,4 @@ def _prefix(job: MapReduceJob) -> str:
 
 
 def _json(key: Any, value: Any) -> str:
-    texts = ("\t".join(fields(item)) for item in (key, value))
-    return json.dumps(dict(zip(("Key", "Value"), texts, strict=True))) + "\n"
+    return json.dumps({"Key": "\t".join(fields(key)), "Value": "\t".join(fields(value))}) + "\n"

@@ -229,16 +229,11 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
     per_task = max(FILES_PER_TASK, -(-len(files) // MAX_MAPS))
     # The limit on bad records is per task, so grouping files would allow fewer of them in total.
     splits = _splits(files, options.maps, 1 if job.most_bad else per_task)
-    return _Plan(
-        replace(job, reader=reader, splits=splits),
-        combiner_check.sample(files, reader) if combines else {},
-        escapes,
-        [
-            *source.warnings(arguments),
-            *job_summary.maps_warning(options.maps, files),
-            *findings.uncommitted_notes(),
-        ],
-    )
+    sample = combiner_check.sample(files, reader) if combines else {}
+    warnings = source.warnings(arguments)
+    warnings += job_summary.maps_warning(options.maps, files)
+    warnings += findings.uncommitted_notes()
+    return _Plan(replace(job, reader=reader, splits=splits), sample, escapes, warnings)
 
 
 def _splits(files: list[InputFile], maps: int, files_per_task: int) -> dict[str, Split]:
