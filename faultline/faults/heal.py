@@ -15,7 +15,6 @@ from faultline_common.reporting.result import Listener
 from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.partition_faults import RemoveRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
-from provision.connect.agent import ignore_unprovisioned
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 
@@ -59,7 +58,7 @@ def heal(
             else:
                 report.say(f"{state}, so there is nothing to heal.")
         if not ids and capabilities(inventory).has_firewall:
-            _remove_restored_rules(report, by_host)
+            _remove_restored_rules(report, map(inventory.host, by_host))
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
             ports = {port for _, f in ended for port in f["ports"]}
             ports |= {inventory.redis.port} if ports else set()  # without any, use the defaults
@@ -67,16 +66,9 @@ def heal(
     return report
 
 
-def _remove_restored_rules(report: FaultReport[Healed], names: Iterable[str]) -> None:
-    hosts = report.hosts
-
-    def remove(host: Host) -> list[str]:
-        with ignore_unprovisioned():
-            return hosts.call(host, RemoveRestoredRules(cluster=hosts.inventory.cluster.name))
-        return []
-
-    removed = hosts.each(remove, map(hosts.inventory.host, names))
-    for host, chains in report.succeeded(removed).items():
+def _remove_restored_rules(report: FaultReport[Healed], hosts: Iterable[Host]) -> None:
+    request = RemoveRestoredRules(cluster=report.hosts.inventory.cluster.name)
+    for host, chains in report.ask(hosts, request, default=[]).items():
         if chains:
             report.listener.warn(
                 f"{host}: Removed the rules of an earlier partition, which a saved firewall ruleset"
@@ -98,14 +90,14 @@ def _check_connectivity(
     report.answer["reachability"] = reachability.reached_by_host(rows)
     for line in reachability.matrix_lines(rows):
         report.say(line)
-    for host, reason in (missing := reachability.missing(rows)):
-        report.fail(host, NoEffectError(reason))
+    missing = reachability.missing(rows)
+    for host, destination, reason in missing:
+        report.fail(host, NoEffectError(f"Cannot reach {destination}: {reason}"))
     report.answer["reachable"] = not (missing or failed)
+    is_blocked = any(reason != reachability.REDIS_DOWN for _, _, reason in missing)
     if left:
         report.say(f"Still active: {', '.join(left)}")
-    elif missing and not (failed or active or "not_healed" in report.answer):
-        reasons = {reason for row in rows.values() for reason in row.values()}
-        if reasons - {"", reachability.REDIS_DOWN}:
-            report.say("No partition remains. Check whether a firewall blocks these links.")
+    elif is_blocked and not (failed or active or "not_healed" in report.answer):
+        report.say("No partition remains. Check whether a firewall blocks these links.")
     if report.answer["reachable"]:
         report.say("All hosts can reach each other.")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Generic, Self, TypeVar
 
 from faultline.faults import answers
@@ -16,9 +16,10 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.agent.protocol import Request
 from provision.connect.agent import AgentError, ignore_unprovisioned
 from provision.connect.contract import CommandFailed
-from provision.connect.hosts import Hosts, results_or_raise, split_results
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import named_hosts
 
@@ -85,15 +86,18 @@ class FaultReport(Generic[A]):
             self.fail(name, error)
         return results
 
-    def end_faults(self, affected: Iterable[Host], request: EndFaults) -> dict[str, Ending]:
-        """Heal faults on the given hosts, recording errors and returning the successful results."""
+    def ask(self, hosts: Iterable[Host], request: Request[T], default: T) -> dict[str, T]:
+        """Return the hosts' replies and record any errors. Unprovisioned hosts get `default`."""
 
-        def work(host: Host) -> Ending:
+        def call(host: Host) -> T:
             with ignore_unprovisioned():
                 return self.hosts.call(host, request)
-            return Ending(ended=[], left=[])
+            return default
 
-        return self.succeeded(self.hosts.each(work, affected))
+        return self.succeeded(self.hosts.each(call, hosts))
+
+    def end_faults(self, hosts: Iterable[Host], request: EndFaults) -> dict[str, Ending]:
+        return self.ask(hosts, request, Ending(ended=[], left=[]))
 
     def result(self) -> Result[A]:
         reason = " ".join(f"{e['target']}: {sentence(e['error'])}" for e in self.errors)
@@ -135,30 +139,23 @@ class Injection(FaultReport[S]):
         self.sent += [order.id for order in orders.values() if order.seconds]
         return self.each(lambda target: self.hosts.call(target.host, orders[target]), orders)
 
-    def each(self, work: Callable[[Target], T], targets: Iterable[Target]) -> dict[Target, T]:
+    def each(self, work: Callable[[Target], T], targets: Collection[Target]) -> dict[Target, T]:
         """Call `work` for each target, recording errors and returning the successful results.
 
         Hosts are handled in parallel. Targets on the same host are handled one at a time.
         """
-        by_host: dict[Host, list[Target]] = {}
-        for target in targets:
-            by_host.setdefault(target.host, []).append(target)
+        outcomes: dict[Target, T | Exception] = {}
 
-        def attempt(target: Target) -> tuple[Target, T | Exception]:
-            try:
-                return target, work(target)
-            except Exception as error:
-                return target, error
+        def attempt(host: Host) -> None:
+            for target in (one for one in targets if one.host == host):
+                try:
+                    outcomes[target] = work(target)
+                except Exception as error:
+                    outcomes[target] = error
 
-        found = self.hosts.each(lambda host: list(map(attempt, by_host[host])), by_host)
-        results = {}
-        for pairs in results_or_raise(found).values():
-            for target, result in pairs:
-                if isinstance(result, Exception):
-                    self.fail(target.label, result)
-                else:
-                    results[target] = result
-        return results
+        self.hosts.each(attempt, dict.fromkeys(target.host for target in targets))
+        results = self.succeeded({target.label: outcomes[target] for target in targets})
+        return {target: results[target.label] for target in targets if target.label in results}
 
     def show_worker_hint(self) -> None:
         """Print a hint on how to see the fault's effect, or a note that the workers are idle.
@@ -235,9 +232,7 @@ def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[answers.
             return fault.result()
         processes = fault.send(orders)
         for target, (pid, _) in processes.items():
-            fault.answer["killed"].append(
-                answers.Hit(host=target.host.name, target=target.name, pid=pid)
-            )
+            fault.answer["killed"].append(target.hit(pid))
             fault.say(f"{target.label}: process {pid} {orders[target].text}, restarting")
         if processes:
             fault.show_worker_hint()
@@ -288,13 +283,12 @@ def report_vanished(
     """Warn about the faults that did not need healing, because they had already disappeared."""
     for host, ending in endings.items():
         for fault in ending.get("vanished", ()):
-            gone = answers.Disappeared(
-                id=fault["id"], host=host, reason=fault["vanished"]["reason"]
-            )
+            reason = fault["vanished"]["reason"]
+            gone = answers.Disappeared(id=fault["id"], host=host, reason=reason)
             report.answer.setdefault("vanished", []).append(gone)
             report.listener.warn(
                 f"{host}: {fault['id']} ({fault['text']}) ended early, after"
-                f" {max(0, fault['ended'] - fault['began']):.0f} s, because {gone['reason']}."
+                f" {max(0, fault['ended'] - fault['began']):.0f} s, because {reason}."
             )
 
 

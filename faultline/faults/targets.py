@@ -13,6 +13,7 @@ import re
 from dataclasses import dataclass
 from itertools import groupby
 
+from faultline.faults.answers import Hit
 from faultline.faults.fault_call import FaultCall, seed_of
 from faultline.faults.kind import ANY, HOST
 from faultline_common.reporting.exit_codes import UsageError
@@ -75,6 +76,9 @@ class Target:
         if self.program == self.name:
             return f"--host {self.host.name}"
         return f"--host {self.host.name} --worker {self.name.removeprefix('worker-')}"
+
+    def hit(self, pid: int) -> Hit:
+        return Hit(host=self.host.name, target=self.name, pid=pid)
 
 
 def select(

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
-from faultline.faults.answers import Begun, Ended, Hit, KeptDown, Killed
+from faultline.faults.answers import Begun, Ended, KeptDown, Killed
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.kind import FaultPlan, Kind
@@ -69,10 +69,7 @@ def _keep_down(request: FaultCall) -> Result[KeptDown]:
     with LastingInjection(request, lasting_kill()) as fault:
         fault.begin({target: _plan(target, keep_down=True) for target in fault.targets})
         result = cast("Result[KeptDown]", fault.finish())
-        result.answer["killed"] = [
-            Hit(host=target.host.name, target=target.name, pid=pid)
-            for target, (pid, _) in fault.begun.items()
-        ]
+        result.answer["killed"] = [target.hit(pid) for target, (pid, _) in fault.begun.items()]
         return result
 
 

@@ -47,31 +47,8 @@ def slow(
         limits = _limits(fault, cpu, to)
         until = time.monotonic() + fault.seconds
         fault.begin({target: _plan(target, limit) for target, limit in limits.items()})
-
-        def measure(target: Target) -> tuple[Measured, str, int | None] | None:
-            try:
-                return _measure(fault.hosts, target)
-            except NoEffectError:
-                if time.monotonic() < until:
-                    raise
-                return None
-
-        suggestions = []
-        for target, found in ({} if unmeasured else fault.each(measure, fault.begun)).items():
-            if found:
-                effect, text, lower = found
-                suggestions += [lower] if lower else []
-                fault.answer.setdefault("measured", []).append(effect)
-                fault.say(f"{target.label}: measured {text}")
-            else:
-                fault.say(
-                    f"{target.label}: effect unknown (the limit expired during the measurement)"
-                )
-        if suggestions:
-            fault.say(
-                "The machine is busy, so this limit may have no visible effect. "
-                f"Try `--cpu {min(suggestions)}` instead."
-            )
+        if not unmeasured:
+            _measure(fault, until)
         return fault.finish()
 
 
@@ -114,34 +91,54 @@ def _probe(hosts: Hosts, target: Target) -> CpuShare:
     return hosts.call(target.host, MeasureCpu(program=target.name, group=target.group))
 
 
-def _measure(hosts: Hosts, target: Target) -> tuple[Measured, str, int | None]:
-    """Measure and describe the target's CPU share, and suggest a lower limit if it needs one.
+def _measure(fault: LastingInjection, until: float) -> None:
+    """Report each target's CPU share. The limits expire at `until`, on the monotonic clock."""
 
-    Raises NoEffectError if the target is not limited.
-    """
-    probed = _probe(hosts, target)
-    effect = Measured(
-        host=target.host.name,
-        target=target.name,
-        percent=round(probed["share"], 1),
-        worker_percent=round(probed["others"], 1),
-        seconds=round(probed["seconds"], 2),
-        limit=probed["limit"],
-        throttled=probed["throttled"],
-    )
-    limit = probed["limit"]
+    def probe(target: Target) -> CpuShare:
+        probed = _probe(fault.hosts, target)
+        if (reason := _why_unlimited(target, probed)) and time.monotonic() < until:
+            raise NoEffectError(reason)
+        return probed
+
+    suggestions = []
+    for target, probed in fault.each(probe, fault.begun).items():
+        limit = probed["limit"]
+        if limit is None or _why_unlimited(target, probed):
+            fault.say(f"{target.label}: effect unknown (the limit expired during the measurement)")
+            continue
+        effect = Measured(
+            host=target.host.name,
+            target=target.name,
+            percent=round(probed["share"], 1),
+            worker_percent=round(probed["others"], 1),
+            seconds=round(probed["seconds"], 2),
+            limit=limit,
+            throttled=probed["throttled"],
+        )
+        fault.answer.setdefault("measured", []).append(effect)
+        text = f"{effect['percent']:g}% of one core under load{_shortfall(probed, limit)}"
+        fault.say(f"{target.label}: measured {text}")
+        if lower := _visible_limit(probed, limit):
+            suggestions.append(lower)
+    if suggestions:
+        fault.say(
+            "The machine is busy, so this limit may have no visible effect. "
+            f"Try `--cpu {min(suggestions)}` instead."
+        )
+
+
+def _why_unlimited(target: Target, probed: CpuShare) -> str:
+    """Return an error message if a measurement shows that the target is not limited, or ""."""
+    limit, percent = probed["limit"], round(probed["share"], 1)
     if limit is None or probed["share"] > limit * TOLERANCE + TOLERANCE_POINTS:
         subject = "The CPU limit" if limit is None else f"The {limit:g}% CPU limit"
-        raise NoEffectError(
-            f"{subject} has no effect. The process still gets {effect['percent']:g}% of one core."
-        )
+        return f"{subject} has no effect. The process still gets {percent:g}% of one core."
     if probed["escaped"]:
-        raise NoEffectError(
+        return (
             f"The limit does not apply to {probed['escaped']}, which runs outside its cgroup. Run"
             f" `fab logs --host {target.host.name} --process {target.name}` to see why."
         )
-    text = f"{effect['percent']:g}% of one core under load{_shortfall(probed, limit)}"
-    return effect, text, _visible_limit(probed, limit)
+    return ""
 
 
 def _visible_limit(probed: CpuShare, limit: float) -> int | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from faultline.faults.answers import Hit, Wiped
+from faultline.faults.answers import Wiped
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import Injection
 from faultline.faults.kind import FaultPlan, Kind
@@ -60,7 +60,7 @@ def wipe_redis(request: FaultCall, *, yes: bool, force: bool = False) -> Result[
             return int(pid)
 
         for target, pid in fault.each(wipe, orders).items():
-            fault.answer["wiped"].append(Hit(host=target.host.name, target=target.name, pid=pid))
+            fault.answer["wiped"].append(target.hit(pid))
             fault.say(f"{target.label}: process {pid} killed, all data deleted, restarted")
         if fault.answer["wiped"]:
             fault.say(recovery)

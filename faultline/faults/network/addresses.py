@@ -44,10 +44,8 @@ class Coverage:
                 else:
                     covered.append(address)
             for reason, addresses in skipped.items():
-                what = (
-                    f"{peer.name} at {format_list(addresses) if addresses else 'other addresses'}"
-                )
-                self._leave_open(host, peer, addresses, what, reason)
+                where = format_list(addresses) or "other addresses"
+                self._leave_open(host, peer, addresses, f"at {where}", reason)
         return list(dict.fromkeys(covered))
 
     def devices(self, host: Host, peers: Sequence[Host]) -> list[str]:
@@ -60,7 +58,7 @@ class Coverage:
             elif device["sends"]:
                 reason = f"{name} already has a tc queue. Remove the queue, or use --loss."
                 for peer in peers:
-                    self._leave_open(host, peer, [], f"{peer.name} through {name}", reason)
+                    self._leave_open(host, peer, [], f"through {name}", reason)
         return covered
 
     def ssh_ports(self, host: Host) -> set[int]:
@@ -102,9 +100,9 @@ class Coverage:
         return list(dict.fromkeys([host.address, *found]))
 
     def _leave_open(
-        self, host: Host, peer: Host, addresses: list[str], what: str, reason: str
+        self, host: Host, peer: Host, addresses: list[str], where: str, reason: str
     ) -> None:
-        text = f"{host.name}: Traffic with {what} stays open. {reason}"
+        text = f"{host.name}: Traffic with {peer.name} {where} stays open. {reason}"
         entry = LeftOpen(host=host.name, peer=peer.name, addresses=addresses, text=text)
         if entry not in self.left_open:
             self.left_open.append(entry)

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise, product
 
 from faultline.faults.kind import FaultPlan
@@ -49,6 +50,8 @@ RESET_EXEMPTIONS = (
     ("INPUT", False, "-p icmp --icmp-type destination-unreachable"),
     ("INPUT", True, "-p ipv6-icmp --icmpv6-type destination-unreachable"),
 )
+#: Builds a fault in the current format, in which each partition has its own chains.
+_partition = partial(Partition, shared_chains=False)
 
 
 @dataclass(frozen=True)
@@ -146,14 +149,8 @@ def plan(
         texts.append(f"{packets} from {_names(senders)}: {_delayed(spec)}")
         addresses = {peer.name: peer.address for peer in senders}
         hold = Hold(senders=addresses, seconds=seconds, delay=spec.delay, jitter=spec.jitter)
-    fault = Partition(
-        cluster=inventory.cluster.name,
-        rules=rules,
-        ports=spec.ports,
-        queues=queues,
-        hold=hold,
-        shared_chains=False,
-    )
+    cluster = inventory.cluster.name
+    fault = _partition(cluster=cluster, rules=rules, ports=spec.ports, queues=queues, hold=hold)
     return FaultPlan("; ".join(texts), fault)
 
 
@@ -178,13 +175,7 @@ def _plan_resets(coverage: Coverage, host: Host, spec: PartitionSpec) -> FaultPl
         rules += _rules(coverage, host, peers, "filter", "INPUT", tcp)
         rules += _rules(coverage, host, senders, "filter", "INPUT", rest)
         rules += _rules(coverage, host, peers, "filter", "OUTPUT", tcp)
-    fault = Partition(
-        cluster=inventory.cluster.name,
-        rules=rules,
-        ports=ports,
-        resets=addresses,
-        shared_chains=False,
-    )
+    fault = _partition(cluster=inventory.cluster.name, rules=rules, ports=ports, resets=addresses)
     return FaultPlan(f"resetting {text} {_names(peers)}", fault)
 
 

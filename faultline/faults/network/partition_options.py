@@ -39,6 +39,10 @@ class PartitionOptions(NamedTuple):
     between: ListOption = None
     reset: bool = False
 
+    @property
+    def degrades(self) -> bool:
+        return any(value is not None for value in (self.loss, self.rate, self.delay))
+
 
 def refusal(inventory: Inventory) -> str:
     """Return the reason why the cluster cannot be partitioned, or "" if it can."""
@@ -61,12 +65,8 @@ def parse_partition(
     Return the partition, the options needed to reproduce it, and its random seed. By default, the
     last host is isolated. Raises UsageError if the options are invalid.
     """
-    packet_options = options.reset or any(
-        v is not None for v in (options.loss, options.rate, options.delay, options.port)
-    )
-    reason = stalls.refusal(
-        inventory, packet_options=packet_options, only_links=bool(options.links)
-    )
+    per_packet = options.reset or options.degrades or options.port is not None
+    reason = stalls.refusal(inventory, packet_options=per_packet, only_links=bool(options.links))
     if reason := reason or ("" if options.links else refusal(inventory)):
         raise UsageError(reason)
     shapes: dict[str, ListOption] = {
@@ -113,7 +113,7 @@ def parse_partition(
 
 def _spec(options: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> PartitionSpec:
     """Build a PartitionSpec from the given links and the options that say how to affect them."""
-    if options.reset and any(v is not None for v in (options.loss, options.rate, options.delay)):
+    if options.reset and options.degrades:
         raise UsageError(
             "--reset cannot be used with --loss, --rate or --delay, because it leaves no traffic to"
             " slow down. Choose one of them."

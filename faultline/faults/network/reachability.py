@@ -52,10 +52,9 @@ def _default_ports(inventory: Inventory, host: Host) -> list[int]:
     """Return the ports on which any answer shows that a host is reachable."""
     ports = [inventory.redis.port]
     if not (capabilities(inventory).is_local or host in inventory.redis_hosts):
-        checks = (program.on(host.name).ready for program in inventory.programs_of(host))
-        ports += [
-            int(found[1]) for one in checks if (found := re.match(r"(?:tcp|http):(\d+)", one))
-        ]
+        for program in inventory.programs_of(host):
+            if check := re.match(r"(?:tcp|http):(\d+)", program.on(host.name).ready):
+                ports.append(int(check[1]))
     return list(dict.fromkeys(ports))
 
 
@@ -120,20 +119,14 @@ def await_connectivity(
     end = time.monotonic() + PROOF_SECONDS
     while True:
         rows, failed = matrix(hosts, ports=ports)
-        cells = ((to, reason) for row in rows.values() for to, reason in row.items() if reason)
-        is_final = all(to in stopped and reason == REDIS_DOWN for to, reason in cells)
+        is_final = all(to in stopped and reason == REDIS_DOWN for _, to, reason in missing(rows))
         if (is_final and not failed) or time.monotonic() > end:
             return rows, failed
 
 
-def missing(rows: dict[str, Row]) -> list[tuple[str, str]]:
-    """Return a (host, error message) pair for each failed connection."""
-    return [
-        (a, f"Cannot reach {b}: {reason}")
-        for a, reasons in rows.items()
-        for b, reason in reasons.items()
-        if reason
-    ]
+def missing(rows: dict[str, Row]) -> list[tuple[str, str, str]]:
+    """Return the source, destination and reason of each failed connection."""
+    return [(a, b, reason) for a, row in rows.items() for b, reason in row.items() if reason]
 
 
 def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:
