@@ -92,29 +92,18 @@ def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
     An exiting process may still hold its socket when its working directory can no longer be read.
     In that case, this function waits for the process to exit.
     """
+    number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
+    names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
+    addresses = {f"{digits}:{port:04X}": name for digits, name in names.items()}
     for _ in attempts(ENDING_SECONDS, POLL_SECONDS):
         rows = [
-            (*found, _holder({name}, processes.all_processes()))
-            for name, found in _sockets(address, port).items()
+            (addresses[local], user, _holder({socket}, processes.all_processes()))
+            for socket, local, user in dict.fromkeys(_listening())  # /proc can repeat a row
+            if local in addresses
         ]
         if not any(not holder and os.geteuid() in (0, user) for _, user, holder in rows):
             break
     return [(at, *(holder or (f"a process owned by user {uid}", ""))) for at, uid, holder in rows]
-
-
-def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
-    """Return the address and owner UID of each socket that is listening on a port.
-
-    The result is keyed by the socket's name in /proc.
-    """
-    number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
-    names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
-    found = {}
-    for socket, local, user in _listening():
-        where, _, there = local.partition(":")
-        if there == f"{port:04X}" and where in names:
-            found[socket] = names[where], user
-    return found
 
 
 def _listening() -> Iterator[tuple[str, str, int]]:

@@ -222,14 +222,12 @@ class Observer:
         """Return the driver's latest measurement of a job (wc/driver/recorder.py), or {}."""
         if job is None or job["published"]:
             return {}
-        try:
-            with (self._folder / "jobs" / job["name"] / "samples.jsonl").open("rb") as rows:
-                rows.seek(max(0, os.fstat(rows.fileno()).st_size - (1 << 16)))
-                lines = rows.read().split(b"\n")
-            row: dict[str, Any] = json.loads(lines[-2]) if len(lines) > 1 else {}
-        except (OSError, ValueError):
-            return {}
-        return row
+        path = self._folder / "jobs" / job["name"] / "samples.jsonl"
+        with suppress(OSError, ValueError), path.open("rb") as rows:
+            rows.seek(max(0, os.fstat(rows.fileno()).st_size - (1 << 16)))
+            *_, last, _unfinished = rows.read().split(b"\n")
+            return cast("dict[str, Any]", json.loads(last))
+        return {}
 
     def _logs(self) -> list[Path]:
         return sorted((self._folder / "log").glob("*.log"))

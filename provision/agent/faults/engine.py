@@ -195,7 +195,7 @@ class EndFaults(Request[Ending]):
 
     def run(self, folder: str) -> Ending:
         records, errors = Records(folder), []
-        matching = [one for one in records.all() if self._matches(one.id, one.fault, one.target)]
+        matching = [record for record in records.all() if self._matches(record._asdict())]
         ended = _in_effect(folder, matching)
         for record in matching:
             try:
@@ -217,20 +217,16 @@ class EndFaults(Request[Ending]):
         now, faults = time.time(), []
         with suppress(OSError):  # the log must never get in the way of healing
             faults = history.since(history.read(folder), 0 if self.ids else now)
-        vanished = [
-            one
-            for one in faults
-            if "vanished" in one and self._matches(one["id"], one["fault"], one["target"])
-        ]
+        vanished = [fault for fault in faults if "vanished" in fault and self._matches(fault)]
         for fault in vanished:
             if fault["vanished"]["until"] > now:
                 fault["vanished"]["until"] = now
                 history.add(folder, fault)
         return vanished
 
-    def _matches(self, fault_id: str, kind: str, target: str) -> bool:
-        filters = (fault_id, self.ids), (kind, self.kinds), (target, self.targets)
-        return all(allowed is None or value in allowed for value, allowed in filters)
+    def _matches(self, fault: dict[str, Any]) -> bool:
+        filters = {"id": self.ids, "fault": self.kinds, "target": self.targets}
+        return all(allowed is None or fault[key] in allowed for key, allowed in filters.items())
 
 
 def ended_by_reboot(folder: str) -> list[ActiveFault]:

@@ -36,14 +36,12 @@ def wake(peers: Sequence[str], ports: Sequence[int]) -> None:
     addresses = set(map(ip_address, peers))
 
     def send_syns() -> bool:
-        found = [
-            (local, remote)
-            for local, remote in _connections()
-            if remote.address in addresses and (not ports or {local.port, remote.port} & {*ports})
-        ]
-        for local, remote in found:
-            _send_syn(remote, local)
-        return bool(found)
+        found = False
+        for local, remote in list(_connections()):
+            if remote.address in addresses and (not ports or {local.port, remote.port} & {*ports}):
+                _send_syn(remote, local)
+                found = True
+        return found
 
     def repeat() -> None:
         time.sleep(REPEAT_SECONDS)

@@ -4,7 +4,6 @@ import json
 import os
 import re
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, TypedDict
 
 from cgroups import processes
@@ -75,8 +74,8 @@ def _ssh_server() -> tuple[str, int] | None:
     # sudo removes SSH_CONNECTION from the environment, so search our ancestors too.
     pid = os.getpid()
     while pid:
-        with suppress(OSError, ValueError):
-            for variable in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"):
+        with suppress(ValueError):
+            for variable in processes.read(pid, "environ").split(b"\0"):
                 if variable.startswith(b"SSH_CONNECTION="):
                     *_, address, port = variable.decode().split()
                     return address.partition("%")[0], int(port)

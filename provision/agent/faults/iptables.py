@@ -214,9 +214,8 @@ def _tables() -> Iterator[tuple[str, str, str]]:
     """Yield each table's family, name and listing. Neither tool can list every kind of table."""
     for family in ("ip", "ip6"):
         with suppress(OSError):
-            for table, listing in re.findall(
-                r"(?ms)^\*(\w+)$(.*?)^COMMIT", run(f"{family}tables-save")
-            ):
+            saved = run(f"{family}tables-save")
+            for table, listing in re.findall(r"(?ms)^\*(\w+)$(.*?)^COMMIT", saved):
                 yield family, table, listing
     with suppress(OSError):
         yield from re.findall(r"(?ms)^table (ip6?) (\w+) (.*?)^}", run("nft", "list", "chains"))

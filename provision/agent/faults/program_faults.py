@@ -138,10 +138,9 @@ def running_clients(folder: str) -> dict[str, Process]:
         if words[3:5] == [MARKER, folder]:
             # Another user's cluster can have the same path in a different mount namespace.
             cluster = os.path.dirname(folder)
+            in_its_namespace = f"/proc/{process.pid}/root{os.path.realpath(cluster)}"
             with suppress(OSError):
-                if os.path.samefile(
-                    f"/proc/{process.pid}/root{os.path.realpath(cluster)}", cluster
-                ):
+                if os.path.samefile(in_its_namespace, cluster):
                     found.setdefault(words[5], process)
     return found
 

@@ -55,7 +55,7 @@ def main(state: str, archive: str, *words: str) -> int:
         record: Preparation = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)
         needs_init = init and not record["init"] and _has_only_shipped()
         if is_first := record["unfinished"] or needs_init or not os.listdir():
-            _empty()
+            _empty(Path())
             record = Preparation(files={}, init=[], unfinished=bool(init))
         _save(path, record)
         for member in tar:
@@ -130,27 +130,25 @@ def _unlock(path: Path) -> None:
         path.chmod(path.stat().st_mode | 0o700)
 
 
-def _empty() -> None:
-    _unlock(Path())
-    for name in os.listdir():
-        _remove(name)
+def _empty(directory: Path) -> None:
+    _unlock(directory)
+    for path in directory.iterdir():
+        _remove(path)
 
 
-def _remove(path: str) -> None:
-    if os.path.islink(path) or not os.path.isdir(path):
-        Path(path).unlink(missing_ok=True)
-        return
-    _unlock(Path(path))
-    for name in os.listdir(path):
-        _remove(f"{path}/{name}")
-    os.rmdir(path)
+def _remove(path: Path) -> None:
+    if path.is_symlink() or not path.is_dir():
+        path.unlink(missing_ok=True)
+    else:
+        _empty(path)
+        path.rmdir()
 
 
 def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
     for parent in reversed(Path(member.name).parents):
         _unlock(parent)
     if not (member.isdir() and os.path.isdir(member.name)):
-        _remove(member.name)
+        _remove(Path(member.name))
     if (content := tar.extractfile(member)) is None:
         os.makedirs(member.name, exist_ok=True)
     else:
