@@ -30,7 +30,8 @@ class GroupError(OSError):
 class Hierarchy(ABC):
     """A tree of process groups under the directory `root`.
 
-    `version` is the cgroup version, or 0 if cgroups are unavailable.
+    `version` is the cgroup version, or 0 if cgroups are unavailable. Entering or configuring a
+    group creates it if necessary. Any change that fails raises GroupError.
     """
 
     version = 0
@@ -41,10 +42,7 @@ class Hierarchy(ABC):
         self.root = root
 
     def create(self, group: str) -> Path:
-        """Create the group if it does not exist, and return its path.
-
-        Raises GroupError if the group cannot be created.
-        """
+        """Create the group if it does not exist, and return its path."""
         path = self.path(group)
         for folder in reversed([path, *path.parents]):
             if folder.is_relative_to(self.root) and not folder.exists():
@@ -57,20 +55,14 @@ class Hierarchy(ABC):
 
     @abstractmethod
     def set_limit(self, group: str, percent: float | None) -> None:
-        """Limit the group to `percent` of one core, or remove the limit if `percent` is None.
-
-        The group is created if necessary. Raises GroupError on failure.
-        """
+        """Limit the group to `percent` of one core, or remove the limit if `percent` is None."""
 
     def is_enforced(self, group: str) -> bool:  # noqa: ARG002 - the kernel never stops
         """Return False if the group's limit is set, but nothing applies it."""
         return True
 
     def set_weight(self, group: str, percent: int) -> None:  # noqa: B027 - only cgroups have weights
-        """Set the group's CPU weight as a percentage of the default.
-
-        Raises GroupError if the weight cannot be set.
-        """
+        """Set the group's CPU weight as a percentage of the default."""
 
     def base(self, cluster: str) -> Path:
         """Return the directory of the cluster's top-level group."""
@@ -89,10 +81,7 @@ class Hierarchy(ABC):
         return self.base(cluster).joinpath(*escaped)
 
     def enter(self, group: str, pid: int) -> None:
-        """Move a process into the group. Any children that it forks later inherit the group.
-
-        The group is created if necessary. Raises GroupError on failure.
-        """
+        """Move a process into the group. Any children that it forks later inherit the group."""
         self._write(self.create(group) / "cgroup.procs", str(pid))
 
     def pids(self, group: str) -> list[int]:
@@ -171,10 +160,7 @@ class Hierarchy(ABC):
             raise GroupError(f"Cannot create {path}: {error.strerror}") from error
 
     def _write(self, path: Path, text: str) -> None:
-        """Write to a control file in one system call, as the kernel requires.
-
-        Raises GroupError if the write fails.
-        """
+        """Write to a control file in one system call, as the kernel requires."""
         try:
             self._put(path, text)
         except OSError as error:

@@ -107,8 +107,7 @@ class FaultReport(Generic[A]):
 class Injection(FaultReport[S]):
     """Injects a fault into the targets that a command selects.
 
-    Use this as a context manager so that the host connections are closed. Raises UsageError if the
-    options are invalid or the cluster does not support the fault.
+    Raises UsageError if the options are invalid or the cluster does not support the fault.
     """
 
     def __init__(self, request: FaultCall, kind: Kind, answer: S) -> None:
@@ -158,10 +157,7 @@ class Injection(FaultReport[S]):
         return {target: results[target.label] for target in targets if target.label in results}
 
     def show_worker_hint(self) -> None:
-        """Print a hint on how to see the fault's effect, or a note that the workers are idle.
-
-        The message is only shown in human-readable output.
-        """
+        """Tell a human reader how to see the fault's effect, or that the workers are idle."""
         target = self.targets[0]
         if not self.listener.is_person or target.is_own or target.program != "worker":
             return
@@ -242,8 +238,7 @@ def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[answers.
 def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[answers.Ended]:
     """Heal faults of the given kinds on the selected targets (default: all targets).
 
-    Each kind includes its program-specific variants. For example, `pause` also covers
-    `pause-worker`.
+    Each kind includes its program-specific variants, so `pause` also covers `pause-worker`.
     """
     report = FaultReport(request.listener, answers.Ended(healed=[]))
     affected, names = named_hosts(request.inventory, "--host", request.host), None

@@ -30,10 +30,7 @@ class FaultPlan(NamedTuple):
     every: float = 0.0
 
     def request(self, kind: Kind, id_: str, target: str, seconds: float) -> StartFault:
-        """Build the request that tells a host's agent to inject this fault.
-
-        For a one-shot fault, set `seconds` to 0.
-        """
+        """Build the request that tells a host's agent to inject this fault."""
         return StartFault(id=id_, kind=kind.name, target=target, seconds=seconds, **self._asdict())
 
 
@@ -85,10 +82,7 @@ class Kind:
         return form
 
     def on(self, program: str) -> Kind:
-        """Return this fault kind's variant for `program`, such as `kill-worker` for `kill`.
-
-        If there is no such variant, return `self`.
-        """
+        """Return the variant for `program`, or this kind itself if there is none."""
         return next((form for form in self.short_forms if form.program == program), self)
 
     @property

@@ -83,9 +83,7 @@ def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[F
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
     """List the faults that were active on a host at or after the Unix time ``since``.
 
-    Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended". A
-    completed power cut also has "lost". A fault that disappeared before it was healed has
-    "vanished", and is listed if it should have been active.
+    See `Faults` for the keys. A fault that vanished is listed if it should have been active.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
@@ -142,8 +140,7 @@ def exits(connector: Connector, folder: str, since: float) -> tuple[list[Exit], 
 
 
 def _read(connector: Connector, folder: str, name: str) -> str:
-    # Use `cat`, because this delays the end of every job and the agent would take ten times as
-    # long.
+    # Every job waits for this, and the agent would take ten times as long as `cat`.
     command = f"cd {folder}/run && cat {name}.history.1 {name}.history 2>/dev/null || :"
     return connector.run(command).stdout
 

@@ -86,10 +86,7 @@ def select(
 ) -> tuple[list[Target], int | None]:
     """Return the targets that a command selects, along with the seed if --random was used.
 
-    Extra workers, which only run on demand, must be selected explicitly unless `with_extra` is
-    true.
-
-    Raises UsageError if the options are invalid or conflict with each other.
+    Set `with_extra` to include the extra workers. Raises UsageError if the options are invalid.
     """
     # These refer to the word count's processes, even if a user's program has the same name.
     needs_word_count = program in ("redis", "worker") or request.worker is not None

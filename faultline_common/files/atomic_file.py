@@ -2,6 +2,7 @@
 
 The content is written to a temporary file in the same directory, which is then renamed over the
 target. To make this durable, the file is fsynced before the rename and the directory after it.
+All functions raise OSError on failure.
 """
 
 from __future__ import annotations
@@ -20,8 +21,6 @@ def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterato
     The caller can write to the file object or open the file by name. If the block raises, the
     temporary file is removed and ``path`` is unchanged. ``mode`` sets the new file's permissions.
     Pass ``durable=False`` to skip fsync if losing the file is acceptable.
-
-    Raises OSError if the file cannot be written or renamed.
     """
     temporary = path.with_name(f"{path.name}.part")
     try:
@@ -37,35 +36,26 @@ def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterato
 
 
 def write(path: Path, content: str | bytes, *, mode: int = 0o666, durable: bool = True) -> None:
-    """Atomically write ``content`` to ``path``, encoding strings as UTF-8.
-
-    Raises OSError if the file cannot be written.
-    """
+    """Atomically write ``content`` to ``path``, encoding strings as UTF-8."""
     with replacing(path, mode=mode, durable=durable) as file:
         file.write(content.encode() if isinstance(content, str) else content)
 
 
 def rename(source: Path, target: Path, *, durable: bool = True) -> None:
-    """Rename a file within its directory, replacing ``target``.
-
-    Raises OSError if the rename fails or cannot be synced to disk.
-    """
+    """Rename a file within its directory, replacing ``target``."""
     source.replace(target)
     if durable:
         sync(target.parent)
 
 
 def make_folder(folder: Path) -> None:
-    """Create a directory if necessary, and make sure it survives a power cut.
-
-    Raises OSError if the directory cannot be created or synced to disk.
-    """
+    """Create a directory if necessary, and make sure it survives a power cut."""
     folder.mkdir(parents=True, exist_ok=True)
     sync(folder.parent)
 
 
 def sync(path: Path) -> None:
-    """Fsync a file or a directory, so that it survives a power cut. Raises OSError on failure."""
+    """Fsync a file or a directory, so that it survives a power cut."""
     with opened(path) as descriptor:
         os.fsync(descriptor)
 

@@ -140,10 +140,7 @@ class Records:
 
     @contextmanager
     def lock(self) -> Iterator[None]:
-        """Hold a lock so that only one process at a time changes this host's faults.
-
-        If the lock is still unavailable after LOCK_SECONDS, proceed without it.
-        """
+        """Let only one process at a time change this host's faults (but see LOCK_SECONDS)."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         with atomic_file.opened(self.folder) as descriptor:
             wait_until(lambda: try_lock(descriptor), LOCK_SECONDS, POLL_SECONDS)
@@ -153,8 +150,7 @@ class Records:
         try:
             content = json.loads(path.read_text())
             content |= upgrade_record(content)
-            # Ignore extra fields from newer versions. Every version writes the fields needed to
-            # heal.
+            # Ignore extra fields from newer versions, which are never needed for healing.
             return Record(*(content[name] for name in Record._fields))
         except FileNotFoundError:  # the fault has just been healed
             return None

@@ -116,10 +116,7 @@ def _listening() -> Iterator[tuple[str, str, int]]:
 
 
 def _holder(sockets: set[str], candidates: Iterable[processes.Process]) -> tuple[str, str] | None:
-    """Return the first candidate that owns one of the sockets, along with its working directory.
-
-    Return None if no visible candidate owns one.
-    """
+    """Return the first visible candidate that owns one of the sockets, and its directory."""
     for process in candidates:
         with suppress(OSError):  # it has exited, or belongs to another user
             owner = os.stat(folder := f"/proc/{process.pid}")

@@ -210,10 +210,7 @@ class Observer:
                 return answer.readline()
 
     def _work(self) -> dict[str, Any] | None:
-        """Return the workers' activity logs.
-
-        Return None if the host runs an older version that does not keep these logs.
-        """
+        """Return the workers' activity logs, or None on older hosts, which do not keep them."""
         with suppress(ImportError):
             return dict(import_installed("wc.host.work_log").read(self._folder / "jobs"))
         return None

@@ -77,8 +77,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
         if spec.delay:
             spec = delay.choose_backend(spec, report)
         plans = _plans(spec, tag, report, unmeasured)
-        # Use the fault's ID as its target, so that partitions stack instead of replacing each
-        # other.
+        # Use the fault's ID as its target, so that it does not replace another partition.
         orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
         if dry_run:
             for host, order in orders.items():

@@ -234,10 +234,7 @@ def _matches(ports: tuple[int, ...]) -> list[str]:
 
 
 def _lost(percent: float | None) -> str:
-    """Return an iptables condition that randomly matches the given percentage of packets.
-
-    Return "", which matches every packet, if --loss was not given.
-    """
+    """Return an iptables condition that matches `percent` of packets at random, or "" for all."""
     if percent is None or percent >= 100:
         return ""
     return f"-m statistic --mode random --probability {percent / 100:.6f}"

@@ -59,10 +59,7 @@ def _default_ports(inventory: Inventory, host: Host) -> list[int]:
 
 
 def column(inventory: Inventory, host: str, port: int) -> str:
-    """Return a column heading for a host and port, such as "h1:7000".
-
-    The port is omitted if it is the Redis port.
-    """
+    """Return a column heading, such as "h1:7000", or just "h1" for the Redis port."""
     return host if port == inventory.redis.port else f"{host}:{port}"
 
 

@@ -226,11 +226,7 @@ def _has_executed(process: processes.Process) -> bool:
 
 
 def _delete_data(folder: str, name: str) -> None:
-    """Delete a program's logs and data.
-
-    The data is deleted with its owner's permissions, so that root cannot be tricked into following
-    a symlink.
-    """
+    """Delete a program's logs and data."""
     from provision.agent import system_commands  # noqa: PLC0415 - most faults need no subprocess
 
     for log in Path(folder, "log").glob(f"{name}.log*"):

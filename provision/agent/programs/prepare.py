@@ -94,11 +94,7 @@ def _version(member: tarfile.TarInfo) -> list[int]:
 
 
 def _is_as_shipped(path: str) -> bool:
-    """Return True if a file has not been modified since it was unpacked.
-
-    When a file is unpacked, a checksum of its contents is stored as its mtime. If the mtime no
-    longer matches the checksum, the file has been modified.
-    """
+    """Return True if an unpacked file is unmodified, so that its mtime is still its checksum."""
     if os.path.islink(path) or not os.path.isfile(path):
         return False
     seconds = os.stat(path).st_mtime

@@ -82,10 +82,7 @@ def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> Not
 
 
 def _examine(folder: str, name: str, check: str) -> NotReady:
-    """Check whether a program is ready, and return the result as a `NotReady` record.
-
-    The record's reason is empty if the program is ready.
-    """
+    """Return why a program is not ready. The reason is empty if it is ready."""
     try:
         info = supervisord.info(folder, name)
     except OSError as error:

@@ -106,10 +106,7 @@ class Reaper:
             os._exit(127)
 
     def _await_end(self) -> int | None:
-        """Wait for a stop or kill request, and return the signal that was received.
-
-        Return None if the program's main process exits first.
-        """
+        """Return the signal of a stop or kill request, or None if the main process exits first."""
         while self._code is None:
             number = signal.sigwait(AWAITED)
             if number in REQUESTS:

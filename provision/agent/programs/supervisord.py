@@ -59,8 +59,7 @@ def stop(folder: str, program: dict[str, Any]) -> bool:
 def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
     """Call an XML-RPC method and return the structs in the response.
 
-    Raises OSError if supervisord returns an error. An error whose code matches the `ignored`
-    argument is returned as a struct instead.
+    An error with the code `ignored` is returned as a struct instead of being raised.
     """
     import socket  # noqa: PLC0415 - many requests never ask supervisord
     from xml.etree import ElementTree  # noqa: PLC0415
