@@ -11,8 +11,7 @@ from typing import Any
 from faultline.jobs.progress.job_state import facts_of
 from faultline.jobs.progress.top_words import read_top_words
 from faultline.jobs.progress.workers import Batch
-from faultline.observe import cluster_status
-from faultline.observe.cluster_status import compose
+from faultline.observe.cluster_status import compose, follow_snapshots
 from faultline.observe.drift_explanation import explain
 from faultline.observe.timeline_chart import colour
 from faultline.runs.seconds import merged, percentiles
@@ -91,9 +90,7 @@ class Collector:
     def _follow_word(self, host: Host, word: str) -> bool:
         """Receive a host's snapshots until they stop. Returns True if the word changed first."""
         connector = self._cluster.connector(host)
-        with closing(
-            cluster_status.follow_snapshots(connector, self.inventory, SECONDS, word)
-        ) as answers:
+        with closing(follow_snapshots(connector, self.inventory, SECONDS, word)) as answers:
             for answer in answers:
                 self.receive(host.name, answer)
                 if word != self.word:

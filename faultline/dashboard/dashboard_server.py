@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import secrets
-import signal
 import socket
 import tempfile
 import webbrowser
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from html import escape
 from pathlib import Path
 from typing import TypedDict
@@ -68,26 +67,20 @@ def dashboard(
     address = f"http://127.0.0.1:{listening.getsockname()[1]}/?token={quote(token, safe='')}"
     listener.show(served := Result(Served(address=address)))
     listener.say(f"{address}\nPress Ctrl-C to stop the dashboard.")
-    handler = signal.getsignal(signal.SIGTERM)
-    try:
-        with _redirect_page(address) as page:
-            if open_page:
-                # Browsers refuse to run as root, so launch one before entering the user namespace.
-                if not webbrowser.open(page):
-                    listener.warn("Cannot launch a browser. Open the URL manually.")
-                inventory = open_inventory(inventory_path)
-            collector = Collector(inventory)
-            board = Dashboard(collector, token, inventory_path, lambda: server.should_exit)
-            config = uvicorn.Config(
-                board.app, log_level="warning", timeout_graceful_shutdown=SHUTDOWN_SECONDS
-            )
-            server = uvicorn.Server(config)
-            with closing(collector):
-                server.run(sockets=[listening])
-    except KeyboardInterrupt:
-        pass
-    finally:
-        signal.signal(signal.SIGTERM, handler)
+    with suppress(KeyboardInterrupt), _redirect_page(address) as page:
+        if open_page:
+            # Browsers refuse to run as root, so launch one before entering the user namespace.
+            if not webbrowser.open(page):
+                listener.warn("Cannot launch a browser. Open the URL manually.")
+            inventory = open_inventory(inventory_path)
+        collector = Collector(inventory)
+        board = Dashboard(collector, token, inventory_path, lambda: server.should_exit)
+        config = uvicorn.Config(
+            board.app, log_level="warning", timeout_graceful_shutdown=SHUTDOWN_SECONDS
+        )
+        server = uvicorn.Server(config)
+        with closing(collector):
+            server.run(sockets=[listening])
     return served
 
 

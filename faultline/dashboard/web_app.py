@@ -70,7 +70,7 @@ class Dashboard:
     ) -> None:
         self._collector, self._token, self._path = collector, token, path
         self._should_exit = should_exit
-        self._updated = asyncio.Condition()
+        self._updated = asyncio.Event()
         self._status: dict[str, Any] = {}
         self.app = Starlette(
             routes=[
@@ -94,10 +94,9 @@ class Dashboard:
 
     async def _poll(self) -> None:
         while True:
-            status = await run_in_threadpool(self._collector.snapshot)
-            async with self._updated:
-                self._status = status
-                self._updated.notify_all()
+            self._status = await run_in_threadpool(self._collector.snapshot)
+            self._updated.set()  # wakes every stream that is waiting now
+            self._updated.clear()
             # Wake up just before the next second, when every host should have sent its snapshot.
             await asyncio.sleep(SECONDS - (time.time() + 0.1) % SECONDS)
 
@@ -130,9 +129,8 @@ class Dashboard:
                 if kind.program == HOST
             }
             text = text.replace("FAULTS", html.escape(json.dumps(faults)))
-            text = text.replace("TOKEN", quote(self._token, safe="")).replace(
-                "PROGRAM", ProgramName.name
-            )
+            text = text.replace("TOKEN", quote(self._token, safe=""))
+            text = text.replace("PROGRAM", ProgramName.name)
         headers = {"content-security-policy": POLICY, "referrer-policy": "no-referrer"}
         return Response(text, media_type=KINDS[file.suffix], headers=headers)
 
@@ -141,10 +139,8 @@ class Dashboard:
             yield f"event: points\ndata: {json.dumps(list(self._collector.points))}\n\n"
             while not self._should_exit():
                 self._collector.viewed_at = time.monotonic()
-                async with self._updated:
-                    await self._updated.wait()
-                    status = self._status
-                yield f"data: {json.dumps(status)}\n\n"
+                await self._updated.wait()
+                yield f"data: {json.dumps(self._status)}\n\n"
 
         headers = {"cache-control": "no-store"}
         return StreamingResponse(stream(), media_type="text/event-stream", headers=headers)
