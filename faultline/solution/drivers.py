@@ -50,9 +50,8 @@ class Drivers(JobHosts):
         request = AskDriver(user=user, call=call, values=values, seconds=PATIENCE_SECONDS)
         hosts = self.inventory.solution_replicas if hosts is None else hosts
         replies = results_or_raise(self.each(lambda host: self.call(host, request), hosts))
-        if self._is_current and any(
-            r.get("code", self.code) != self.code for r in replies.values()
-        ):
+        versions = (reply.get("code", self.code) for reply in replies.values())
+        if self._is_current and any(version != self.code for version in versions):
             self._is_current = False
             self.listener.warn(
                 "warning: The hosts are not running the code that is in this directory. Run"

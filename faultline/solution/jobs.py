@@ -200,9 +200,8 @@ def wait(drivers: Drivers, plan: Plan, until: str = "finished") -> str:
             facts = [job["solution"] for job in facts_of(plan.name, states).values()]
             done = sum(one["acknowledged"] for one in facts)
             found = _errors(states)
-            show(
-                ". ".join([f"{plan.name}: {done:,} of {plural(total, 'file')} counted", *found[:1]])
-            )
+            progress = f"{plan.name}: {done:,} of {plural(total, 'file')} counted"
+            show(f"{progress}. {found[0]}" if found else progress)
             if len(facts) == len(states):
                 silent_since = time.monotonic()
                 if all(f["finished"] or (until == "drained" and not f["has_work"]) for f in facts):

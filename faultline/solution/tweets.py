@@ -36,10 +36,8 @@ GAPS = ("  ", "   ", "\n", "\n\n", " \n", "\t", "\u00a0")
 def _vocabulary() -> list[str]:
     """Return the vocabulary in descending order of frequency."""
     rare = map("".join, product(("pre", "con", "un", "dis", "re"), "bdfglmnprst", "aeiou", "kmnst"))
-    return [
-        *FREQUENT,
-        *(word.capitalize() if at % 4 == 0 else word for at, word in enumerate(rare)),
-    ]
+    mixed_case = (word.capitalize() if at % 4 == 0 else word for at, word in enumerate(rare))
+    return [*FREQUENT, *mixed_case]
 
 
 def make_data(folder: Path, tweets: int | Sequence[int] = TWEETS) -> str:
@@ -59,11 +57,8 @@ def make_data(folder: Path, tweets: int | Sequence[int] = TWEETS) -> str:
             rows = csv.writer(file, lineterminator="\n")
             rows.writerow(COLUMNS)
             for tweet in range(first, end):
-                asks = tweet % 2 == 0
-                parts = [
-                    f"@{rng.choice(COMPANIES)}",
-                    *rng.choices(words, cum_weights=weights, k=LENGTH),
-                ]
+                parts = [f"@{rng.choice(COMPANIES)}"]
+                parts += rng.choices(words, cum_weights=weights, k=LENGTH)
                 if tweet % 3 == 0:
                     at = rng.randrange(LENGTH)
                     parts[at : at + 2] = [rng.choice(GAPS).join(parts[at : at + 2])]
@@ -74,18 +69,12 @@ def make_data(folder: Path, tweets: int | Sequence[int] = TWEETS) -> str:
                     text = ""
                 elif tweet % 50 == 2:
                     text += " "
-                created = time + timedelta(seconds=tweet)
-                rows.writerow(
-                    (
-                        tweet,
-                        115712 + tweet if asks else rng.choice(COMPANIES),
-                        asks,
-                        f"{created:%a %b %d %H:%M:%S %z %Y}",
-                        text,
-                        tweet + 1 if asks else "",
-                        "" if asks else tweet - 1,
-                    )
-                )
+                created = f"{time + timedelta(seconds=tweet):%a %b %d %H:%M:%S %z %Y}"
+                if tweet % 2 == 0:  # a customer asks, and a company answers in the next tweet
+                    rows.writerow((tweet, 115712 + tweet, True, created, text, tweet + 1, ""))
+                else:
+                    company = rng.choice(COMPANIES)
+                    rows.writerow((tweet, company, False, created, text, "", tweet - 1))
     for path in (folder, *folder.iterdir()):
         path.chmod(0o755)
     return str(folder / "*.csv")
