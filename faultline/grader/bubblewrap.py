@@ -120,11 +120,9 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
     paths = (sys.prefix, sys.base_prefix, *environment.paths)
     bound = {"/usr": "/usr"} | {path: path for path in paths if not path.startswith("/usr/")}
     bound |= {str(PACKAGES / path): f"/grader/{path}" for path in SHARED}
-    bound |= {
-        str(CODE): f"/grader/{PACKAGE_PATH}",
-        str(submission): "/submission",
-        str(data): "/data",
-    }
+    bound[str(CODE)] = f"/grader/{PACKAGE_PATH}"
+    bound[str(submission)] = "/submission"
+    bound[str(data)] = "/data"
     bound |= {environment.greenlet: "/greenlet"} if environment.greenlet else {}
     cache = _bytecode()
     for source, target in (bound | cache).items():

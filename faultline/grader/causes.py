@@ -10,16 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
 from faultline.grader.sandbox.sandbox_messages import NO_CHECKPOINT, TIMED_OUT, Outcome
-from faultline.solution.miscounts import (
-    Expected,
-    Wrong,
-    add_up,
-    list_files,
-    markers,
-    miscounted,
-    tokenizer_difference,
-    word_rule,
-)
+from faultline.solution import miscounts
+from faultline.solution.miscounts import Expected, Wrong, list_files, markers, too_high, word_rule
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural, sentence
 
@@ -78,7 +70,7 @@ def cause(
     if not outcome.counts and outcome.top_error:
         causes += ["No counts were found.", outcome.top_error]
     if not empty_tweets:
-        causes.append(_other_lab_hint(error) or _keep_client_hint(outcome, error))
+        causes.append(_option_hint(outcome, error))
     causes += _replies(outcome)
     text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
     exact = "match the fault-free baseline" if is_own else "are correct"
@@ -150,11 +142,11 @@ def _counts(
     expected: Expected, total: Mapping[str, int], outcome: Outcome, wrong: Wrong, *, is_own: bool
 ) -> Iterator[str]:
     """Yield sentences that describe how the counts differ from the expected ones."""
-    if not is_own and (other := tokenizer_difference(total, outcome.counts, wrong)):
+    if not is_own and (other := miscounts.tokenizer_difference(total, outcome.counts, wrong)):
         yield other
         yield word_rule(expected)
         return
-    high = sum(found > right for right, found in wrong.values())
+    high = too_high(wrong)
     # With an empty stream the counts are final, even if the client did not finish.
     is_final = not outcome.ended or (outcome.group and not outcome.unread and not outcome.pending)
     if not is_final:
@@ -163,7 +155,7 @@ def _counts(
         differences = {word: found - right for word, (right, found) in wrong.items()}
         baseline = "the fault-free baseline" if is_own else "the serial count"
         low = len(wrong) - high
-        files = [] if is_own else miscounted(expected, differences)
+        files = [] if is_own else miscounts.miscounted(expected, differences)
         yield from files or [
             f"Compared with {baseline}, the result is too high for {plural(high, 'word')} and too "
             f"low for {plural(low, 'word')}."
@@ -192,14 +184,10 @@ def _empty_tweets_hint(expected: Expected, exception: str) -> str:
     )
 
 
-def _other_lab_hint(exception: str) -> str:
-    """Suggest --lab 5 if the class that labs 1 to 4 require is missing."""
-    is_missing = exception.endswith("has no attribute 'MyRedis'")
-    return "If this is a solution for lab 5, pass --lab 5." if is_missing else ""
-
-
-def _keep_client_hint(outcome: Outcome, exception: str) -> str:
-    """Suggest --keep-client if the run lacked something that the skipped client.py may provide."""
+def _option_hint(outcome: Outcome, exception: str) -> str:
+    """Suggest --lab 5 or --keep-client, if the run lacked something that the option may provide."""
+    if exception.endswith("has no attribute 'MyRedis'"):
+        return "If this is a solution for lab 5, pass --lab 5."
     lacks_setup = (
         MISSING_SETUP.match(exception) if exception else outcome.errors or not outcome.group
     )
@@ -225,11 +213,9 @@ def replica_cause(
     ``wrong`` holds the wrong counts on each host. If ``is_own`` is true, they were compared with
     the submission's own fault-free result.
     """
-    # A failed call's message ends with the same exception.
-    if raised := _located_exception(outcome):
-        ended = outcome.ended.replace(f": {raised.partition(': ')[2]}", "").rstrip(".")
-    else:
-        ended = outcome.ended
+    ended, raised = outcome.ended, _located_exception(outcome)
+    if raised:  # a failed call's message ends with the same exception
+        ended = ended.replace(f": {raised.partition(': ')[2]}", "").rstrip(".")
     causes = [outcome.library_error, raised, ended]
     causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     if any(wrong.values()):
@@ -281,7 +267,7 @@ def _replica_words(
     host = max(wrong, key=lambda host: len(wrong[host]))
     if not is_own and (other := _tokenizer(expected, outcome, wrong)):
         return other
-    high = sum(found > right for right, found in wrong[host].values())
+    high = too_high(wrong[host])
     low = len(wrong[host]) - high
     spread = Counter(word for name in outcome.added for word in expected[name])
     if not high and all(spread[word] > 1 for word in wrong[host]):
@@ -299,8 +285,8 @@ def _replica_words(
 
 def _tokenizer(expected: Expected, outcome: Outcome, wrong: Mapping[str, Wrong]) -> list[str]:
     host = max(wrong, key=lambda host: len(wrong[host]))
-    total = add_up(expected, outcome.added)
-    other = tokenizer_difference(total, outcome.replicas[host], wrong[host])
+    total = miscounts.add_up(expected, outcome.added)
+    other = miscounts.tokenizer_difference(total, outcome.replicas[host], wrong[host])
     return [other, word_rule(expected)] if other else []
 
 

@@ -149,14 +149,13 @@ def _virtualenv(base: dict[str, Any], requirements: str, listener: Listener, onl
     key = hashlib.sha256(os.fsencode(f"{python} {base['python']} ") + text).hexdigest()[:16]
     folder = cache() / "labs" / key
     if not folder.is_dir():
-        listener.warn(
-            f"Installing {name} for Python {base['python']} in {folder} (first run only)."
-        )
+        name += f" for Python {base['python']}"
+        listener.warn(f"Installing {name} in {folder} (first run only).")
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as aside:
             if reason := _install(python, Path(aside, "made"), wanted):
                 raise UsageError(
-                    f"Cannot install {name} for Python {base['python']}: {reason}\n"
+                    f"Cannot install {name}: {reason}\n"
                     "Use --python to choose another interpreter. If it already has the packages, "
                     "no network access is needed."
                 )
@@ -189,16 +188,13 @@ def _install(python: str, folder: Path, wanted: list[str]) -> str:
 
 
 def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
-    """Run a program without our PYTHON* environment variables.
-
-    Any files that it creates are world-readable.
-    """
+    """Run a program without our PYTHON* environment variables."""
     try:
         return subprocess.run(
             command,
             env={name: value for name, value in os.environ.items() if name[:6] != "PYTHON"},
             cwd="/",
-            umask=0o022,
+            umask=0o022,  # the sandbox's users must be able to read what it installs
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

@@ -15,28 +15,19 @@ from tempfile import TemporaryDirectory
 from faultline.grader.bubblewrap import is_rootless
 from faultline.grader.course_environment import prepare, with_greenlet
 from faultline.grader.grades.grade_store import (
-    FEEDBACK,
-    GRADES,
     GradedRun,
     GradeRecord,
     Settings,
     Store,
     grader_version,
 )
-from faultline.grader.grades.gradebook import grade_rows, write_grades
+from faultline.grader.grades.gradebook import FEEDBACK, GRADES, grade_rows, write_grades
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import Grades, Progress
-from faultline.grader.grading import grade_all
+from faultline.grader.grading import Grader, grade_all
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BUSY
-from faultline.grader.sandbox.sandbox_messages import (
-    DEFAULT_FAULTS,
-    FAULTS,
-    LAB_5,
-    LABS,
-    SEARCH,
-    SEARCHES,
-)
+from faultline.grader.sandbox.sandbox_messages import FAULTS, LAB_5, SEARCH, SEARCHES
 from faultline.grader.submissions import find
 from faultline.solution.tweets import make_data
 from faultline_common.reporting.exit_codes import UsageError, handle_hangup
@@ -49,6 +40,15 @@ from provision.build.extras import install_command
 from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
 
+#: The faults that are tested by default, and for each lab.
+DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
+LABS = {
+    1: ("one-worker", "none"),
+    2: ("none", "crash", "slow", SEARCH),
+    3: ("stream",),
+    4: ("redis",),
+    5: (*LAB_5, SEARCH),
+}
 #: See sandbox/search/world.py.
 ACTION = re.compile(
     r"h[123]((r|w\d+)(:kill|:(send|request|reply)(:\d+)?)?"
@@ -123,7 +123,7 @@ def grade(
                 write_grades(place, store.shown(), values)
 
         with listener.activity() as show:
-            grade_all(submissions, store, data, environment, jobs, show, each)
+            grade_all(submissions, store, Grader(settings, data, environment), jobs, show, each)
     names = {record.submission for record in records}
     rows = [row for row in grade_rows(store.shown(), values) if row["submission"] in names]
     result = progress.end(rows, caveats(store.shown(), output))

@@ -8,7 +8,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -16,17 +16,10 @@ import psutil
 
 from faultline.grader import bubblewrap
 from faultline.grader.course_environment import Environment
-from faultline.grader.grades.grade_store import GradedRun, GradeRecord, Store
+from faultline.grader.grades.grade_store import GradedRun, GradeRecord, Settings, Store
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker, RunVerdict
-from faultline.grader.sandbox.sandbox_messages import (
-    LAB_5,
-    SCHEDULES,
-    SEARCH,
-    TIMED,
-    Outcome,
-    Task,
-)
+from faultline.grader.sandbox.sandbox_messages import LAB_5, TIMED, Outcome, Task
 from faultline.grader.submissions import Submission
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_duration
@@ -34,72 +27,49 @@ from faultline_common.wording import plural
 
 #: User IDs that neither Debian nor systemd assigns. Each concurrent run uses two of them.
 USERS = range(60578, 61178, 2)
-#: A submission's limits on memory (bytes), space per directory (bytes) and processes.
-MEMORY, DISK, PROCESSES = 2 << 30, 256 << 20, 100
 #: If Ctrl-C arrives just before a wait starts, Python does not notice it until the wait returns.
 WAIT_SECONDS = 1.0
 
 
-def grade(
-    submission: Path,
-    data: Data,
-    fault: str,
-    number: int,
-    seconds: float,
-    *,
-    environment: Environment,
-    keep_client: bool = False,
-    own: BaselineChecker | None = None,
-    lab: int = 0,
-    schedules: int = SCHEDULES,
-    replay: str = "",
-) -> GradedRun:
-    """Run a submission under a fault, using ``number`` as the random seed.
+@dataclass(frozen=True)
+class Grader:
+    """Runs submissions on the same input, with the same settings."""
 
-    If the counts are wrong, the submission is also run without faults to obtain a baseline, unless
-    one is already cached in ``own``. See `Task` for the search's options. By default, the ``lab``
-    is 5 if the submission has that lab's class, and otherwise 2.
+    settings: Settings
+    data: Data
+    environment: Environment
 
-    Raises CommandError if the sandbox cannot be started, for example because too many submissions
-    are already running.
-    """
-    # Reserve the user ID with an abstract socket, which the kernel releases if this process dies.
-    with socket.socket(socket.AF_UNIX) as reservation:
-        task = Task(
-            fault=fault,
-            data=f"/data/{data.pattern}",
-            seconds=seconds,
-            user=_reserve_user(reservation),
-            memory=MEMORY,
-            processes=PROCESSES,
-            disk=DISK,
-            seed=number,
-            keep_client=keep_client,
-            markers=data.markers if fault in LAB_5 else {},
-            lab=5 if fault in LAB_5 else lab or _lab_of(submission),
-            schedules=schedules,
-            replay=replay,
-        )
+    def run(self, submission: Submission, fault: str, seed: int, own: BaselineChecker) -> GradedRun:
+        """Run a submission under a fault, and have ``own`` check the outcome.
 
-        def without_faults(*, doubled: bool) -> Outcome:
-            limit = 2 * seconds if doubled else seconds
-            no_fault = "healthy" if fault in LAB_5 else "none"
-            fault_free = replace(task, fault=no_fault, doubled=doubled, seconds=limit)
-            return bubblewrap.run(submission, data.folder, fault_free, environment)
+        Raises CommandError if the sandbox cannot be started, for example because too many
+        submissions are already running.
+        """
+        settings, data = self.settings, self.data
+        # Reserve the user ID with an abstract socket, which the kernel releases if we die.
+        with socket.socket(socket.AF_UNIX) as reservation:
+            task = Task(
+                fault=fault,
+                data=f"/data/{data.pattern}",
+                seconds=settings.seconds,
+                user=_reserve_user(reservation),
+                seed=seed,
+                keep_client=settings.keep_client,
+                markers=data.markers if fault in LAB_5 else {},
+                lab=settings.lab or _lab_of(submission.folder),
+                schedules=settings.schedules,
+                replay=settings.replay,
+            )
 
-        outcome = bubblewrap.run(submission, data.folder, task, environment)
-        verdict, words = (own or BaselineChecker()).judge(
-            data.expected, fault, outcome, without_faults
-        )
-    return GradedRun(
-        submission.name,
-        fault,
-        number,
-        seconds,
-        verdict,
-        outcome,
-        None if fault == SEARCH else words,
-    )
+            def without_faults(*, doubled: bool) -> Outcome:
+                limit = 2 * task.seconds if doubled else task.seconds
+                no_fault = "healthy" if fault in LAB_5 else "none"
+                fault_free = replace(task, fault=no_fault, doubled=doubled, seconds=limit)
+                return bubblewrap.run(submission.folder, data.folder, fault_free, self.environment)
+
+            outcome = bubblewrap.run(submission.folder, data.folder, task, self.environment)
+            verdict, words = own.judge(data.expected, fault, outcome, without_faults)
+        return GradedRun(submission.name, fault, seed, task.seconds, verdict, outcome, words)
 
 
 def _lab_of(submission: Path) -> int:
@@ -126,8 +96,7 @@ def _reserve_user(reservation: socket.socket) -> int:
 def grade_all(
     submissions: Sequence[Submission],
     store: Store,
-    data: Data,
-    environment: Environment,
+    grader: Grader,
     jobs: int,
     show: Callable[[str], None],
     each: Callable[[GradedRun, GradeRecord], None],
@@ -162,13 +131,8 @@ def grade_all(
                 while waiting and has_room():
                     submission, record, fault = one = waiting.popleft()
                     if numbers := record.missing(fault):
-                        task = partial(
-                            grade, submission.folder, data, fault, numbers[0],
-                            record.settings.seconds, keep_client=record.settings.keep_client,
-                            environment=environment, own=own[submission.name],
-                            lab=record.settings.lab, schedules=record.settings.schedules,
-                            replay=record.settings.replay,
-                        )  # fmt: skip
+                        checker = own[submission.name]
+                        task = partial(grader.run, submission, fault, numbers[0], checker)
                         # Register the run before it starts, so that Ctrl-C can always abort it.
                         future: Future[GradedRun] = Future()
                         running[future] = one
@@ -211,15 +175,14 @@ def _result(
     this machine cannot run submissions at all.
     """
     try:
-        run = future.result()
+        return future.result()
     except Exception as error:
         if first and isinstance(error, CommandError):
             raise
         cause = f"The grader failed with {type(error).__name__}: {error}"
         verdict, outcome = RunVerdict("unknown", 0, {}, cause), Outcome(cause, 0.0)
         number, limit = record.missing(fault)[0], record.settings.seconds
-        run = GradedRun(record.submission, fault, number, limit, verdict, outcome)
-    return replace(run, submission=record.submission)
+        return GradedRun(record.submission, fault, number, limit, verdict, outcome)
 
 
 def _abort(running: Collection[Future[GradedRun]]) -> None:

@@ -16,7 +16,15 @@ from typing import Literal, Protocol
 
 from faultline.grader.causes import cause, is_unrecognizable, replica_cause
 from faultline.grader.sandbox.sandbox_messages import MISSES, NO_FAULTS, SEARCH, SEARCHES, Outcome
-from faultline.solution.miscounts import SHOWN, Expected, Wrong, add_up, list_files
+from faultline.solution.miscounts import (
+    SHOWN,
+    Expected,
+    Wrong,
+    add_up,
+    compare,
+    list_files,
+    too_high,
+)
 from faultline_common.wording import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
@@ -73,10 +81,9 @@ def judge(expected: Expected, outcome: Outcome, own: Mapping[str, int] | None = 
 
 def _load_may_explain(outcome: Outcome, verdict: RunVerdict) -> bool:
     """Return whether a correct submission could have failed in this way on so busy a machine."""
-    is_high = any(found > right for right, found in verdict.words.values())
     has_bug = outcome.library_error or (outcome.traceback and "Timeout" not in outcome.traceback)
     is_unfinished = bool(outcome.ended or outcome.unmet)
-    return outcome.busy >= BUSY and is_unfinished and not (is_high or has_bug)
+    return outcome.busy >= BUSY and is_unfinished and not (too_high(verdict.words) or has_bug)
 
 
 def _judge(expected: Expected, outcome: Outcome, own: Mapping[str, int] | None) -> RunVerdict:
@@ -90,7 +97,7 @@ def _judge(expected: Expected, outcome: Outcome, own: Mapping[str, int] | None) 
     if not outcome.complete:  # the client prints the most frequent words only
         minimum = min(outcome.counts.values(), default=0)
         total = Counter({w: n for w, n in total.items() if n > minimum or w in outcome.counts})
-    wrong = _differences(total, outcome.counts)
+    wrong = compare(total, outcome.counts)
     first = _most_frequent(wrong)
     if reason := _unknown(len(expected), outcome, wrong):
         return RunVerdict("unknown", len(wrong), first, reason)
@@ -108,20 +115,12 @@ def _judge_replicas(
         advice = "The submission may still have been working. Try a longer --timeout."
         return RunVerdict("unknown", 0, {}, f"{outcome.ended} {advice}")
     total = add_up(expected, outcome.added) if own is None else Counter(own)
-    wrong = {host: _differences(total, counts) for host, counts in outcome.replicas.items()}
+    wrong = {host: compare(total, counts) for host, counts in outcome.replicas.items()}
     worst = max(wrong.values(), key=len, default={})
     if worst or not outcome.complete:
         reason = replica_cause(expected, outcome, wrong, is_own=own is not None)
         return RunVerdict("wrong", len(worst), _most_frequent(worst), reason)
     return RunVerdict("unknown", 0, {}, reason) if (reason := _missed(outcome)) else CORRECT
-
-
-def _differences(total: Counter[str], counts: Mapping[str, int]) -> dict[str, tuple[int, int]]:
-    return {
-        word: (total[word], counts.get(word, 0))
-        for word in total.keys() | counts.keys()
-        if total[word] != counts.get(word, 0)
-    }
 
 
 def _most_frequent(wrong: Wrong) -> dict[str, tuple[int, int]]:
@@ -153,7 +152,7 @@ def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
     """Suggest a longer timeout if the run might pass with more time. Otherwise, return ""."""
     done = files - outcome.pending - outcome.unread
     # More time cannot fix a count that is already too high.
-    is_final = any(found > right for right, found in wrong.values()) or not (wrong or done)
+    is_final = too_high(wrong) or not (wrong or done)
     # The workers keep reclaiming the same files without ever finishing them.
     is_livelock = outcome.pending == files > outcome.workers and outcome.deliveries > 1
     if is_final or not outcome.at_work or _nobody_takes_over(outcome):
@@ -208,8 +207,8 @@ class BaselineChecker:
 
     def judge(
         self, expected: Expected, fault: str, outcome: Outcome, run: Run
-    ) -> tuple[RunVerdict, RunVerdict]:
-        """Return two verdicts: one for the run, and one for the "words" test.
+    ) -> tuple[RunVerdict, RunVerdict | None]:
+        """Return two verdicts: one for the run, and one for the "words" test, if it applies.
 
         The "words" test checks that the submission counts correctly without faults. The first time
         a fault test produces wrong counts, the ``run`` callback is called once or twice to obtain
@@ -219,13 +218,15 @@ class BaselineChecker:
         """
         if fault in SEARCHES:  # their input is too small to test the words
             verdict = judge(expected, outcome)
-            if fault == SEARCH or self._found:
-                return verdict, self._found.words if self._found else verdict
+            if fault == SEARCH:
+                return verdict, None
+            if self._found:
+                return verdict, self._found.words
             return verdict, self.judge(expected, "healthy", run(doubled=False), run)[1]
         verdict, words = self._judge_counts(expected, fault, outcome, run)
         # Only fault tests pause writes, and a stall cannot make a correct submission count twice.
-        is_high = any(found > right for right, found in verdict.words.values())
-        if verdict.result == "wrong" and outcome.may_stall and not (fault in NO_FAULTS or is_high):
+        may_stall = outcome.may_stall and fault not in NO_FAULTS and not too_high(verdict.words)
+        if verdict.result == "wrong" and may_stall:
             verdict = replace(verdict, result="unknown", cause=f"{verdict.cause} {MAY_STALL}")
         if outcome.top_error and (outcome.counts or outcome.stage):
             reason = f"{words.cause} {sentence(outcome.top_error)}".strip()
@@ -254,9 +255,8 @@ class BaselineChecker:
         elif found.counts:
             verdict = judge(expected, outcome, found.counts)
         elif found.defect:
-            verdict = replace(
-                verdict, cause=f"{verdict.cause} Even without faults, {found.defect}."
-            )
+            reason = f"{verdict.cause} Even without faults, {found.defect}."
+            verdict = replace(verdict, cause=reason)
         return verdict, found.words
 
 
@@ -289,9 +289,8 @@ def _check_coverage(expected: Expected, run: Run, first: Outcome, words: RunVerd
     if _is_cut_short(second := run(doubled=True)):
         return Baseline(words, unseen=second.ended)
     if second.counts != {word: 2 * number for word, number in first.counts.items()}:
-        return Baseline(
-            words, defect="the counts do not double when the input files are duplicated"
-        )
+        defect = "the counts do not double when the input files are duplicated"
+        return Baseline(words, defect=defect)
     return Baseline(words, first.counts)
 
 

@@ -14,13 +14,13 @@ import lzma
 import shutil
 import stat
 import tarfile
-import tempfile
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import groupby
 from pathlib import Path, PurePosixPath
+from tempfile import mkdtemp
 from typing import IO
 from zipfile import BadZipFile, ZipFile
 
@@ -79,13 +79,13 @@ def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
     if given.is_file():
         if not given.name.lower().endswith(ARCHIVES):
             raise UsageError(f"{typed} must be a directory or an archive ({', '.join(ARCHIVES)}).")
-        top = _make_folder(scratch) / given.name
+        top = Path(mkdtemp(dir=scratch), given.name)
         top.mkdir()
         try:
             unpack(given, top, COURSE_BYTES)
         except CannotUnpack as error:
             raise UsageError(f"Cannot unpack {typed}: {error}") from None
-        while not _worker(top) and len(inner := list(_visible(top))) == 1 and inner[0].is_dir():
+        while not _worker(top) and len(inner := _visible(top)) == 1 and inner[0].is_dir():
             top = inner[0]
     elif not given.is_dir():
         raise UsageError(f"The directory {typed} does not exist.")
@@ -158,7 +158,7 @@ class _Search:
                 if not inner.is_symlink():  # a symlink could point outside or form a loop
                     self.visit(inner, f"{place}/{inner.name}", depth + 1)
         elif name.endswith(ARCHIVES):
-            folder = _make_folder(self.scratch)
+            folder = Path(mkdtemp(dir=self.scratch))
             try:
                 self._bytes += unpack(path, folder, STUDENT_BYTES - self._bytes)
             except CannotUnpack as error:
@@ -194,16 +194,9 @@ def _worker(folder: Path) -> bool:
     return any(path.name.lower() == WORKER for path in folder.iterdir())
 
 
-def _visible(folder: Path) -> Iterator[Path]:
-    return (
-        path
-        for path in sorted(folder.iterdir())
-        if not path.name.startswith(".") and path.name not in IGNORED
-    )
-
-
-def _make_folder(scratch: Path) -> Path:
-    return Path(tempfile.mkdtemp(dir=scratch))
+def _visible(folder: Path) -> list[Path]:
+    paths = sorted(folder.iterdir())
+    return [path for path in paths if not path.name.startswith(".") and path.name not in IGNORED]
 
 
 def _abbreviate(names: Sequence[str]) -> str:
@@ -238,10 +231,7 @@ def unpack(archive: Path, folder: Path, limit: int) -> int:
 
 
 def _members(archive: Path) -> Iterator[Member]:
-    """Yield the regular files in an archive.
-
-    Links are skipped because they could point outside the archive.
-    """
+    """Yield the regular files in an archive, but no links, which could point outside it."""
     if archive.name.lower().endswith(TARS):
         with tarfile.open(archive) as tar:
             for member in tar:

@@ -69,6 +69,16 @@ def add_up(expected: Expected, files: Iterable[str]) -> Counter[str]:
     return total
 
 
+def compare(total: Counter[str], counts: Mapping[str, int]) -> Wrong:
+    """Return the words whose ``counts`` differ from the expected ``total``."""
+    pairs = ((word, total[word], counts.get(word, 0)) for word in total.keys() | counts.keys())
+    return {word: (right, found) for word, right, found in pairs if right != found}
+
+
+def too_high(wrong: Wrong) -> int:
+    return sum(found > right for right, found in wrong.values())
+
+
 def markers(expected: Expected) -> dict[str, tuple[str, int]]:
     """Choose a word that identifies each file, and return {file: (word, count)}.
 
@@ -124,10 +134,7 @@ def list_files(names: list[str]) -> str:
 
 
 def tokenizer_difference(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
-    """Describe how the submission's tokenization differs from ours.
-
-    Return "" if no difference is found.
-    """
+    """Describe how the submission's tokenization differs from ours, or return "" if it does not."""
     if way := describe_tokenizer(total, found):
         return f"Unlike the serial count, the submission {way}."
     strange = [word for word in found if word not in total]

@@ -33,8 +33,7 @@ def verify(drivers: Drivers, plan: Plan, limit: int) -> Verdict:
         return answer | {"reason": str(error)}
     total, wrong = miscounts.add_up(expected, expected), {}
     for host, found in replicas.items():
-        pairs = {word: (total[word], found.get(word, 0)) for word in total.keys() | found.keys()}
-        wrong[host] = {word: pair for word, pair in pairs.items() if pair[0] != pair[1]}
+        wrong[host] = miscounts.compare(total, found)
         answer["replicas"][host] = {
             "merged": len(found), "published": 0, "different": len(wrong[host]),
         }  # fmt: skip
@@ -107,10 +106,9 @@ def _miscounted_files(files: list[File], replicas: dict[str, dict[str, int]]) ->
             names[number, hosts].append(os.path.basename(file.path))
     for (number, hosts), those in sorted(names.items(), reverse=True):
         who, what = format_list(hosts), miscounts.list_files(sorted(those))
-        yield (
-            f"{who} counted {what} {format_times(number)}."
-            if number
-            else f"{who} did not count {what}."
-        )
+        if number:
+            yield f"{who} counted {what} {format_times(number)}."
+        else:
+            yield f"{who} did not count {what}."
     if any(not number and len(hosts) < len(replicas) for number, hosts in names):
         yield "After a partition, run `fab heal` and `fab read-repair` before you verify."

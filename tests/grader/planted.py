@@ -7,6 +7,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from faultline.grader.grades.grade_store import GradedRun, Settings
+from faultline.grader.grading import Grader
+from faultline.grader.judge import BaselineChecker
+from faultline.grader.submissions import Submission
+
 REFERENCE = Path(__file__).resolve().parents[2] / "labs/reference"
 
 #: An edit to a source file, as (file name, old text, new text).
@@ -50,6 +55,13 @@ def plant(planted: Planted, target: Path) -> Path:
     for file in planted.deleted:
         (target / file).unlink()
     return target
+
+
+def grade(folder, data, fault, seed, seconds, *, environment, own=None, **options) -> GradedRun:
+    """Run the submission in ``folder`` once. ``options`` are fields of `Settings`."""
+    options = {"keep_client": False, "all_runs": False, **options}
+    grader = Grader(Settings((fault,), 1, seed, seconds, **options), data, environment)
+    return grader.run(Submission(folder.name, folder), fault, seed, own or BaselineChecker())
 
 
 def seconds_per_file(seconds: float) -> Edit:

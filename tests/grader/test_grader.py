@@ -24,14 +24,14 @@ import redis
 from faultline.grader import grade_command
 from faultline.grader.course_environment import prepare
 from faultline.grader.grades.grade_store import Settings, Store
-from faultline.grader.grading import grade, grade_all
+from faultline.grader.grading import Grader, grade_all
 from faultline.grader.input_data import Data
 from faultline.grader.submissions import Submission
 from faultline.solution.tweets import make_data
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from tests import forked
-from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits
+from tests.grader.planted import NO_FUNCTION_LOAD, NO_PANDAS, REFERENCE, copy_with_edits, grade
 from tests.netns import CHECKOUT, FAB, FAB_SECONDS, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
@@ -129,8 +129,9 @@ def test_an_interruption_kills_a_sandbox_that_is_still_starting(
 
     settings = Settings(("none",), 1, 1, 120, keep_client=False, all_runs=False)
     store = Store(tmp_path / "grades", settings)
+    grader = Grader(settings, ten_files, environment)
     with pytest.raises(KeyboardInterrupt):
-        grade_all([Submission("a", REFERENCE)], store, ten_files, environment, 1, interrupt, print)
+        grade_all([Submission("a", REFERENCE)], store, grader, 1, interrupt, print)
     poll(lambda: has_exited(starting[0]))
 
 

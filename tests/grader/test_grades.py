@@ -10,8 +10,8 @@ import pytest
 
 from faultline.grader.grade_command import caveats
 from faultline.grader.grades import gradebook
-from faultline.grader.grades.grade_store import GRADES, RUNS, GradedRun, Settings, Store
-from faultline.grader.grades.gradebook import feedback
+from faultline.grader.grades.grade_store import RUNS, GradedRun, Settings, Store
+from faultline.grader.grades.gradebook import GRADES, feedback
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import common_failure
 from faultline.grader.judge import CORRECT, Result, RunVerdict

@@ -35,11 +35,12 @@ def assert_run_is_killed(tmp_path, monkeypatch):
                 sandboxes.append(sandbox)
                 on_start()
 
-        monkeypatch.setattr(grading, "grade", grade)
+        monkeypatch.setattr(grading.Grader, "run", grade)
         settings = Settings(("none",), 1, 1, 120, keep_client=False, all_runs=False)
         store = Store(tmp_path / "grades", settings)
+        grader = grading.Grader(settings, None, None)
         with pytest.raises(KeyboardInterrupt):
-            grading.grade_all([Submission("a", tmp_path)], store, None, None, 1, print, print)
+            grading.grade_all([Submission("a", tmp_path)], store, grader, 1, print, print)
         assert [sandbox.returncode for sandbox in sandboxes] == [-signal.SIGKILL]
 
     return assert_run_is_killed

@@ -11,12 +11,11 @@ import pytest
 
 from faultline.grader import bubblewrap
 from faultline.grader.grades.gradebook import describe_measurements
-from faultline.grader.grading import grade
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker
 from faultline.grader.sandbox.sandbox_messages import LAB_5, Outcome
 from faultline_common.reporting.exit_codes import UsageError
-from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
+from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits, grade
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

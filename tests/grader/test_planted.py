@@ -11,7 +11,6 @@ from collections import Counter
 import pytest
 
 from faultline.grader import bubblewrap
-from faultline.grader.grading import grade
 from faultline.grader.input_data import Data
 from faultline.grader.judge import BaselineChecker
 from faultline.grader.sandbox.sandbox_messages import NO_FAULTS, Outcome
@@ -26,6 +25,7 @@ from tests.grader.planted import (
     WITHOUT_FAULTS,
     Planted,
     copy_with_edits,
+    grade,
     plant,
     seconds_per_file,
 )

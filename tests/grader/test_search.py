@@ -10,7 +10,6 @@ import pytest
 
 from faultline.grader import bubblewrap
 from faultline.grader.grades import trace
-from faultline.grader.grading import grade
 from faultline.grader.input_data import Data
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.grader.planted import (
@@ -22,6 +21,7 @@ from tests.grader.planted import (
     REFERENCE,
     Planted,
     copy_with_edits,
+    grade,
     plant,
 )
 

@@ -31,8 +31,6 @@ from faultline_common.reporting.exit_codes import UsageError
 from wc.protocol.decoding import decodable
 
 RUNS = "runs.jsonl"
-#: The names of the grade table and the feedback directory within the output directory.
-GRADES, FEEDBACK = "grades.csv", "feedback"
 #: The result of a submission, or of its runs under one fault.
 Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
 
@@ -135,14 +133,16 @@ class GradeRecord:
     def under(self, fault: str) -> list[GradedRun]:
         return [run for run in self.runs if run.fault == fault]
 
+    def failures(self, fault: str) -> list[GradedRun]:
+        return [run for run in self.under(fault) if not run.verdict.correct]
+
     def missing(self, fault: str) -> Sequence[int]:
         """Return the run numbers that are still outstanding for a fault test.
 
         Once a run has failed, the remaining runs are skipped unless --all-runs is set.
         """
         runs, settings = self.under(fault), self.settings
-        failed = not all(run.verdict.correct for run in runs)
-        if self.reason or (failed and not settings.all_runs):
+        if self.reason or (self.failures(fault) and not settings.all_runs):
             return []
         done = {run.number for run in runs}
         numbers = range(settings.seed, settings.seed + settings.runs_of(fault))
@@ -201,10 +201,7 @@ class GradeRecord:
 
 
 class Store:
-    """Stores grading records in an output directory.
-
-    Only records that were made with the current settings are used.
-    """
+    """The records in an output directory that were made with the current settings."""
 
     def __init__(self, folder: Path, settings: Settings) -> None:
         """Lock the output directory and load its records.
@@ -270,10 +267,8 @@ class Store:
     def _is_reusable(self, run: GradedRun) -> bool:
         limit, seconds = self._settings.seconds, run.outcome.seconds
         same = run.limit == limit or seconds < min(run.limit, limit)
-        is_known = run.verdict.result != "unknown" and not (
-            run.words and run.words.result == "unknown"
-        )
-        return same and is_known
+        verdicts = filter(None, (run.verdict, run.words))
+        return same and all(verdict.result != "unknown" for verdict in verdicts)
 
     def begin(self, submission: Submission) -> GradeRecord:
         """Start a new, empty record for a submission."""

@@ -14,28 +14,17 @@ from typing import Any
 
 from faultline.grader.escaping import cells, plain
 from faultline.grader.grades import trace
-from faultline.grader.grades.grade_store import (
-    FEEDBACK,
-    GRADES,
-    GradedRun,
-    GradeRecord,
-    Result,
-    Settings,
-)
+from faultline.grader.grades.grade_store import GradedRun, GradeRecord, Result, Settings
 from faultline.grader.grades.points import earned, total
 from faultline.grader.judge import RunVerdict
-from faultline.grader.sandbox.sandbox_messages import (
-    FAULTS,
-    SEARCH,
-    SEARCHES,
-    WORDS,
-    WORDS_QUESTION,
-)
+from faultline.grader.sandbox.sandbox_messages import FAULTS, SEARCH, SEARCHES, WORDS
 from faultline_common.reporting.formats import format_list, format_size
 from faultline_common.reporting.output import with_program_name
 from faultline_common.wording import plural, sentence
 from provision import user_files
 
+#: The names of the grade table and the feedback directory within the output directory.
+GRADES, FEEDBACK = "grades.csv", "feedback"
 #: Characters and names that Windows does not allow in file names.
 UNSAFE = re.compile(r'[<>:"/\\|?*]')
 RESERVED = re.compile(r"(?i)(con|prn|aux|nul|com\d|lpt\d)(?![^.])")
@@ -72,11 +61,13 @@ def grade_rows(
         yield row | last
 
 
+def _first_failures(record: GradeRecord) -> list[GradedRun]:
+    return [run for fault in record.settings.faults for run in record.failures(fault)[:1]]
+
+
 def cause(record: GradeRecord) -> str:
     """Return the cause of the first failure in each test, for the "cause" column."""
-    failed = {run.fault: run for run in reversed(record.runs) if not run.verdict.correct}
-    causes = [f"{fault}: {failed[fault].verdict.cause}" for fault in record.settings.faults
-              if fault in failed]  # fmt: skip
+    causes = [f"{run.fault}: {run.verdict.cause}" for run in _first_failures(record)]
     if words := record.unexplained_words:
         causes.append(f"{WORDS}: {words.cause}")
     return record.reason or " ".join(map(sentence, causes))
@@ -131,7 +122,6 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         yield _wrap(f"Your submission was not graded. {sentence(record.reason)}") + "\n"
         yield "Submit one directory or .zip file with `worker.py` and the files it needs.\n"
         return
-    faults = record.settings.faults
     of_each = earned(points, record.results)
     yield f"{SUMMARY[record.overall]}\n"
     for name, result in record.results.items():
@@ -140,7 +130,8 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
             method = "get_top_words()" if record.settings.is_replicated else "top()"
             is_checked = not record.settings.keep_client
             top = f", and {method} works" if is_checked else f"; {method} was not checked"
-            yield f"- {name} ({WORDS_QUESTION}{top}): **{result}**{won}"
+            question = f"the fault-free result matches the serial count{top}"
+            yield f"- {name} ({question}): **{result}**{won}"
         else:
             yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
             yield from trace.coverage(record.under(name))
@@ -159,14 +150,11 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         yield f"\n## {WORDS}: {words.result}\n"
         yield from _reason(words)
     explained: dict[tuple[str, str], str] = {}
-    for fault in faults:
-        failed = next((run for run in record.under(fault) if not run.verdict.correct), None)
-        if not failed:
-            continue
-        yield f"\n## {fault}: {failed.verdict.result} in run {failed.number}\n"
-        same = explained.setdefault((failed.verdict.cause, failed.outcome.traceback), fault)
-        if same == fault:
-            yield from _explain(record.settings, failed)
+    for run in _first_failures(record):
+        yield f"\n## {run.fault}: {run.verdict.result} in run {run.number}\n"
+        same = explained.setdefault((run.verdict.cause, run.outcome.traceback), run.fault)
+        if same == run.fault:
+            yield from _explain(record.settings, run)
         else:
             yield f'The cause is the same as in the "{same}" test.'
     yield ""
@@ -186,7 +174,7 @@ def _measurements(record: GradeRecord) -> Iterator[str]:
 def _runs(record: GradeRecord, fault: str) -> str:
     """Summarize the runs of one fault test in a phrase such as "**correct** in 3 runs"."""
     runs, result = record.under(fault), record.result(fault)
-    failed = [str(run.number) for run in runs if not run.verdict.correct]
+    failed = [str(run.number) for run in record.failures(fault)]
     if not failed:
         return f"**{result}** in {plural(len(runs), 'run')}"
     more = max(0, record.settings.runs_of(fault) - len(runs))

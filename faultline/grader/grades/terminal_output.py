@@ -157,8 +157,8 @@ def _row(run: GradedRun) -> dict[str, Any]:
 
 def _reason_row(record: GradeRecord) -> dict[str, Any]:
     """Return a placeholder row for a submission that could not be graded."""
-    known = {"submission": record.submission, "correct": False, "cause": record.reason}
-    return dict.fromkeys(FIELDS, "") | known | {"result": "not graded"}
+    verdict = {"correct": False, "cause": record.reason, "result": "not graded"}
+    return {"submission": record.submission, **verdict}
 
 
 def _examples(run: GradedRun) -> list[str]:
@@ -182,10 +182,8 @@ def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
     )
     yield from (f"  {text}" for text in describe_measurements(runs))
     yield from coverage(runs)
-    for run in runs:
+    for run in record.failures(fault):
         verdict, outcome = run.verdict, run.outcome
-        if verdict.correct:
-            continue
         if search := failure(run):
             yield from (f"  {line}" for line in story(search))
             yield f"  {plain(verdict.cause)}"

@@ -18,9 +18,9 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from traceback import format_exc
-from typing import Any
 
 import psutil
 from redis.exceptions import RedisError
@@ -102,26 +102,25 @@ class Sandbox:
         log = read_as(self._task.user, installation.LOG)
         report = self._report(installation.REPORT)
         traceback = output.traceback or log.traceback
-        found = self._found()
-        redis_error = found.pop("ended")
+        found = self._final_state()
+        redis_error = found.ended
         ended = (explain_missing(traceback) if ended or report else "") or report or ended
         # If only pending files remain, the workers may simply have assumed that the job was done.
-        is_unfinished = found.get("unread") or not found.get("group", True)
+        is_unfinished = found.unread or not found.group
         if is_unfinished and not left and self._was_hit_by_restart(traceback):
             unmet = [*unmet, "No worker survived the Redis restart."]
         if redis_error:
             ended = f"{redis_error.rstrip('.')}. {ended}" if ended else redis_error
         errors = self._redis.errors
-        return Outcome(
+        return replace(
+            found,
             ended=ended,
             seconds=round(seconds, 1),
             memory=self._limits.memory,
-            **{"counts": _printed(output.text), **found},
+            counts=found.counts or _printed(output.text),
             workers=left,
             broken=self._nemesis.done,
-            refused=self._limits.refused(
-                could_not_fork=output.could_not_fork or log.could_not_fork
-            ),
+            refused=self._limits.refused(output, log),
             output=output.text + log.text,
             at_work=at_work and not redis_error,
             traceback=traceback,
@@ -179,36 +178,24 @@ class Sandbox:
                     for worker in workers(processes(task.user), client):
                         worker.kill()
 
-    def _found(self) -> dict[str, Any]:
-        """Read the final state from Redis, and return it as a dict of `Outcome` fields.
-
-        If reading fails, the error message is stored under the key "ended".
-        """
+    def _final_state(self) -> Outcome:
+        """Read the stream and the counts from Redis. If that fails, ``ended`` says why."""
         self._redis.start()
         if reason := self._redis.wait_for_response():
-            return {"ended": reason}
+            return Outcome(reason, 0.0)
         try:
-            entries = vars(self._redis.entries()) | {"deliveries": self._redis.deliveries()}
+            stream = {**vars(self._redis.entries()), "deliveries": self._redis.deliveries()}
             counts, mistake = self._redis.counts(self._count, self._task.memory // 2)
         except (RedisError, TooLarge) as error:
-            return {"ended": f"Cannot read the counts: {error}", "grader_failed": True}
-        return {
-            "ended": mistake,
-            **entries,
-            **({"counts": counts, "complete": True} if counts else {}),
-        }
+            return Outcome(f"Cannot read the counts: {error}", 0.0, grader_failed=True)
+        return Outcome(mistake, 0.0, counts=counts, complete=bool(counts), **stream)
 
 
 def _check(task: Task, python: str, server: str) -> None:
     """Exit with an error if the submission's user cannot run Python or Redis."""
     for command in ([python, "-c", "import redis"], [server, "--version"]):
-        done = subprocess.run(
-            as_user(task.user, *command),
-            env=installation.variables(),
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        words, variables = as_user(task.user, *command), installation.variables()
+        done = subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
         if done.returncode:
             sys.exit(f"The sandbox user cannot run {command[0]}: {done.stderr}")
 

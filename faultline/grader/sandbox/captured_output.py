@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+import signal
 import subprocess
 import threading
 import time
 from io import BufferedReader
 from typing import cast
 
-from faultline.grader.sandbox.user_processes import as_user, processes, request_stacks
+from faultline.grader.sandbox.user_processes import as_user, processes, send_signal
 
 #: How many bytes to keep from each end of the output, and from the traceback.
 KEPT_BYTES, TRACEBACK_BYTES = 2000, 16_000
@@ -142,7 +143,7 @@ def error_replies(user: int) -> list[str]:
 
 def stacks(user: int) -> str:
     """Ask the submission's processes where they are, and return the first few different stacks."""
-    request_stacks(processes(user))
+    send_signal(processes(user), signal.SIGURG)  # programs other than Python ignore it
     time.sleep(0.5)
     found: dict[str, str] = {}
     for text in read_as(user, STACKS).text.split("\n\n"):

@@ -6,7 +6,6 @@ Submissions use either the course's current layout (config.json) or its older on
 from __future__ import annotations
 
 import ast
-import codecs
 import glob
 import json
 import os
@@ -34,11 +33,6 @@ NAMES = {"IN": STREAM, "FNAME": "fname", "COUNT": "count"}
 #: Files larger than this many bytes are assumed to be data, and are symlinked instead of copied.
 LARGE = 1 << 20
 LIBRARY = "mylib.lua"
-_MARKS = {
-    codecs.BOM_UTF8: "utf-8-sig",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 
 
 class CannotInstall(Exception):
@@ -66,10 +60,7 @@ def _settings(task: Task) -> dict[str, Any]:
 
 
 def client_arguments(task: Task) -> list[str]:
-    """Return the Python arguments that start the client.
-
-    The grader's client is used unless the task asks for the submission's own client.py.
-    """
+    """Return the Python arguments that start the grader's client, or the submission's own."""
     if task.keep_client:
         return ["client.py"]
     own = {"FAULT": task.fault, "OLDER": has_older_layout(), "IN": STREAM}
@@ -227,11 +218,5 @@ def _load(redis: Any, source: bytes) -> str:
 
 def _as_utf8(source: bytes) -> bytes:
     """Convert source code to UTF-8 without a byte order mark."""
-    for mark, encoding in _MARKS.items():
-        if source.startswith(mark):
-            return source.decode(encoding, errors="replace").encode()
-    if source[1:2] == b"\0":
-        return source.decode("utf-16-le", errors="replace").encode()
-    if source[:1] == b"\0":
-        return source.decode("utf-16-be", errors="replace").encode()
-    return source
+    encoding = json.detect_encoding(source)  # this works for any text that starts with ASCII
+    return source if encoding == "utf-8" else source.decode(encoding, errors="replace").encode()

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import psutil
 
+from faultline.grader.sandbox.captured_output import Output
 from faultline.grader.sandbox.installation import HOME, variables
 from faultline.grader.sandbox.redis_service import FOLDER
 from faultline.grader.sandbox.sandbox_messages import SEARCHES, Task
@@ -58,14 +59,11 @@ class Limits:
             return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
         return ""
 
-    def refused(self, *, could_not_fork: bool) -> list[str]:
-        """List the actions that the sandbox blocked.
-
-        Set ``could_not_fork`` if the submission failed to start a process or thread. This flag is
-        needed because polling can miss a brief spike in the number of processes.
-        """
+    def refused(self, *outputs: Output) -> list[str]:
+        """List the actions that the sandbox blocked."""
         refused = self._reached | _escape_attempts()
-        if could_not_fork:
+        # Polling can miss a brief spike in the number of processes.
+        if any(output.could_not_fork for output in outputs):
             refused.add(self._too_many)
         return sorted(refused)
 

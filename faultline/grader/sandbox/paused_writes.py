@@ -84,7 +84,8 @@ class Writes:
 
         Return None if no worker is committing.
         """
-        writes = commit_commands(self._redis)
+        # These commands can store counts.
+        writes = {*self._redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
         paused: list[psutil.Process] = []
         try:
             for tries_left in reversed(range(TRIES)):
@@ -186,11 +187,6 @@ class Writes:
         for row in self._redis.client.client_list():
             if _port(row) == port and row["cmd"] in ("zincrby", "zadd") and "x" not in row["flags"]:
                 self.single_write = row["cmd"].upper()
-
-
-def commit_commands(redis: RedisService) -> set[str]:
-    """Return the lowercase names of the commands that can store counts."""
-    return {*redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
 
 
 def _port(row: dict[str, str]) -> str:

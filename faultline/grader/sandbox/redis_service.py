@@ -11,7 +11,7 @@ import socketserver
 import subprocess
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -29,8 +29,6 @@ FOLDER = Path("/var/lib/redis")
 SOCKET = "/run/redis.sock"
 #: The stream name that the course uses.
 STREAM = "files"
-#: The `docker` and `systemctl` subcommands that start, stop and restart Redis.
-STARTS, STOPS, RESTARTS = ("start", "run"), ("stop", "kill"), ("restart",)
 #: The timeouts for Redis to start, and to stop or respond. The latter matches `docker stop`.
 START_SECONDS, TIMEOUT_SECONDS = 60.0, 10.0
 #: The maximum number of unread entries to count, and of pending entries to inspect.
@@ -155,14 +153,12 @@ class RedisService:
             self._should_run = False
             if self._process:
                 self._process.send_signal(number)
-                try:
+                with suppress(subprocess.TimeoutExpired):
                     self._process.wait(TIMEOUT_SECONDS)
-                except subprocess.TimeoutExpired:
-                    self._process.kill()
-                    self._process.wait()
-                # A background save would outlive a killed server and overwrite its checkpoint.
+                # Kill the whole group, or a background save could overwrite the checkpoint.
                 with suppress(ProcessLookupError):
                     os.killpg(self._process.pid, signal.SIGKILL)
+                self._process.wait()
                 self._process = None
 
     def restart(self, number: signal.Signals = signal.SIGTERM) -> None:
@@ -250,18 +246,19 @@ class RedisService:
 
     def serve(self) -> None:
         """Handle requests from the `docker` and `systemctl` stand-ins in a background thread."""
-        service = self
+        actions: dict[str, Callable[[], None]] = {
+            "start": self.start,
+            "run": self.start,
+            "stop": self.stop,
+            "kill": lambda: self.stop(signal.SIGKILL),
+            "restart": self.restart,
+        }
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
                 words = self.rfile.readline().decode(errors="replace").split()
-                verb = next((word for word in words if word in STARTS + STOPS + RESTARTS), "")
-                if verb in STOPS:
-                    service.stop(signal.SIGKILL if verb == "kill" else signal.SIGTERM)
-                elif verb in RESTARTS:
-                    service.restart()
-                elif verb:
-                    service.start()
+                if verbs := [word for word in words if word in actions]:
+                    actions[verbs[0]]()
                 self.wfile.write(b"0\n")
 
         server = socketserver.ThreadingUnixStreamServer(SOCKET, Handler)

@@ -36,8 +36,8 @@ FILES["big"] = "big", "the elk the " + " ".join(map("".join, product("klmnopqrst
 NO_FAULTS = ("none", "one-worker", "healthy")
 #: The entries in FAULTS whose runs report timings.
 TIMED = ("healthy", "partition")
-#: The name and description of the tokenization test, which is reported alongside the fault tests.
-WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count"
+#: The name of the tokenization test, which is reported alongside the fault tests.
+WORDS = "words"
 #: Reported in place of the list of faults if there was no opportunity to inject one.
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
@@ -50,15 +50,6 @@ MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE)
 NO_CHECKPOINT = "The submission never saved a checkpoint"
 #: The prefix of `Outcome.ended` when the client did not finish in time.
 TIMED_OUT = "The run timed out"
-#: The faults that are tested by default, and for each lab.
-DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
-LABS = {
-    1: ("one-worker", "none"),
-    2: ("none", "crash", "slow", SEARCH),
-    3: ("stream",),
-    4: ("redis",),
-    5: (*LAB_5, SEARCH),
-}
 #: The number of input files that the longest test in lab 5 needs.
 MIN_FILES = 36
 #: The number of (normal, crashing, slow) workers for each fault. The default is 8 normal workers.
@@ -91,10 +82,10 @@ class Task:
     data: str
     seconds: float
     user: int
-    memory: int
-    processes: int
-    disk: int
-    seed: int
+    memory: int = 2 << 30
+    processes: int = 100
+    disk: int = 256 << 20
+    seed: int = 1
     keep_client: bool = False
     doubled: bool = False
     markers: dict[str, tuple[str, int]] = field(default_factory=dict)

@@ -93,19 +93,15 @@ def descendants(pid: int) -> set[psutil.Process]:
 
 
 def suspend(of: Iterable[psutil.Process]) -> None:
-    _send(of, signal.SIGSTOP)
+    send_signal(of, signal.SIGSTOP)
 
 
 def resume(of: Iterable[psutil.Process]) -> None:
-    _send(of, signal.SIGCONT)
-
-
-def request_stacks(of: Iterable[psutil.Process]) -> None:
-    _send(of, signal.SIGURG)  # programs other than Python ignore it
+    send_signal(of, signal.SIGCONT)
 
 
 def kill(of: Iterable[psutil.Process]) -> None:
-    _send(of, signal.SIGKILL)
+    send_signal(of, signal.SIGKILL)
 
 
 def kill_all(user: int) -> None:
@@ -116,7 +112,7 @@ def kill_all(user: int) -> None:
         kill(left)
 
 
-def _send(of: Iterable[psutil.Process], number: signal.Signals) -> None:
+def send_signal(of: Iterable[psutil.Process], number: signal.Signals) -> None:
     for process in of:
         with suppress(psutil.NoSuchProcess):
             process.send_signal(number)

@@ -15,7 +15,7 @@ from typing import Any
 
 import psutil
 
-from faultline.faults.network.topology import Cuts, isolate
+from faultline.faults.network.topology import isolate
 from faultline.grader.sandbox import installation, load
 from faultline.grader.sandbox.lab5.driver_process import Driver, Reply
 from faultline.grader.sandbox.lab5.network import ADDRESSES, SWITCH, Network
@@ -90,7 +90,7 @@ class Cluster:
         installation.install(task)
         self.task = task
         self.limits = Limits(task)
-        self.network = Network()
+        self.network = Network(task.seconds)
         self.collector = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self.collector.stdin  # noqa: S101 - narrows the type
         self.hosts: dict[str, Host] = {}
@@ -98,12 +98,11 @@ class Cluster:
             for name, address in ADDRESSES.items():
                 redis = RedisService(server, task.user + 1, address)
                 with self.network.inside(name):
-                    programs = [
-                        Driver(self.limits, python, name, output.fileno()) for _ in range(2)
-                    ]
+                    driver = Driver(self.limits, python, name, output.fileno())
+                    reader = Driver(self.limits, python, name, output.fileno())
                     redis.start()
                 self.library_error = installation.load_library(redis.client)
-                self.hosts[name] = Host(redis, *programs)
+                self.hosts[name] = Host(redis, driver, reader)
         self.began = self._checked = time.monotonic()
         self.unused = deque(task.markers)
         self.added: list[str] = []
@@ -237,11 +236,6 @@ class Cluster:
         self.add(each=each)
         self.finish()
 
-    def cut(self, cuts: Cuts, *, is_noted: bool = True) -> None:
-        self.network.cut(cuts, self.task.seconds)
-        if is_noted:
-            self.note(_describe(cuts))
-
     def heal(self) -> None:
         """End the partition, after closing the connections that clients gave up on.
 
@@ -256,15 +250,6 @@ class Cluster:
                 if row["addr"] not in still_open and not row["addr"].startswith((SWITCH, "[")):
                     self.hosts[name].redis.client.client_kill_filter(_id=row["id"])
         self.network.heal()
-
-
-def _describe(cuts: Cuts) -> str:
-    if cuts == isolate(HOSTS, HOSTS):
-        return "all three hosts cut off from each other"
-    for host in HOSTS:
-        if cuts == isolate(HOSTS, [host]):
-            return f"{host} cut off"
-    return "packets dropped " + format_list(f"from {a} to {b}" for a, b in sorted(cuts))
 
 
 class Replicas:
@@ -319,7 +304,7 @@ class Replicas:
 
     def _agree_in_isolation(self) -> bool:
         # Isolate the hosts, so that a reader cannot fill in gaps from another server.
-        self._cluster.cut(isolate(HOSTS, HOSTS), is_noted=False)
+        self._cluster.network.cut(isolate(HOSTS, HOSTS))
         result = not self._differ()
         self._cluster.heal()
         return result

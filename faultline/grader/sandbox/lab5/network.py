@@ -23,9 +23,10 @@ LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
 
 
 class Network:
-    """The hosts' network namespaces. ``cuts`` holds the links that are currently cut."""
+    """The hosts' network namespaces. ``cuts`` holds the cut links, which heal after ``seconds``."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
         self.cuts: Cuts = frozenset()
         self._rules: dict[str, list[iptables.Rule]] = {}
         self._switch = _current_namespace()
@@ -53,7 +54,7 @@ class Network:
         finally:
             _check(LIBC.setns(self._switch, CLONE_NEWNET))
 
-    def cut(self, cuts: Cuts, seconds: float) -> None:
+    def cut(self, cuts: Cuts) -> None:
         """Drop the packets for each (sender, receiver) pair, as `fab partition` does."""
         self.cuts = cuts
         for sender, receiver in sorted(cuts):
@@ -63,7 +64,7 @@ class Network:
             self._rules.setdefault(receiver, []).append(rule)
         for host, rules in self._rules.items():
             with self.inside(host):
-                iptables.add(*FAULT, rules, time.time() + seconds)
+                iptables.add(*FAULT, rules, time.time() + self._seconds)
 
     def heal(self) -> None:
         for host, rules in self._rules.items():

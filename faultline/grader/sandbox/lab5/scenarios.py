@@ -36,6 +36,7 @@ from faultline.grader.sandbox.sandbox_messages import (
     Task,
 )
 from faultline.grader.sandbox.user_processes import kill_all, resume, suspend
+from faultline_common.reporting.formats import format_list
 
 #: After this long, the timed job is no longer repeated.
 COMPARISON_SECONDS = 5.0
@@ -127,7 +128,7 @@ def rollback(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None
     suspend(victim.workers())
     victim.redis.stop(SIGKILL)
     victim.redis.dump.write_bytes(checkpoint)  # the submission may have saved a newer one
-    cluster.cut(isolate(HOSTS, [name]), is_noted=False)  # so that it cannot catch up unobserved
+    cluster.network.cut(isolate(HOSTS, [name]))  # so that it cannot catch up unobserved
     with cluster.network.inside(name):
         victim.redis.start()
     cluster.note(f"server on {name} killed and restarted from that checkpoint")
@@ -140,11 +141,21 @@ def rollback(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None
 
 def _diverge(cluster: Cluster, replicas: Replicas, cuts: Cuts) -> int:
     """Count files on every host during a partition. Return how many copies of files are missing."""
-    cluster.cut(cuts)
+    cluster.network.cut(cuts)
+    cluster.note(_describe(cuts))
     cluster.count()
     missing = replicas.observe("During a partition")
     cluster.heal()
     return missing
+
+
+def _describe(cuts: Cuts) -> str:
+    if cuts == isolate(HOSTS, HOSTS):
+        return "all three hosts cut off from each other"
+    for host in HOSTS:
+        if cuts == isolate(HOSTS, [host]):
+            return f"{host} cut off"
+    return "packets dropped " + format_list(f"from {a} to {b}" for a, b in sorted(cuts))
 
 
 TESTS = {test.__name__: test for test in (healthy, partition, repeated, rollback)}
@@ -174,7 +185,7 @@ def run(task: Task, python: str, server: str) -> Outcome:
     refused = set()
     for host in HOSTS:
         with cluster.network.inside(host):
-            refused.update(cluster.limits.refused(could_not_fork=output.could_not_fork))
+            refused.update(cluster.limits.refused(output))
     if not (failure or replicas.have_diverged or task.fault in NO_FAULTS):
         cluster.broken.append(NO_DIVERGENCE)
     outcome = Outcome(

@@ -53,10 +53,8 @@ class Searcher:
         for plan in schedules.two_rounds() if (task.fault, task.lab) == (SEARCH, 5) else ():
             yield "with two partitions", plan
         for number in range(task.schedules if task.fault == SEARCH else 0):
-            yield (
-                f"at random (seed {task.seed})",
-                partial(schedules.at_random, f"{task.seed} {number}"),
-            )
+            plan = partial(schedules.at_random, f"{task.seed} {number}")
+            yield f"at random (seed {task.seed})", plan
 
     def _rehearse(self, plan: Plan) -> World:
         with World(self._setup) as world:

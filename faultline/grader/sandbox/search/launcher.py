@@ -59,11 +59,9 @@ def run(task: Task, python: str, server: str) -> Outcome:
             library_error = installation.load_library(redis.client)
     settings = dict(task=vars(task), lanes=lanes, folder=str(FOLDER), paths=paths, count=count)  # noqa: C408
     words = ["env", "PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:/greenlet"]
+    _, client_settings = installation.client_arguments(replace(task, keep_client=False))
     words += [python, "-P", "-m", "faultline.grader.sandbox.search"]
-    words += [
-        installation.client_arguments(replace(task, keep_client=False))[1],
-        json.dumps(settings),
-    ]
+    words += [client_settings, json.dumps(settings)]
     limits, reason = Limits(task), ""
     with tempfile.TemporaryFile() as file:
         search = limits.start(*words, stdin=file.fileno(), stdout=subprocess.PIPE)
@@ -80,9 +78,7 @@ def run(task: Task, python: str, server: str) -> Outcome:
             found = msgspec.convert(json.loads(file.read(MAX_RESULT)), Search)
         except (ValueError, msgspec.ValidationError):
             last = "".join(output.text.strip().splitlines()[-1:])
-            return replace(
-                _unknown(f"The search could not finish. {reason or last}"), output=output.text
-            )
+            return _unknown(f"The search could not finish. {reason or last}", output.text)
     if found["result"] == "wrong" and library_error:
         found["cause"] += f" Redis rejected {library_error}"
     if found["result"] == "wrong" and task.keep_client:
@@ -92,5 +88,5 @@ def run(task: Task, python: str, server: str) -> Outcome:
     return Outcome("", seconds, limits.memory, output=text, search=found)
 
 
-def _unknown(reason: str) -> Outcome:
-    return Outcome(reason, 0.0, grader_failed=True)
+def _unknown(reason: str, output: str = "") -> Outcome:
+    return Outcome(reason, 0.0, output=output, grader_failed=True)

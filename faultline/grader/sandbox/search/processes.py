@@ -214,9 +214,8 @@ class Process(scheduler.Process):
         if self.returncode is None:
             self._activate()
             logging.disable()
-            self.tasks += [
-                one for one in self.threads if one and one not in self.tasks
-            ]  # see fork()
+            # Include the threads that fork() left behind.
+            self.tasks += [one for one in self.threads if one and one not in self.tasks]
             super().kill(returncode)
             logging.disable(logging.NOTSET)
             self.requests.clear()

@@ -205,10 +205,8 @@ class Link:
                 raise TimeoutError("timed out")
             if not seconds or request.reply not in (b"*-1\r\n", b"$-1\r\n", b"_\r\n"):
                 return request.reply
-            left, seen = (
-                began + min(seconds, patience) - process.clock.monotonic(),
-                self.server.changes,
-            )
+            left = began + min(seconds, patience) - process.clock.monotonic()
+            seen = self.server.changes
             if left <= 0 or not task.wait(left, lambda: self.server.changes != seen):  # noqa: B023
                 if seconds > patience:
                     raise TimeoutError("timed out")

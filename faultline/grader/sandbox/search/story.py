@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import linecache
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
 from faultline.grader.sandbox.sandbox_messages import FILES, Replica, Step
@@ -48,7 +49,7 @@ class NarratedWorld(World):
         super().__init__(setup, is_patient=True)
         self.steps: list[Step] = []
         self._is_recording = self._is_ending = False
-        self._states: dict[str, tuple[bytes, Replica]] = {}
+        self._keys: dict[str, dict[str, list[str]]] = {}
         self._dumps: list[tuple[str, bytes, Replica]] = []
         #: Each process's steps since it last changed anything or slept. They may just be polling.
         self._unsure: dict[Process, list[Step]] = {}
@@ -74,11 +75,8 @@ class NarratedWorld(World):
             if who.is_quiet() and text != "exits":
                 return
             self._unsure.pop(who, None)
-            who = (
-                who.name.replace("driver", "repair")
-                if "repair" in text or who.call is repair
-                else who.name
-            )
+            is_repair = "repair" in text or who.call is repair
+            who = who.name.replace("driver", "repair") if is_repair else who.name
         lines = []
         for place in [*where][:4]:
             path, _, number = place.rpartition(":")
@@ -110,10 +108,10 @@ class NarratedWorld(World):
                 values = sorted(value) if kind == b"set" else value
                 values = values if isinstance(values, list) else [values]
                 keys[text(key, WORD)] = items or [text(one) for one in values[:30]]
-            if host not in self._states or keys != self._states[host][1]["keys"]:
+            if keys != self._keys.get(host):
                 replica = self.steps[-1]["replicas"][host] = Replica(keys=keys, counts={})
-                self._states[host] = server.save(), replica
-                self._dumps.append((host, *self._states[host]))
+                self._keys[host] = keys
+                self._dumps.append((host, server.save(), replica))
 
     def story(self) -> list[Step]:
         """Return the steps that matter. Reading their counts ends the world."""
@@ -135,10 +133,8 @@ class NarratedWorld(World):
         for host, checkpoint, replica in self._dumps:
             if id(replica) in shown and host in self._drivers:
                 self.servers[host].restart(checkpoint)
-                try:
+                with suppress(Failure):
                     replica["counts"] = self.read(host)
-                except Failure:
-                    replica["counts"] = {}
         return steps
 
     def conclusion(self) -> str:

@@ -194,9 +194,8 @@ class World:
         title = f"worker {name[3:]} on {name[:2]}"
         if name in self.processes:
             self.note(title, "is replaced by a new process")
-        self.processes[name] = Process(
-            self.system, name[:2], title, self._drive, *self.workers[name]
-        )
+        driver, fork = self.workers[name]
+        self.processes[name] = Process(self.system, driver.host, title, self._drive, driver, fork)
         return self.processes[name]
 
     def _advance(self, process: Process) -> bool:
@@ -270,9 +269,8 @@ class World:
             self.note(process, "is here when the grader gives up", process.where())
             raise Failure(f"{what} did not return on {process.host} within {patience:g} s.")
         if process.error or not is_done():
-            raise Failure(
-                f"{what} failed on {process.host}: {process.error or 'The process exited.'}"
-            )
+            reason = process.error or "The process exited."
+            raise Failure(f"{what} failed on {process.host}: {reason}")
 
     def _call(self, process: Process, what: str, call: Callable[[Any], Any]) -> Any:
         process.call = call
@@ -335,9 +333,8 @@ class World:
                 request = process.requests[thread := thread % len(process.requests)]
                 fault = choose(host := request.link.server.host)
                 self.places[len(self.actions) - 1] = host, request.commands[0][0], *request.where
-                self.actions[-1] += f":{fault or 'send'}:{thread}".removesuffix(":0").removesuffix(
-                    ":send"
-                )
+                action = f"{name}:{fault or 'send'}:{thread}"
+                self.actions[-1] = action.removesuffix(":0").removesuffix(":send")
                 self.clock.advance(ROUND_TRIP_SECONDS)
                 self._deliver(process, thread, fault)
                 self._advance(process)
