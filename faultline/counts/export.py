@@ -9,14 +9,14 @@ import json
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from faultline.counts.words import Counts, heading, host_states, with_job_state
 from faultline.jobs.progress.job_state import facts_of, job_state
 from faultline.jobs.progress.top_words import WordStream, tsv_stream, word_stream
-from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_size
 from faultline_common.reporting.output import BROKEN_PIPE
@@ -75,12 +75,9 @@ def export(
 
         def open_rows(host: Host) -> WordStream[bytes]:
             if file_format is TSV:
-                try:
+                with suppress(OutdatedHost):  # in that case, format the rows here
                     as_tsv = StreamTsv(job=name, limit=limit, repair=repair, tsv=True)
                     return stack.enter_context(tsv_stream(cluster, host, as_tsv))
-                except HostError as error:
-                    if not error.is_outdated:  # otherwise, format the rows here
-                        raise
             in_groups = StreamTop(job=name, limit=limit, repair=repair, groups=True)
             header, rows, groups = stack.enter_context(word_stream(cluster, host, in_groups))
             return WordStream(header, rows, (file_format.rows(*group).encode() for group in groups))

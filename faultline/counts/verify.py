@@ -15,9 +15,10 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from threading import Semaphore
-from typing import Any, NamedTuple, Required, TypedDict, cast
+from typing import Any, Required, TypedDict, cast
 
 import msgspec
 
@@ -29,14 +30,14 @@ from faultline.jobs.job_lookup import JobError, all_origins, require
 from faultline.jobs.mapreduce import job_output
 from faultline.jobs.progress import run_recording
 from faultline.jobs.progress.job_state import JobState, ask, facts_of, format_wait, job_state
-from faultline.wc_client.job_hosts import Answer, HostError, HostFile, JobHosts, host_file
+from faultline.wc_client.job_hosts import HostError, HostFile, JobHosts, OutdatedHost, host_file
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_duration, format_list, format_size, quote_word
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.waiting import attempts
 from faultline_common.wording import plural, sentence
 from provision.connect.contract import CommandFailed
-from provision.connect.hosts import results_or_raise
+from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import LOCAL, Host, Inventory
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ComparisonReply, HostState
@@ -48,8 +49,8 @@ from wc.verify import count_table
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
 
 Report = Callable[[str], None]
-#: Called with an origin, the bytes recounted so far, and the total bytes.
-RecountProgress = Callable[[str, int, int], None]
+#: Recounted words (see wc/verify/count_table.py), as bytes or in a file that all hosts can read.
+Table = bytes | HostFile
 
 
 class Verdict(TypedDict, total=False):
@@ -99,18 +100,6 @@ class Verdict(TypedDict, total=False):
     #: The files that match the input but were not counted, or None if the hosts or the output are
     #: too old to tell. Present if the counts match, except for streams and solutions.
     uncounted: UncountedFiles | None
-
-
-class _Recount(NamedTuple):
-    """The result of a recount, including the distinct and total word counts.
-
-    ``table`` contains the counts, either as bytes or as a file that all hosts can read. See
-    wc/verify/count_table.py for the format.
-    """
-
-    table: bytes | HostFile
-    words: int
-    tokens: int
 
 
 def verify(
@@ -179,40 +168,15 @@ def verify_job(
     answer |= cast(Verdict, version)
     if reason := _unfinished(state, replies):
         return answer | {"reason": reason}
-    if spec.tasks:
-        answer = cast(Verdict, {**version, **job_output.verify(cluster, spec, report)})
-        answer = _require_all_files(cluster, spec, answer, hosts, report)
-        return _require_saved(cluster, answer, hosts, report)
-    progress = _recount_reporter(outcomes, spec.origins, report)
     # After a change of mode, a host can have input files but no replica.
     owners = [h for h in cluster.inventory.hosts if h.name in set(spec.origins) - set(without)]
-    readers = list(dict.fromkeys([*hosts, *owners]))
-    with ExitStack() as files:
-        try:
-            expected = _recount_job(cluster, spec, progress, readers, files)
-        except (HostError, JobError) as error:
-            return answer | {"reason": _with_working_advice(cluster, spec, str(error))}
-        answer |= {"words": expected.words, "tokens": expected.tokens}
-        names = format_list(host.name for host in hosts)
-        report(f"comparing {plural(expected.words, 'distinct word')} with the counts on {names}")
-        compared = _compare_table(cluster, spec, expected.table, limit, hosts)
-    failures = []
-    for replica, result in compared.items():
-        if isinstance(result, HostError):
-            failures.append(str(result))
-            continue
-        answer["replicas"][replica] = {k: result[k] for k in ("merged", "published", "different")}
-        answer["differences"] += [[replica, *row] for row in result["differences"]]
-    wrong = [name for name, result in answer["replicas"].items() if result["different"]]
-    alike = len({result["different"] for result in answer["replicas"].values()}) == 1
-    if (
-        wrong
-        and alike
-        and (reason := _lost_input(cluster, spec, readers) or _changed_input(cluster, spec))
-    ):
-        wrong, failures = [], [reason]
-    verdict = verdicts.Verdict.of(wrong, failures).verdict
-    answer |= {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+    readers = hosts if spec.tasks else list(dict.fromkeys([*hosts, *owners]))
+    if spec.tasks:
+        answer = cast(Verdict, {**version, **job_output.verify(cluster, spec, report)})
+    else:
+        is_known = outcomes.keys() >= set(spec.origins)
+        size = sum(outcomes[origin]["bytes"] for origin in spec.origins) if is_known else None
+        answer = _Comparison(cluster, spec, hosts, readers, size, limit, report).run(answer)
     answer = _require_all_files(cluster, spec, answer, readers, report)
     return _require_saved(cluster, answer, hosts, report)
 
@@ -226,9 +190,9 @@ def _require_all_files(
     report("looking for files that were not counted")
     try:
         return with_uncounted(answer, uncounted_files.ask(cluster, spec, hosts))
+    except OutdatedHost:
+        return with_uncounted(answer, None)
     except HostError as error:
-        if error.is_outdated:
-            return with_uncounted(answer, None)
         reason = f"The counts match, but the input could not be listed again. {error}"
         return answer | {"verdict": verdicts.UNKNOWN, "reason": reason}
 
@@ -244,9 +208,7 @@ def _require_saved(
     def failure(host: Host) -> str:
         try:
             found = cluster.call(host, ListResults(save=True, job=job))
-        except HostError as error:
-            if not error.is_outdated:
-                raise
+        except OutdatedHost:
             return "" if durability == "log" else cluster.call(host, TakeCheckpoint())["error"]
         if found["saved"].get(job, []) >= [answer["revision"] or 0, 0]:
             return ""
@@ -298,151 +260,144 @@ def _unfinished(job: JobState | None, replies: dict[str, HostState]) -> str:
     return sentence(f"The job has not finished yet ({job.headline}). It is {waiting}")
 
 
-def _recount_reporter(
-    outcomes: dict[str, Answer], origins: Sequence[str], report: Report
-) -> RecountProgress:
-    """Return a function that takes the bytes recounted for one origin, and reports the total."""
-    read: dict[str, int] = {}
-    of_total = ""
-    if outcomes.keys() >= set(origins):  # otherwise, the size of the input is unknown
-        of_total = f" of {format_size(sum(outcomes[origin]['bytes'] for origin in origins))}"
+@dataclass
+class _Comparison:
+    """Recounts a job's input on ``readers``, and compares it with the replicas on ``hosts``."""
 
-    def update(origin: str, done: int, _total: int) -> None:
-        read[origin] = done
-        report(f"recounting the input: {format_size(sum(read.values()))}{of_total} read")
+    cluster: JobHosts
+    spec: JobSpec
+    hosts: Sequence[Host]
+    readers: Sequence[Host]
+    input_bytes: int | None
+    limit: int
+    report: Report
+    bytes_read: dict[str, int] = field(default_factory=dict)
 
-    return update
+    def run(self, answer: Verdict) -> Verdict:
+        """Return ``answer`` with the verdict, and up to ``limit`` differences for each replica."""
+        cluster, spec = self.cluster, self.spec
+        with ExitStack() as files:
+            try:
+                table, words, tokens = self._recount(files)
+            except (HostError, JobError) as error:
+                return answer | {"reason": _with_working_advice(cluster, spec, str(error))}
+            answer |= {"words": words, "tokens": tokens}
+            names = format_list(host.name for host in self.hosts)
+            self.report(f"comparing {plural(words, 'distinct word')} with the counts on {names}")
+            compared, errors = split_results(self._compare_all(table))
+        for name, result in compared.items():
+            answer["replicas"][name] = {k: result[k] for k in ("merged", "published", "different")}
+            answer["differences"] += [[name, *row] for row in result["differences"]]
+        failures = [str(error) for error in errors.values()]
+        wrong = [name for name, result in compared.items() if result["different"]]
+        alike = len({result["different"] for result in compared.values()}) == 1
+        if wrong and alike and (reason := self._lost_input() or _changed_input(cluster, spec)):
+            wrong, failures = [], [reason]
+        verdict = verdicts.Verdict.of(wrong, failures).verdict
+        return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
 
+    def _recount(self, files: ExitStack) -> tuple[Table, int, int]:
+        """Return the recounted words, the number of distinct words, and their total.
 
-def _recount_job(
-    cluster: JobHosts,
-    spec: JobSpec,
-    report: RecountProgress,
-    hosts: Sequence[Host],
-    files: ExitStack,
-) -> _Recount:
-    """Recount a job's input.
+        Local hosts share the same files and cores, so the first host does the whole recount. Using
+        more hosts would waste memory, because each would hold its own copy of most words.
+        """
+        cluster, first = self.cluster, self.readers[0]
+        if cluster.inventory.cluster.connection in LOCAL:
+            table = files.enter_context(host_file(cluster, first, "recount"))
+            # This fails on an outdated host or if a manifest is missing. Fall back to the slower
+            # method below, which also reports real errors.
+            with suppress(HostError):
+                request = Recount(job=self.spec.name, out=table.path, sum=self.spec.origins)
+                reply = cluster.call_with_progress(first, request, partial(self._show, ""))
+                return table, reply["words"], reply["tokens"]
+        counts: Counter[str] = Counter()
+        for shares in results_or_raise(cluster.on_all(self._recount_on, self.readers)).values():
+            for share in shares:
+                counts.update(msgspec.json.decode(share))
+        return b"".join(count_table.lines(counts)), len(counts), counts.total()
 
-    Local hosts share the same files and cores, so the first host does the whole recount. Using more
-    hosts would waste memory, because each would hold its own copy of most words.
+    def _recount_on(self, host: Host) -> list[bytes]:
+        """Recount a host's own files as JSON. The first reader also covers any missing origins.
 
-    Raises HostError if a host is unreachable or its recount fails.
-    """
-    if cluster.inventory.cluster.connection in LOCAL:
-        table = files.enter_context(host_file(cluster, hosts[0], "recount"))
-        # This fails on an outdated host or if a manifest is missing. Fall back to the slower method
-        # below, which also reports real errors.
-        with suppress(HostError):
-            request = Recount(job=spec.name, out=table.path, sum=spec.origins)
-            answer = cluster.call_with_progress(hosts[0], request, partial(report, ""))
-            return _Recount(table, answer["words"], answer["tokens"])
-    counts = _recount_shares(cluster, spec, report, hosts)
-    return _Recount(b"".join(count_table.lines(counts)), len(counts), counts.total())
-
-
-def _recount_shares(
-    cluster: JobHosts, spec: JobSpec, report: RecountProgress, hosts: Sequence[Host]
-) -> Counter[str]:
-    """Count the words in a job's input on the given hosts.
-
-    Raises HostError if a host is unreachable or its recount fails, or JobError if only other hosts
-    had some of the files.
-    """
-    # Each origin recounts its own files. The first host covers any origin that is not in `hosts`.
-    names = {host.name for host in hosts}
-    shares = {
-        origin: cluster.inventory.host(origin) if origin in names else hosts[0]
-        for origin in spec.origins
-    }
-
-    def count(host: Host) -> list[bytes]:
-        contents = []
-        for origin in [origin for origin, counter in shares.items() if counter == host]:
-            with host_file(cluster, host, "recount") as remote:
-                request = Recount(job=spec.name, out=remote.path, origin=origin)
+        Raises JobError if only a missing origin had some of the files.
+        """
+        readers, shares = {reader.name: reader for reader in self.readers}, []
+        for origin in [o for o in self.spec.origins if readers.get(o, self.readers[0]) == host]:
+            with host_file(self.cluster, host, "recount") as remote:
+                request = Recount(job=self.spec.name, out=remote.path, origin=origin)
                 try:
-                    cluster.call_with_progress(host, request, partial(report, origin))
+                    self.cluster.call_with_progress(host, request, partial(self._show, origin))
                 except HostError as error:
                     stands_in = origin != host.name and isinstance(error.__cause__, CommandFailed)
-                    if stands_in and (reason := _lost_input(cluster, spec, hosts)):
+                    if stands_in and (reason := self._lost_input()):
                         raise JobError(reason) from error
                     raise
-                contents.append(remote.get())
-        return contents
+                shares.append(remote.get())
+        return shares
 
-    total: Counter[str] = Counter()
-    for contents in results_or_raise(cluster.on_all(count, set(shares.values()))).values():
-        for content in contents:
-            total.update(msgspec.json.decode(content))
-    return total
+    def _show(self, origin: str, done: int, _total: int) -> None:
+        """Note how many bytes have been recounted for one origin, and report the total."""
+        self.bytes_read[origin] = done
+        read = format_size(sum(self.bytes_read.values()))
+        of_total = "" if self.input_bytes is None else f" of {format_size(self.input_bytes)}"
+        self.report(f"recounting the input: {read}{of_total} read")
 
+    def _compare_all(self, table: Table) -> dict[str, ComparisonReply | HostError]:
+        """Compare each replica with the expected counts in ``table``.
 
-def _compare_table(
-    cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
-) -> dict[str, ComparisonReply | HostError]:
-    """Compare each replica with the expected counts in ``table``.
+        Replicas are normally identical, so the first is compared word by word while the others
+        compute a digest of their counts. If the first is correct, replicas with the same digest are
+        correct too. All remaining replicas are then compared word by word.
+        """
+        # Each request loads a whole replica into memory, so limit how many run on one machine.
+        is_local = self.cluster.inventory.cluster.connection in LOCAL
+        turn = Semaphore(max(2, os.cpu_count() or 1) if is_local else len(self.hosts))
 
-    Replicas are normally identical, so the first is compared word by word while the others compute
-    a digest of their counts. If the first is correct, replicas with the same digest are correct
-    too. All remaining replicas are then compared word by word.
-    """
-    # Each request loads a whole replica into memory, so limit how many run on one machine.
-    is_local = cluster.inventory.cluster.connection in LOCAL
-    turn = Semaphore(max(2, os.cpu_count() or 1) if is_local else len(hosts))
+        def compare(host: Host) -> ComparisonReply:
+            with turn:
+                return self._compare(host, table)
 
-    def compare(host: Host) -> ComparisonReply:
-        with turn:
-            return _compare_replica(cluster, spec, table, limit, host)
+        def digest(host: Host) -> str:
+            with turn:
+                return self.cluster.call(host, DigestCounts(job=self.spec.name))["digest"]
 
-    def digest(host: Host) -> str:
-        with turn:
-            return cluster.call(host, DigestCounts(job=spec.name))["digest"]
+        first, *others = self.hosts
+        replies = self.cluster.on_all(lambda h: compare(h) if h == first else digest(h), self.hosts)
+        result = cast(ComparisonReply | HostError, replies[first.name])
+        correct = None if isinstance(result, HostError) else result.get("digest")
+        different = [host for host in others if replies[host.name] != correct]
+        return dict.fromkeys(replies, result) | self.cluster.on_all(compare, different)
 
-    first, *others = hosts
-    replies = cluster.on_all(lambda host: compare(host) if host == first else digest(host), hosts)
-    result = cast(ComparisonReply | HostError, replies[first.name])
-    correct = None if isinstance(result, HostError) else result.get("digest")
-    different = [host for host in others if replies[host.name] != correct]
-    return dict.fromkeys(replies, result) | cluster.on_all(compare, different)
+    def _compare(self, host: Host, table: Table) -> ComparisonReply:
+        """Compare one replica. A host that cannot read tables is sent the counts as JSON."""
+        request = partial(CompareCounts, job=self.spec.name, limit=self.limit)
 
-
-def _compare_replica(
-    cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, host: Host
-) -> ComparisonReply:
-    """Compare one replica. A host that cannot read tables is sent the counts as JSON instead."""
-
-    def send(expected: bytes | HostFile, *, is_table: bool) -> ComparisonReply:
-        with ExitStack() as files:
+        def send(expected: bytes | HostFile, *, is_table: bool) -> ComparisonReply:
             if isinstance(expected, HostFile):
-                file = expected
-            else:
-                file = files.enter_context(host_file(cluster, host, "expected"))
+                return self.cluster.call(host, request(expected=expected.path, table=is_table))
+            with host_file(self.cluster, host, "expected") as file:
                 file.put(expected)
-            request = CompareCounts(job=spec.name, expected=file.path, limit=limit, table=is_table)
-            return cluster.call(host, request)
+                return send(file, is_table=is_table)
 
-    try:
-        return send(table, is_table=True)
-    except HostError as error:
-        if not error.is_outdated:
-            raise
-    content = table if isinstance(table, bytes) else table.get()
-    counts = count_table.to_counter(count_table.columns(content.splitlines()))
-    return send(json.dumps(counts).encode(), is_table=False)
+        with suppress(OutdatedHost):
+            return send(table, is_table=True)
+        content = table if isinstance(table, bytes) else table.get()
+        counts = count_table.to_counter(count_table.columns(content.splitlines()))
+        return send(json.dumps(counts).encode(), is_table=False)
 
-
-def _lost_input(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> str:
-    """Return an explanation if ``hosts`` may never have had some of the input, or else ""."""
-    lost = sorted(set(spec.origins) - {host.name for host in hosts})
-    if spec.shared or not lost or cluster.inventory.cluster.connection in LOCAL:
-        return ""
-    listed = {host.name for host in cluster.inventory.hosts}
-    why = "was excluded" if lost[0] in listed else "is no longer in the inventory"
-    return (
-        f"The files on {lost[0]} cannot be recounted, because {lost[0]} {why} and"
-        f" {hosts[0].name} does not have the same files. To count only the files that remain, start"
-        " a new job."
-    )
+    def _lost_input(self) -> str:
+        """Return an explanation if the readers may never have had some of the input, or else ""."""
+        lost = sorted(set(self.spec.origins) - {host.name for host in self.readers})
+        if self.spec.shared or not lost or self.cluster.inventory.cluster.connection in LOCAL:
+            return ""
+        listed = {host.name for host in self.cluster.inventory.hosts}
+        why = "was excluded" if lost[0] in listed else "is no longer in the inventory"
+        return (
+            f"The files on {lost[0]} cannot be recounted, because {lost[0]} {why} and"
+            f" {self.readers[0].name} does not have the same files. To count only the files that"
+            " remain, start a new job."
+        )
 
 
 def _with_working_advice(cluster: JobHosts, spec: JobSpec, reason: str) -> str:

@@ -75,17 +75,17 @@ def count(
     """Look up the counts of specific words. ``hosts`` and ``each`` work as in `top`."""
     with JobHosts(inventory) as cluster:
         name, states = host_states(cluster, job)
-        found = cluster.call_first(hosts, CountWords(job=name, words=list(words)))
-        answer = with_job_state(found, job_state(name, states))
+        request = CountWords(job=name, words=list(words))
+        answer = with_job_state(cluster.call_first(hosts, request), job_state(name, states))
         if each:
-            answer["replicas"] = _count_on_each(cluster, name, words, hosts)
+            answer["replicas"] = _by_replica(cluster.call_each(hosts, request))
     return _result(answer)
 
 
 def _top_of_each(
     cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer]:
-    """Like `_count_on_each`, for every word that is among the most frequent on any replica.
+    """Return each replica's counts of the words that are among the most frequent on any of them.
 
     With no limit, this needs much more time and memory while the replicas differ.
     """
@@ -96,14 +96,8 @@ def _top_of_each(
     highest: Counter[str] = Counter()
     for words in lists:
         highest |= Counter(dict(words))
-    return _count_on_each(cluster, job, [word for word, _ in highest.most_common()], hosts)
-
-
-def _count_on_each(
-    cluster: JobHosts, job: str, words: Sequence[str], hosts: Sequence[Host]
-) -> dict[str, Answer]:
-    """Look up the counts of the given words on each replica. See ``replicas`` in Counts."""
-    return _by_replica(cluster.call_each(hosts, CountWords(job=job, words=list(words))))
+    request = CountWords(job=job, words=[word for word, _ in highest.most_common()])
+    return _by_replica(cluster.call_each(hosts, request))
 
 
 def _by_replica(answers: Mapping[str, Words | HostError]) -> dict[str, Answer]:

@@ -41,10 +41,13 @@ REMOVE_SECONDS = 30
 class HostError(ConnectorError):
     """A host is unreachable, or a command failed on it."""
 
-    def __init__(self, host: str, reason: object, exit_code: int | None = None) -> None:
-        self.is_outdated = exit_code == UNKNOWN_COMMAND
+    def __init__(self, host: str, reason: object) -> None:
         self.host, self.reason = host, str(reason).removeprefix(f"{host}: ")
         super().__init__(f"{host}: {self.reason}")
+
+
+class OutdatedHost(HostError):
+    """A host runs an older version of faultline, which does not know the request."""
 
 
 class JobHosts(Hosts):
@@ -180,13 +183,12 @@ class JobHosts(Hosts):
     def _run(self, host: Host, request: WordCountRequest[Any]) -> ShellResult:
         connector, (words, stdin) = self.connector(host), request.command_line()
         try:
-            try:
+            with suppress(NoServer):
                 return local_fork_server.run(
                     self.inventory, connector, words, stdin, request.timeout
                 )
-            except NoServer:
-                command = self._command(host, *words)
-                return connector.run(command, stdin=stdin, check=False, timeout=request.timeout)
+            command = self._command(host, *words)
+            return connector.run(command, stdin=stdin, check=False, timeout=request.timeout)
         except ConnectorError as error:
             raise HostError(host.name, error) from error
 
@@ -202,13 +204,14 @@ class JobHosts(Hosts):
 
 def _failure(host: Host, result: ShellResult) -> HostError:
     """Build the HostError for a failed command, suggesting a fix if the cause is known."""
+    if result.exit_code == UNKNOWN_COMMAND:
+        return OutdatedHost(host.name, OUTDATED)
     text = result.stderr.strip()
     if not text or text.startswith('{"'):  # a stream's last line may be data rather than an error
         text = f"The command failed with exit code {result.exit_code}."
     if text.startswith("Traceback"):  # only the last line is useful to the user
         text = text.splitlines()[-1]
-    known = {NO_PYTHON: NOT_PROVISIONED, UNKNOWN_COMMAND: OUTDATED}
-    return HostError(host.name, known.get(result.exit_code, text), result.exit_code)
+    return HostError(host.name, NOT_PROVISIONED if result.exit_code == NO_PYTHON else text)
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
@@ -25,13 +25,13 @@ from faultline.jobs.mapreduce import job_output
 from faultline.jobs.mapreduce.cluster_request import MapReduceRequest
 from faultline.jobs.plan_files import plan, size_of
 from faultline.jobs.progress import workers
-from faultline.jobs.progress.job_progress import Progress, follow, progress_bar
+from faultline.jobs.progress.job_progress import follow, progress_bar
 from faultline.jobs.progress.job_results import figures, summary_lines
 from faultline.jobs.progress.run_recording import try_to_record
 from faultline.jobs.run_map_reduce import Output
 from faultline.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
 from faultline.runs import recorded
-from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline.wc_client.job_hosts import Answer, HostError, JobHosts, OutdatedHost
 from faultline_common.files.redaction import printable
 from faultline_common.reporting.exit_codes import Detached
 from faultline_common.reporting.formats import format_list
@@ -39,7 +39,7 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.connect.contract import CommandFailed, ConnectionFailed, ConnectorError
 from provision.connect.factory import capabilities
-from provision.connect.hosts import results_or_raise
+from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import Host, Inventory
 from wc.errors import AppError
 from wc.jobs.findings import Findings
@@ -70,15 +70,17 @@ WHOLE = 4
 
 #: The Python version and architecture of each reachable host, by host name.
 Platforms = Mapping[str, PlatformReply]
+#: The size of a split in bytes, or "auto".
+Split = int | str
 
 
 def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:
-    begun: list[str] = []
     with JobHosts(inventory) as cluster:
+        runner = _Runner(cluster, job, listener)
         try:
-            summary = _run(cluster, job, listener, begun)
+            summary = runner.run()
         except KeyboardInterrupt:
-            if not begun:
+            if not runner.begun:
                 raise
             raise Detached(
                 f"The job is still running. Run the same command with --name {job.name} to follow "
@@ -89,104 +91,161 @@ def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) 
     return Result(cast(Output, summary), [job_summary.line(summary)])
 
 
-def _run(  # noqa: PLR0915
-    cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: list[str]
-) -> Answer:
-    """Run a map-reduce job and return its summary (see wc/mapreduce/job_summary.py).
+class _Runner:
+    """Takes one map-reduce job through both of its phases."""
 
-    Each phase's job name is added to ``begun`` just before the workers are allowed to start.
+    def __init__(self, cluster: JobHosts, request: MapReduceRequest, listener: Listener) -> None:
+        self.cluster, self.request, self.listener = cluster, request, listener
+        self.findings = Findings()
+        self.begun: list[str] = []  # the phases that the workers may have started
+        self.has_files = False  # whether an earlier attempt left its intermediate files
 
-    Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
-    started or its output cannot be written. A failed request to a host raises HostError, and other
-    local I/O failures raise OSError.
-    """
-    start = time.monotonic()
-    origins = cluster.inventory.origins
-    if is_local := job_output.is_output_local(cluster.inventory, request.tasks.output):
-        job_output.require_available(Path(request.tasks.output))
-    hosts, version = _platforms(cluster)
-    if existing := _latest_phase(cluster, request):
-        tasks, warnings = _tasks_to_resume(request, existing)
-    else:
-        tasks, warnings = old_jobs.tasks_for_hosts(request.tasks, version)
-        request = dataclasses.replace(request, tasks=tasks)
-    warnings = [*request.warnings, *warnings]
-    globs = request.input.split("\n")
-    opened = cluster.call_first(
-        origins, OpenTasks(tasks=tasks, publishes=not is_local, inputs=globs)
-    )
-    with _cleanup_on_error(cluster, request, begun, resumed=opened["known"]):
-        if existing and not opened["known"]:
-            raise _files_gone(existing.name)
-        if tasks.shipped and not existing:
-            _ship_app(cluster, request, hosts, listener)
-        app = _check_app(cluster, tasks, hosts)
-        tasks = replace(tasks, reader=app["reader"])
-        rows, findings = _inputs(cluster, opened["inputs"], tasks, listener)
-        files = [
-            InputFile._make([*row[:WHOLE], row[WHOLE] or not app["splittable"], False])
-            for row in rows
-        ]
-        wanted_maps = request.options["maps"]
-        warnings += job_summary.maps_warning(wanted_maps, files) + findings.uncommitted_notes()
-        if tasks.version >= 3 and app["combines"]:
-            warnings += _check_combiner(cluster, next(iter(hosts)), tasks, files)
+    def run(self) -> Answer:
+        """Run a map-reduce job and return its summary (see wc/mapreduce/job_summary.py).
 
-        def follow_tasks(
-            name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
-        ) -> SubmittedJob:
-            phase = request.phase(name, tasks, rows, split)
-            phase = dataclasses.replace(phase, utf16=findings.utf16, listed=findings.listed)
-            job = submit(cluster, phase, begun.append)
-            if job.attached and not opened["known"]:
-                raise _files_gone(job.name)
-            listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
-            with listener.live(progress_bar) as report:
-                progress = follow(cluster, job.spec, report, is_new=not job.attached)
-            _report_and_record(cluster, job, progress, listener)
-            return job
+        Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
+        started or its output cannot be written. A failed request to a host raises HostError, and
+        other local I/O failures raise OSError.
+        """
+        cluster, request, start = self.cluster, self.request, time.monotonic()
+        origins = cluster.inventory.origins
+        if is_local := job_output.is_output_local(cluster.inventory, request.tasks.output):
+            job_output.require_available(Path(request.tasks.output))
+        hosts, version = _platforms(cluster)
+        if existing := _latest_phase(cluster, request):
+            tasks, warnings = _tasks_to_resume(request, existing)
+        else:
+            tasks, warnings = old_jobs.tasks_for_hosts(request.tasks, version)
+            self.request = request = dataclasses.replace(request, tasks=tasks)
+        warnings = [*request.warnings, *warnings]
+        globs = request.input.split("\n")
+        opened = cluster.call_first(
+            origins, OpenTasks(tasks=tasks, publishes=not is_local, inputs=globs)
+        )
+        self.has_files = opened["known"]
+        with self._cleanup_on_error():
+            if existing and not self.has_files:
+                raise _files_gone(existing.name)
+            if tasks.shipped and not existing:
+                _ship_app(cluster, request, hosts, self.listener)
+            app = _check_app(cluster, tasks, hosts)
+            tasks = replace(tasks, reader=app["reader"])
+            rows = self._inputs(opened["inputs"], tasks)
+            files = [
+                InputFile._make([*row[:WHOLE], row[WHOLE] or not app["splittable"], False])
+                for row in rows
+            ]
+            wanted_maps = request.options["maps"]
+            warnings += job_summary.maps_warning(wanted_maps, files)
+            warnings += self.findings.uncommitted_notes()
+            if tasks.version >= 3 and app["combines"]:
+                warnings += self._check_combiner(next(iter(hosts)), tasks, files)
 
-        total = sum(map(size_of, rows))
-        split = total // wanted_maps + 1 if wanted_maps else "auto"
-        if not app["splittable"]:
-            least = split if isinstance(split, int) else SMALLEST_SPLIT
-            for row in rows:  # smaller files are never split anyway, and can share a task
-                row[WHOLE] |= size_of(row) > least
-        maps = follow_tasks(f"{request.name}-map", tasks, rows, split)
-        if maps.attached:
-            warnings += _ignored_changes(cluster, request, maps.spec, rows, split)
-        sizes = _map_counters(cluster, maps.name)
-        parts = [f"part-{number:05}" for number in range(tasks.reduces)]
-        rows = [[f"{tasks.folder}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts]
-        tasks = replace(tasks, kind="reduce", maps=maps.name)
-        reduces = follow_tasks(request.name, tasks, rows, "auto")
-        if tasks.shipped:
-            _save_app(cluster, reduces.spec, tasks, listener)
-        summary = _collect(cluster, tasks, reduces.name, request.name, app["escapes"])
-        cluster.call_first(origins, ClearTasks(tasks=tasks))
-    return {
-        "job": reduces.name,
-        "output": request.tasks.output,
-        "maps": summary.pop("maps"),
-        "reduces": tasks.reduces,
-        "seconds": round(time.monotonic() - start, 3),
-        **summary,
-        "warnings": [*summary["warnings"], *warnings],
-    }
+            total = sum(map(size_of, rows))
+            split = total // wanted_maps + 1 if wanted_maps else "auto"
+            if not app["splittable"]:
+                least = split if isinstance(split, int) else SMALLEST_SPLIT
+                for row in rows:  # smaller files are never split anyway, and can share a task
+                    row[WHOLE] |= size_of(row) > least
+            maps = self._run_phase(f"{request.name}-map", tasks, rows, split)
+            if maps.attached:
+                warnings += self._ignored_changes(maps.spec, rows, split)
+            sizes = _map_counters(cluster, maps.name)
+            parts = [f"part-{number:05}" for number in range(tasks.reduces)]
+            rows = [[f"{tasks.folder}/{name}", sizes[name], 0, "none", True] for name in parts]
+            tasks = replace(tasks, kind="reduce", maps=maps.name)
+            reduces = self._run_phase(request.name, tasks, rows, "auto")
+            if tasks.shipped:
+                _save_app(cluster, reduces.spec, tasks, self.listener)
+            summary = _collect(cluster, tasks, reduces.name, request.name, app["escapes"])
+            cluster.call_first(origins, ClearTasks(tasks=tasks))
+        return {
+            "job": reduces.name,
+            "output": request.tasks.output,
+            "maps": summary.pop("maps"),
+            "reduces": tasks.reduces,
+            "seconds": round(time.monotonic() - start, 3),
+            **summary,
+            "warnings": [*summary["warnings"], *warnings],
+        }
 
+    def _run_phase(self, name: str, tasks: Tasks, rows: list[Row], split: Split) -> SubmittedJob:
+        """Run the map or the reduce tasks, summarize them and record the run."""
+        cluster, listener = self.cluster, self.listener
+        phase = self.request.phase(name, tasks, rows, split)
+        phase = dataclasses.replace(phase, utf16=self.findings.utf16, listed=self.findings.listed)
+        job = submit(cluster, phase, self.begun.append)
+        if job.attached and not self.has_files:
+            raise _files_gone(job.name)
+        listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
+        with listener.live(progress_bar) as report:
+            progress = follow(cluster, job.spec, report, is_new=not job.attached)
+        data = recorded.ask(cluster, job.name, job.spec.created)
+        table = workers.lines(workers.of_run(data), listener.out)
+        for line in table + summary_lines(job.spec, progress):
+            listener.say(line)
+        results = {"complete": progress.complete, **figures(job.spec, progress)}
+        try_to_record(cluster, job.spec, results, listener, recorded_data=data)
+        if not progress.complete:
+            raise IncompleteJobError(
+                f"Job {job.name} produced no output because some tasks failed. Run "
+                f"`fab logs --job {job.name}` to see what the app printed."
+            )
+        return job
 
-def _check_combiner(
-    cluster: JobHosts, host: str, tasks: Tasks, files: list[InputFile]
-) -> list[str]:
-    """Return any warning about the combine function. Raises IncompleteJobError if it is wrong."""
-    chosen = cluster.inventory.host(host)
-    try:
-        answer = cluster.call(chosen, CheckCombiner(tasks=tasks, files=evenly(files)))
-    except HostError as error:  # If the app hangs or crashes, its tasks will explain why.
-        return [f"Cannot check the app's combine function. {error}"]
-    if "error" in answer:
-        raise IncompleteJobError(answer["error"])
-    return list(answer.get("warnings", ()))
+    @contextmanager
+    def _cleanup_on_error(self) -> Iterator[None]:
+        """Delete the intermediate files after an error, unless workers might still need them.
+
+        Once the workers have started, the files are only deleted if tasks fail permanently.
+        """
+        try:
+            yield
+        except BaseException as error:
+            cluster, tasks = self.cluster, self.request.tasks
+            if not (self.has_files or self.begun) or isinstance(error, IncompleteJobError):
+                try:
+                    cluster.call_first(cluster.inventory.origins, ClearTasks(tasks=tasks))
+                except HostError as problem:
+                    error.add_note(f"Could not remove {tasks.folder}: {problem}")
+            raise
+
+    def _inputs(self, globs: list[str], tasks: Tasks) -> list[Row]:
+        errors = "replace" if tasks.most_bad else tasks.errors  # The tasks can skip invalid lines.
+        reading, say = Reading(errors=errors, encoding=tasks.encoding), self.listener.say
+        listings = plan(self.cluster, "\n".join(globs), reading, True, self.findings, report=say)
+        return [row for listing in listings.values() for row in listing]
+
+    def _check_combiner(self, host: str, tasks: Tasks, files: list[InputFile]) -> list[str]:
+        """Return any warning about `combine`. Raises IncompleteJobError if it is wrong."""
+        chosen = self.cluster.inventory.host(host)
+        try:
+            answer = self.cluster.call(chosen, CheckCombiner(tasks=tasks, files=evenly(files)))
+        except HostError as error:  # If the app hangs or crashes, its tasks will explain why.
+            return [f"Cannot check the app's combine function. {error}"]
+        if "error" in answer:
+            raise IncompleteJobError(answer["error"])
+        return list(answer.get("warnings", ()))
+
+    def _ignored_changes(self, spec: JobSpec, rows: list[Row], split: Split) -> Iterator[str]:
+        """Describe the options and files that have changed since the map job ``spec`` started."""
+        cluster, name = self.cluster, self.request.name
+        remedy = "To start again, repeat the command with a new --name and --output."
+        if split not in ("auto", spec.split_bytes):
+            yield f"--maps was ignored, because job {name} has already started. {remedy}"
+        if self.request.options["no_speculation"] == spec.speculate:
+            started = "without" if spec.speculate else "with"
+            yield f"Job {name} was started {started} --no-speculation, which cannot be changed."
+        answers = cluster.call_each(cluster.origins(spec), ListFiles(job=spec.name)).values()
+        lists = [answer["files"] for answer in answers if not isinstance(answer, HostError)]
+        if len(lists) < len(spec.origins):
+            yield "Cannot check whether the input has changed, because a host is down."
+        elif changed := {(*row[:3],) for row in chain(*lists)} ^ {(*row[:3],) for row in rows}:
+            path = printable(min(changed)[0])
+            yield (
+                f"The output does not reflect the current input, because {path} was added, changed "
+                f"or removed after job {name} started. {remedy}"
+            )
 
 
 def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes: bool) -> Answer:
@@ -210,52 +269,6 @@ def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes
             f"command with --name {typed_name} to collect it."
         ) from error
     return summary
-
-
-@contextmanager
-def _cleanup_on_error(
-    cluster: JobHosts, request: MapReduceRequest, begun: list[str], *, resumed: bool
-) -> Iterator[None]:
-    """Delete the intermediate files after an error, unless workers might still need them.
-
-    A job's name must be added to ``begun`` just before the workers start. From then on, the files
-    are only deleted if tasks fail permanently.
-    """
-    try:
-        yield
-    except BaseException as error:
-        if not (resumed or begun) or isinstance(error, IncompleteJobError):
-            try:
-                cluster.call_first(cluster.inventory.origins, ClearTasks(tasks=request.tasks))
-            except HostError as problem:
-                error.add_note(f"Could not remove {request.tasks.folder}: {problem}")
-        raise
-
-
-def _inputs(
-    cluster: JobHosts, globs: list[str], tasks: Tasks, listener: Listener
-) -> tuple[list[Row], Findings]:
-    errors = "replace" if tasks.most_bad else tasks.errors  # The tasks can skip invalid lines.
-    reading, findings = Reading(errors=errors, encoding=tasks.encoding), Findings()
-    listings = plan(cluster, "\n".join(globs), reading, True, findings, report=listener.say)
-    return [row for listing in listings.values() for row in listing], findings
-
-
-def _report_and_record(
-    cluster: JobHosts, job: SubmittedJob, progress: Progress, listener: Listener
-) -> None:
-    """Summarize the job's tasks and record the run. Raises IncompleteJobError if tasks failed."""
-    data = recorded.ask(cluster, job.name, job.spec.created)
-    table = workers.lines(workers.of_run(data), listener.out)
-    for line in table + summary_lines(job.spec, progress):
-        listener.say(line)
-    results = {"complete": progress.complete, **figures(job.spec, progress)}
-    try_to_record(cluster, job.spec, results, listener, recorded_data=data)
-    if not progress.complete:
-        raise IncompleteJobError(
-            f"Job {job.name} produced no output because some tasks failed. Run "
-            f"`fab logs --job {job.name}` to see what the app printed."
-        )
 
 
 def _map_counters(cluster: JobHosts, job: str) -> Counter[str]:
@@ -299,31 +312,6 @@ def _files_gone(job: str) -> JobError:
     )
 
 
-def _ignored_changes(
-    cluster: JobHosts,
-    request: MapReduceRequest,
-    spec: JobSpec,
-    rows: Sequence[Row],
-    split: int | str,
-) -> Iterator[str]:
-    """Describe the options and input files that have changed since the map job ``spec`` started."""
-    remedy = "To start again, repeat the command with a new --name and --output."
-    if split not in ("auto", spec.split_bytes):
-        yield f"--maps was ignored, because job {request.name} has already started. {remedy}"
-    if request.options["no_speculation"] == spec.speculate:
-        started = "without" if spec.speculate else "with"
-        yield f"Job {request.name} was started {started} --no-speculation, which cannot be changed."
-    answers = cluster.call_each(cluster.origins(spec), ListFiles(job=spec.name)).values()
-    lists = [answer["files"] for answer in answers if not isinstance(answer, HostError)]
-    if len(lists) < len(spec.origins):
-        yield "Cannot check whether the input has changed, because a host is down."
-    elif changed := {(*row[:3],) for row in chain(*lists)} ^ {(*row[:3],) for row in rows}:
-        yield (
-            f"The output does not reflect the current input, because {printable(min(changed)[0])} "
-            f"was added, changed or removed after job {request.name} started. {remedy}"
-        )
-
-
 def _platforms(cluster: JobHosts) -> tuple[Platforms, int]:
     """Return the hosts' platforms, and the newest version of jobs that they can all run.
 
@@ -331,11 +319,9 @@ def _platforms(cluster: JobHosts) -> tuple[Platforms, int]:
     """
     answers = cluster.call_each(cluster.inventory.hosts, ReadPlatform(tasks=True))
     for answer in answers.values():
-        if isinstance(answer, HostError) and answer.is_outdated:
+        if isinstance(answer, OutdatedHost):
             raise answer
-    hosts = {name: answer for name, answer in answers.items() if not isinstance(answer, HostError)}
-    if not hosts:
-        results_or_raise(answers)
+    hosts = split_results(answers)[0] or results_or_raise(answers)
     return hosts, min(VERSION, *[answer["tasks"] for answer in hosts.values()])
 
 
@@ -392,12 +378,11 @@ def _check_app(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> AppReply:
     chosen = [*map(cluster.inventory.host, hosts)]
     if capabilities(cluster.inventory).is_local:  # the hosts have the same user, files and Python
         return cluster.call_first(chosen, CheckApp(tasks=tasks))
-    answers = cluster.call_each(chosen, CheckApp(tasks=tasks)).values()
-    loaded = [answer for answer in answers if not isinstance(answer, HostError)]
-    for error in (answer for answer in answers if isinstance(answer, HostError)):
+    loaded, errors = split_results(cluster.call_each(chosen, CheckApp(tasks=tasks)))
+    for error in errors.values():
         if not loaded or not isinstance(error.__cause__, ConnectionFailed):
             raise error
-    return loaded[0]
+    return next(iter(loaded.values()))
 
 
 def _save_app(cluster: JobHosts, spec: JobSpec, tasks: Tasks, listener: Listener) -> None:

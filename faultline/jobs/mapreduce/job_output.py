@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from faultline.history.verdict import UNKNOWN, Verdict
+from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline.jobs.job_lookup import JobError
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline_common.files.atomic_file import sync
@@ -106,13 +106,8 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
         return {**answer, "reason": str(error)}
     names = sorted(expected.keys() | actual.keys())
     differences = [name for name in names if expected.get(name) != actual.get(name)]
-    return {
-        **answer,
-        "verdict": Verdict.of(differences, ()).verdict,
-        "parts": len(expected),
-        "differences": differences,
-        "reason": "",
-    }
+    answer["verdict"] = INVALID if differences else VALID
+    return {**answer, "parts": len(expected), "differences": differences, "reason": ""}
 
 
 def is_output_local(inventory: Inventory, output: str) -> bool:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import json
 import marshal
 from collections.abc import Container, Generator, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from itertools import chain, repeat
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from faultline.jobs.option_values import ALL_WORDS
-from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
 from faultline_common.reporting.formats import SHOWN_WORD, printable
 from faultline_common.reporting.output import LongList
 from faultline_common.reporting.result import Verbatim
@@ -53,12 +53,9 @@ def ask_top(
 
     def ask(host: Host) -> TopWords:
         if not 0 < limit <= SHORT_LIST:
-            try:
-                with word_stream(cluster, host, in_groups) as stream:
-                    return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
-            except HostError as error:
-                if not error.is_outdated:  # otherwise, ask for the whole list at once
-                    raise
+            # An outdated host can only send the whole list at once.
+            with suppress(OutdatedHost), word_stream(cluster, host, in_groups) as stream:
+                return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
         return cluster.call(host, ReadTop(job=job, limit=limit, repair=repair))
 
     return cluster.first(ask, hosts)
