@@ -6,6 +6,8 @@ the revision is first prepared on all hosts and then activated.
 A changed file stays on the same host, so a single manifest both retracts its old splits and adds
 its new ones. Even after an interruption, each file's counts are therefore entirely old or entirely
 new. Rerunning the command completes the revision.
+
+All of the hosts must take part, so these functions raise HostError if a request to any host fails.
 """
 
 from __future__ import annotations
@@ -98,6 +100,22 @@ class Revision:
         return ", ".join(plural(count, noun) for noun, count in counts.items() if count)
 
 
+@dataclass
+class RevisionPlan:
+    """The files that each origin has counted, and the ones that it must retract and add."""
+
+    counted: dict[str, FilesReply]
+    retracted: dict[str, list[str]]
+    added: dict[str, list[Row]]
+    changes: Revision
+
+    @property
+    def is_empty(self) -> bool:
+        # If the origins' revisions differ, an earlier attempt was interrupted and must be finished.
+        revisions = {answer["revision"] for answer in self.counted.values()}
+        return not _sum(self.retracted) and not _sum(self.added) and len(revisions) == 1
+
+
 class Retried(TypedDict):
     """The result of retrying a job's failed splits."""
 
@@ -111,7 +129,6 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
     """Retract the counts of all matching files.
 
     Raises JobError if the job does not exist, no files match, or the counts cannot be retracted.
-    Raises HostError if a request to a host fails.
     """
     spec = _require_revisable(cluster, name)
     counted = _files(cluster, spec, pattern)
@@ -120,11 +137,10 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
     if (exact := input_patterns.escape_literals(pattern, paths)) != pattern:
         counted = _files(cluster, spec, exact)
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
-    # If the origins' revisions differ, an earlier attempt was interrupted and must be completed.
-    if not any(retracted.values()) and len(_revisions(counted)) == 1:
+    planned = RevisionPlan(counted, retracted, {}, Revision(retracted=_sum(retracted)))
+    if planned.is_empty:
         raise JobError(f"No file in job {spec.name} matches {format_globs(pattern)}.")
-    changes = Revision(retracted=_sum(retracted))
-    return spec, _revise(cluster, spec, counted, retracted, {}, changes), Findings()
+    return spec, _revise(cluster, spec, planned), Findings()
 
 
 def update(
@@ -134,8 +150,7 @@ def update(
 
     No revision is created if nothing has changed.
 
-    Raises JobError if the job does not exist or cannot be updated, or HostError if a request to a
-    host fails.
+    Raises JobError if the job does not exist or cannot be updated.
     """
     spec = _require_revisable(cluster, request.name)
     if request.input and not input_patterns.is_same(request.input, spec.input):
@@ -146,11 +161,11 @@ def update(
     require_same_options(request, spec)
     warn_of_ignored(request, spec, warn)
     findings = Findings()
-    counted, retracted, added, changes = _compare(cluster, spec, findings)
+    planned = compare_files(cluster, spec, findings)
     if findings.utf16:
-        old_jobs.require_utf16_support(spec, counted)
-    findings = findings.about({row[0] for rows in added.values() for row in rows})
-    return spec, _revise(cluster, spec, counted, retracted, added, changes), findings
+        old_jobs.require_utf16_support(spec, planned.counted)
+    findings = findings.about({row[0] for rows in planned.added.values() for row in rows})
+    return spec, _revise(cluster, spec, planned), findings
 
 
 def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
@@ -169,34 +184,14 @@ def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
     return Result(Retried(job=name, revived=revived), [text])
 
 
-def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
-    """Count the files added, changed or deleted since the job ran.
-
-    Raises HostError if a request to a host fails.
-    """
-    *_, changes = _compare(cluster, spec, Findings())
-    return changes
-
-
 def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
-    """List the job's files that may have changed despite having the same size and mtime.
-
-    Raises HostError if a host cannot be queried.
-    """
+    """List the job's files that may have changed despite having the same size and mtime."""
     answers = _files(cluster, spec).values()
     return sorted({path for answer in answers for path in answer.get("replaced", ())})
 
 
-def _compare(
-    cluster: JobHosts, spec: JobSpec, findings: Findings
-) -> tuple[dict[str, FilesReply], dict[str, list[str]], dict[str, list[Row]], Revision]:
-    """Compare the files that a job counted with the files now on disk.
-
-    Returns (counted files, files to retract, files to add, summary of changes). The first three are
-    keyed by origin.
-
-    Raises HostError if a request to a host fails.
-    """
+def compare_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> RevisionPlan:
+    """Compare the files that a job counted with the files now on disk."""
     counted = _files(cluster, spec)
     if spec.stream:
         old_jobs.require_stream_updates(spec, counted)
@@ -249,22 +244,15 @@ def _compare(
     for origin, rows in assign_files(new_shared, counting).items():
         added[origin] += rows
     changes = Revision(new=new, changed=changed, deleted=deleted, maybe_changed=maybe_changed)
-    return counted, retracted, added, changes
+    return RevisionPlan(counted, retracted, added, changes)
 
 
 def _sum(lists: dict[str, list[Any]]) -> int:
     return sum(map(len, lists.values()))
 
 
-def _revisions(counted: dict[str, FilesReply]) -> set[int]:
-    return {answer["revision"] for answer in counted.values()}
-
-
 def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, FilesReply]:
-    """Return the files that the job counted on each host, optionally filtered by globs.
-
-    Raises HostError if a request to a host fails.
-    """
+    """Return the files that the job counted on each host, optionally filtered by globs."""
     request = ListFiles(job=spec.name, input=without_secrets(globs))
     return results_or_raise(cluster.call_each(all_origins(cluster, spec), request))
 
@@ -279,26 +267,23 @@ def _require_revisable(cluster: JobHosts, name: str) -> JobSpec:
     return spec
 
 
-def _revise(
-    cluster: JobHosts,
-    spec: JobSpec,
-    counted: dict[str, FilesReply],
-    retracted: dict[str, list[str]],
-    added: dict[str, list[Row]],
-    changes: Revision,
-) -> Revision:
-    revisions = _revisions(counted)
-    if not _sum(retracted) and not _sum(added) and len(revisions) == 1:
-        return changes
-    _require_deltas(spec, _sum(retracted))
-    revision = max(revisions) + 1
+def _revise(cluster: JobHosts, spec: JobSpec, planned: RevisionPlan) -> Revision:
+    if planned.is_empty:
+        return planned.changes
+    if (files := _sum(planned.retracted)) and not spec.has_deltas:
+        raise JobError(
+            f"Cannot retract {plural(files, 'file')} from job {spec.name}, because "
+            f"--commit {spec.commit} does not keep per-split counts. The job was not changed. "
+            f"To recount from scratch, run `{_recount_command(spec)} --commit {spec.commit}`."
+        )
+    revision = max(answer["revision"] for answer in planned.counted.values()) + 1
 
     def prepare(host: Host) -> ReviseReply:
-        rows = added.get(host.name, [])
+        rows = planned.added.get(host.name, [])
         request = PrepareRevision(
             job=spec.name,
             revision=revision,
-            retracted=retracted.get(host.name, []),
+            retracted=planned.retracted.get(host.name, []),
             files=rows,
             share=files_per_split(rows, spec.reading),
         )
@@ -309,21 +294,8 @@ def _revise(
     retracts = {origin: answer["retracts"] for origin, answer in prepared.items()}
     _require_counts(cluster, spec, retracts)
     results_or_raise(cluster.call_each(hosts, ActivateJob(job=spec.name, revision=revision)))
-    return replace(
-        changes,
-        counted=sum(answer["counted"] for answer in prepared.values()),
-        retracted_splits=_sum(retracts),
-    )
-
-
-def _require_deltas(spec: JobSpec, files: int) -> None:
-    """Raise JobError if there are files to retract but the job keeps no per-split counts."""
-    if files and not spec.has_deltas:
-        raise JobError(
-            f"Cannot retract {plural(files, 'file')} from job {spec.name}, because "
-            f"--commit {spec.commit} does not keep per-split counts. The job was not changed. "
-            f"To recount from scratch, run `{_recount_command(spec)} --commit {spec.commit}`."
-        )
+    counted = sum(answer["counted"] for answer in prepared.values())
+    return replace(planned.changes, counted=counted, retracted_splits=_sum(retracts))
 
 
 def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[int]]) -> None:

@@ -17,7 +17,7 @@ from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow, progress_bar
 from faultline.jobs.progress.job_results import Figures, dead_lines, figures, summary_lines
 from faultline.jobs.progress.top_words import read_top_words, table
-from faultline.jobs.revise_job import Revision, changes_since
+from faultline.jobs.revise_job import Revision, compare_files
 from faultline.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
 from faultline.runs import recorded
 from faultline.wc_client import drift
@@ -129,8 +129,10 @@ def start_job(
                 warn_of_ignored(request, job.spec, listener.warn)
             answer = JobResult(job=job.name, attached=job.attached)
             answer |= _notes(job.spec, job.findings, listener)
+            is_repeated = job.attached and bool(request.input)
             if not wait:
-                return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
+                outdated = _outdated(cluster, job, answer, listener) if is_repeated else ""
+                return Result(answer, failed=outdated)
             # Import the reporting modules in the background while the hosts are working.
             for module in ("faultline.jobs.progress.run_recording", "rich.table", "rich.console"):
                 Thread(target=import_module, args=(module,), daemon=True).start()
@@ -147,7 +149,7 @@ def start_job(
         noticed = input_notes.record_notes(progress.outcomes.values())
         if progress.complete:
             input_notes.require_field(job.spec.reading, job.findings, noticed)
-        if job.attached and progress.had_ended and request.input:  # the user may expect a recount
+        if is_repeated and progress.had_ended:  # the user may expect a recount
             listener.say(
                 f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
                 "recount from scratch."
@@ -160,7 +162,7 @@ def start_job(
         answer |= counts | results
         answer |= {"workers": workers, "repairs": drift.repairs(progress.outcomes)}
         answer["commit"] = job.spec.commit
-        outdated = _outdated(cluster, request, job, answer, listener)
+        outdated = _outdated(cluster, job, answer, listener) if is_repeated else ""
         answer["run"] = try_to_record(cluster, job.spec, results, listener, recorded_data=data)
     words = table(answer["words"]) if top else ()
     return Result(answer, words, failed=incomplete(job.name, progress) or outdated)
@@ -269,11 +271,7 @@ def _notes(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
 
 
 def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
-    """Delete a finished job.
-
-    Raises JobError if the job does not exist or is still running, or HostError if the hosts cannot
-    be reached.
-    """
+    """Delete a finished job. Raises JobError if it does not exist or is still running."""
     listing = list_and_delete.list_jobs(cluster)
     list_and_delete.require_state(listing, name, running=False)
     later = list_and_delete.delete(cluster, listing, [name])
@@ -282,21 +280,13 @@ def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
         listener.say(f"The deletion on {host} is postponed until the host recovers: {reason}")
 
 
-def _outdated(
-    cluster: JobHosts,
-    request: JobRequest,
-    job: SubmittedJob,
-    answer: JobResult,
-    listener: Listener,
-) -> str:
+def _outdated(cluster: JobHosts, job: SubmittedJob, answer: JobResult, listener: Listener) -> str:
     """Check an existing job's files for changes, and add the changes to ``answer``.
 
     Return an error message if any file has definitely changed. Otherwise, return an empty string.
     """
-    if not job.attached or not request.input:
-        return ""
     try:
-        changes = changes_since(cluster, job.spec)
+        changes = compare_files(cluster, job.spec, Findings()).changes
     except (HostError, JobError) as error:
         listener.warn(f"Cannot check whether the files in job {job.name} have changed. {error}")
         answer["files"] = None
