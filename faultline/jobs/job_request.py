@@ -318,11 +318,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
 def stream_request(
     inventory: Inventory, inputs: list[str], name: str | None, options: Mapping[str, Any]
 ) -> JobRequest:
-    """Build the request for a stream from command options.
-
-    Raises UsageError if an option is missing or invalid, or conflicts with another option or the
-    inventory.
-    """
+    """Build the request for a stream from command options, as `job_request` does for a job."""
     stream = stream_options(**{key: options[key] for key in options if key not in JOB_OPTIONS})
     if bool(inputs) == bool(stream.watch):
         raise UsageError(

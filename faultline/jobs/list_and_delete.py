@@ -92,18 +92,15 @@ def list_jobs(cluster: JobHosts) -> Listing:
         for job in answer["jobs"]:
             by_job.setdefault(job["name"], {})[host] = job
     deleted = {name for answer in reached.values() for name in answer["deleted"]}
-    states = {
-        name: job_state(name, {host: _answer(a, by_host.get(host)) for host, a in results.items()})
-        for name, by_host in by_job.items()
-        if name not in deleted
-    }
-    now = time.time()
-    jobs = [_job(state, by_job[name], now) for name, state in states.items() if state]
-    return Listing(
-        sorted(jobs, key=lambda job: -job["created"]),
-        {name: a.reason for name, a in results.items() if isinstance(a, HostError)},
-        {name: list(state.origins) for name, state in states.items() if state},
-    )
+    errors = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}
+    listing, now = Listing([], errors, {}), time.time()
+    for name, by_host in by_job.items():
+        answers = {host: _answer(a, by_host.get(host)) for host, a in results.items()}
+        if name not in deleted and (state := job_state(name, answers)):
+            listing.jobs.append(_job(state, by_host, now))
+            listing.origins[name] = list(state.origins)
+    listing.jobs.sort(key=lambda job: -job["created"])
+    return listing
 
 
 def _answer(answer: JobsReply | HostError, job: ListedJob | None) -> HostState:
@@ -220,10 +217,8 @@ def _delete_and_report(
     later = delete(cluster, listing, names) if done and names else {}
     jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
     lines = [f"{done or 'would delete'} {jobs}"]
-    lines += [
-        f"The deletion on {host} is postponed until the host recovers: {why}"
-        for host, why in later.items()
-    ]
+    for host, why in later.items():
+        lines.append(f"The deletion on {host} is postponed until the host recovers: {why}")
     return Result(Deleted(deleted=names if done else [], jobs=names, later=later), lines)
 
 

@@ -156,21 +156,17 @@ def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
         with listener.live(partial(stream_results.reporter, cluster, spec)) as report:
             return follow(cluster, spec, report)
 
-    try:
+    with suppress(KeyboardInterrupt):
         return to_the_end()
-    except KeyboardInterrupt:
-        listener.was_interrupted = True
-        listener.say(
-            "\nStopped sending. Counting the files already sent. Press Ctrl-C again to exit."
-        )
-        try:
-            _end(cluster, spec)
-            return to_the_end()
-        except KeyboardInterrupt:
-            raise Interrupted(
-                f"Stream {spec.name} is still counting the files already sent. Run `fab status` "
-                "to check its progress."
-            ) from None
+    listener.was_interrupted = True
+    listener.say("\nStopped sending. Counting the files already sent. Press Ctrl-C again to exit.")
+    with suppress(KeyboardInterrupt):
+        _end(cluster, spec)
+        return to_the_end()
+    raise Interrupted(
+        f"Stream {spec.name} is still counting the files already sent. Run `fab status` to check "
+        "its progress."
+    )
 
 
 def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:

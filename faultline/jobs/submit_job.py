@@ -27,12 +27,12 @@ from faultline.jobs.plan_files import COMPRESSION, files_by_origin, files_per_sp
 from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.free_memory import free_memory
 from provision.connect.hosts import results_or_raise
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Inventory
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec, Stream
 from wc.requests.input_requests import Row
-from wc.requests.job_requests import ActivateJob, JobReply, PrepareJob, PrepareReply
+from wc.requests.job_requests import ActivateJob, PrepareJob, PrepareReply
 from wc.requests.stream_requests import CheckFolder
 
 #: Sending a list of this many files takes several seconds, so the step is reported to the user.
@@ -108,8 +108,7 @@ def submit(
     if (spec := existing) and not delete:
         require_same(request, spec)
         begun(spec.name)
-        activation = ActivateJob(job=spec.name, created=spec.created)
-        cluster.call_reachable(cluster.origins(spec), activation)
+        cluster.call_reachable(cluster.origins(spec), activation(spec))
         return SubmittedJob(spec, attached=True)  # one reachable host is enough
     if not request.input:
         unknown = f"There is no job {request.name!r} to attach to. " if request.name else ""
@@ -148,7 +147,7 @@ def _activate_others(cluster: JobHosts, job: Submission) -> None:
     """
     others = cluster.origins(job.spec)[1:]
     for tries in range(ACTIVATION_TRIES, 0, -1):
-        results = activate(cluster, job.spec, others)
+        results = cluster.call_each(others, activation(job.spec))
         refused = [name for name, answer in results.items() if isinstance(answer, HostError)]
         if not refused or tries == 1:
             results_or_raise(results)
@@ -185,7 +184,7 @@ def submit_stream(
     request = replace(request, stream=at_full_rate(stream, shares), utf16=findings.utf16)
     spec = specify(cluster.inventory, request, shares)
     _prepare_all(cluster, Submission(spec, shares), spec.origins, names)
-    results_or_raise(activate(cluster, spec))
+    results_or_raise(cluster.call_each(cluster.origins(spec), activation(spec)))
     return SubmittedJob(spec, attached=False, findings=findings)
 
 
@@ -335,12 +334,6 @@ def _prepare_all(
     results_or_raise(prepare(cluster, job, origins))
 
 
-def activate(
-    cluster: JobHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
-) -> dict[str, JobReply | HostError]:
-    """Start a prepared job on the given hosts, or on all of its hosts by default.
-
-    It is safe to call this more than once.
-    """
-    hosts = cluster.origins(spec) if hosts is None else hosts
-    return cluster.call_each(hosts, ActivateJob(job=spec.name, created=spec.created))
+def activation(spec: JobSpec) -> ActivateJob:
+    """Return the request that starts a prepared job. It is safe to send more than once."""
+    return ActivateJob(job=spec.name, created=spec.created)

@@ -48,20 +48,22 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
     Raises HostError if the password file or the socket is missing on the host.
     """
     folder = inventory.folder(target)
-    place: Place = {
-        "host": target.name,
-        "socket": f"{folder}/redis/reader.sock",
-        "address": target.address,
-        "port": inventory.redis.port,
-        "user": USER,
-        "password_file": secret_path(folder, USER),
-        "enter": "",
-        "tls": None,
-    }
+    socket, password_file = f"{folder}/redis/reader.sock", secret_path(folder, USER)
     with JobHosts(inventory) as cluster:
-        _check(cluster, target, place)
-        place["enter"] = _enter(inventory, target)
-        place["tls"] = _tls_files(cluster, target, f"{folder}/etc/wc.json")
+        for test, path in (("-s", password_file), ("-S", socket)):
+            command = f"test {test} {shlex.quote(path)}"
+            if cluster.connector(target).run(command, check=False).exit_code != 0:
+                raise HostError(target.name, f"{path} is missing. Run `fab provision`.")
+        place: Place = {
+            "host": target.name,
+            "socket": socket,
+            "address": target.address,
+            "port": inventory.redis.port,
+            "user": USER,
+            "password_file": password_file,
+            "enter": _enter(inventory, target),
+            "tls": _tls_files(cluster, target, f"{folder}/etc/wc.json"),
+        }
         job = None
         if listener.is_person:
             with suppress(HostError):
@@ -70,14 +72,6 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
     if not capabilities(inventory).is_local:
         shell = place["enter"] + ("" if ssh_config.target(target).user == "root" else " sudo -s")
     return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
-
-
-def _check(cluster: JobHosts, host: Host, place: Place) -> None:
-    """Raise HostError if the password file or the socket is missing on the host."""
-    for test, path in (("-s", place["password_file"]), ("-S", place["socket"])):
-        command = f"test {test} {shlex.quote(str(path))}"
-        if cluster.connector(host).run(command, check=False).exit_code != 0:
-            raise HostError(host.name, f"{path} is missing. Run `fab provision`.")
 
 
 def _tls_files(cluster: JobHosts, host: Host, config: str) -> dict[str, str] | None:

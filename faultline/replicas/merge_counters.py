@@ -94,7 +94,9 @@ def merge_file(
     if not path.is_file():
         raise UsageError(f"--import must be an existing file, got {str(path)!r}.")
     with _with_file(inventory, path) as cluster:
-        results = _import_file(cluster, path, targets, _stored_name(cluster, job))
+        job, content = _stored_name(cluster, job), path.read_bytes()
+        hosts = map(cluster.inventory.host, targets)
+        results = cluster.on_all(lambda host: _import_state(cluster, content, job, host), hosts)
     good = {n: result for n, result in results.items() if not isinstance(result, HostError)}
     errors = {n: result.reason for n, result in results.items() if isinstance(result, HostError)}
     for name, reason in errors.items():
@@ -143,32 +145,22 @@ def _merge_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str])
     return lines
 
 
-def _import_file(
-    cluster: JobHosts, path: Path, targets: Sequence[str], job: str
-) -> dict[str, Answer | HostError]:
-    """Upload a state file to each target host and merge it into that host's replica.
+def _import_state(cluster: JobHosts, content: bytes, job: str, target: Host) -> Answer:
+    """Merge a state file into one replica, and return its entry for `targets` in `Transfer`."""
 
-    Return each target's error or result, in the form {"jobs", "copied", "left", "digests": {job:
-    digest}}. Raises OSError if the file cannot be read.
-    """
-    content = path.read_bytes()  # read once, for all hosts
-
-    def merge_on(host: Host, target: str) -> Answer:
+    def merge_on(host: Host) -> Answer:
         with host_file(cluster, host, "state") as remote:
             remote.put(content)
-            answer = cluster.call(host, ImportState(job=job, file=remote.path, target=[target]))
-        return {"jobs": answer["jobs"], **answer["targets"][target]}
+            reply = cluster.call(host, ImportState(job=job, file=remote.path, target=[target.name]))
+        return {"jobs": reply["jobs"], **reply["targets"][target.name]}
 
-    def merge(host: Host) -> Answer:
-        answer = merge_on(host, host.name)
-        for other in cluster.inventory.replicas:  # its archive may hold the remaining deltas
-            if answer["left"] and other != host:
-                with suppress(HostError):
-                    more = merge_on(other, host.name)
-                    answer = more | {"copied": answer["copied"] + more["copied"]}
-        return answer
-
-    return cluster.on_all(merge, [cluster.inventory.host(name) for name in targets])
+    answer = merge_on(target)
+    for other in cluster.inventory.replicas:  # its archive may hold the remaining deltas
+        if answer["left"] and other != target:
+            with suppress(HostError):
+                more = merge_on(other)
+                answer = more | {"copied": answer["copied"] + more["copied"]}
+    return answer
 
 
 def _agree(answers: dict[str, Answer]) -> bool:

@@ -345,33 +345,29 @@ def indented(texts: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:
     return [folded(f"  {with_program_name(' '.join(text.split()))}", width) for text in texts]
 
 
-class _Lines:
-    """Prints a progress line at the start of each phase, and then every LINE_SECONDS.
+def _line_printer(out: TextIO) -> Callable[[Progress], None]:
+    """Return a function that prints a line when a phase starts, and then every LINE_SECONDS."""
+    phase, printed = "", 0.0
+    shown: list[str] = []
 
-    The notes below the line are only repeated if they have changed.
-    """
-
-    def __init__(self, out: TextIO) -> None:
-        self._out = out
-        self._last_line = ("", 0.0)
-        self._notes: list[str] = []
-
-    def __call__(self, progress: Progress) -> None:
+    def print_line(progress: Progress) -> None:
+        nonlocal phase, printed, shown
         if progress.phase == "waiting":  # no host has responded yet
             return
-        phase, printed = self._last_line
         if progress.phase != phase or time.monotonic() - printed > LINE_SECONDS:
-            self._last_line = (progress.phase, time.monotonic())
-            earlier, self._notes = self._notes, indented(notes(progress))
-            changed = self._notes if self._notes != earlier else []
-            print(line(progress), *changed, sep="\n", file=self._out, flush=True)
+            phase, printed = progress.phase, time.monotonic()
+            earlier, shown = shown, indented(notes(progress))
+            changed = shown if shown != earlier else []  # do not repeat the same notes
+            print(line(progress), *changed, sep="\n", file=out, flush=True)
+
+    return print_line
 
 
 @contextmanager
 def progress_bar(out: TextIO) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows a job's progress, as a bar on a terminal or as plain lines."""
     if not out.isatty():
-        yield _Lines(out)
+        yield _line_printer(out)
         return
     # These modules are slow to import and only needed on a terminal.
     from rich.console import Console, Group  # noqa: PLC0415

@@ -63,18 +63,13 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
     began = [float(end.get("began") or spec.created) for end in ends]
     counted = [float(end["counted"]) - start for end, start in zip(ends, began, strict=True)]
     revision = max((outcome["revision"] for outcome in outcomes), default=0)
+    ended = {host: float(outcome["ended"]) for host, outcome in progress.outcomes.items()}
     totals: Figures = {
         "seconds": last - min(began, default=last),
         "counted": min(counted, default=0.0),
         "revised": bool(revision),
-        "later": {
-            host: float(outcome["ended"])
-            for host, outcome in progress.outcomes.items()
-            if float(outcome["ended"]) > last
-        },
-        "published": next(
-            (outcome["published"] for outcome in outcomes if outcome["published"]), None
-        ),
+        "later": {host: at for host, at in ended.items() if at > last},
+        "published": next(filter(None, (outcome["published"] for outcome in outcomes)), None),
         "splits": progress.splits,
         "bytes": progress.bytes,
         "stats": dict(progress.stats),
@@ -108,21 +103,15 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
         counted += f" (size unknown for the files from {format_list(unknown)})"
-    if spec.stream:  # omit the duration, which depends on the schedule rather than the workers
-        lines = [f"job {spec.name}: {state}, {counted}"]
-    elif totals["revised"]:
-        took = f"last update took {format_duration(totals['seconds'])}"
-        lines = [f"job {spec.name}: {state}, {counted} ({took})"]
-    else:
-        rate = _rate(totals["bytes"], totals["seconds"])
-        took = f"in {format_duration(totals['seconds'])} ({rate})"
-        lines = [f"job {spec.name}: {state}, {counted} {took}"]
+    lines = [f"job {spec.name}: {state}, {counted}"]
+    # A stream's duration is left out, because it depends on the schedule rather than the workers.
+    if not spec.stream and totals["revised"]:
+        lines[0] += f" (last update took {format_duration(totals['seconds'])})"
+    elif not spec.stream:
+        lines[0] += f" in {_time_and_rate(totals['bytes'], totals['seconds'])}"
         if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
-            rate = _rate(totals["bytes"], totals["counted"])
-            took = format_duration(totals["counted"])
-            lines.append(
-                f"Counting took {took} ({rate}). The rest of the time was spent publishing."
-            )
+            took = _time_and_rate(totals["bytes"], totals["counted"])
+            lines.append(f"Counting took {took}. The rest of the time was spent publishing.")
     if {outcome.get("saved") for outcome in progress.outcomes.values()} == {False}:
         lines.append(
             "The result is still being saved. Keep the input until `fab verify` says it is valid."
@@ -174,5 +163,5 @@ def dead_lines(progress: Progress) -> list[str]:
     ]
 
 
-def _rate(count: int, seconds: float) -> str:
-    return f"{format_size(count / seconds if seconds else 0.0)}/s"
+def _time_and_rate(size: int, seconds: float) -> str:
+    return f"{format_duration(seconds)} ({format_size(size / seconds if seconds else 0.0)}/s)"

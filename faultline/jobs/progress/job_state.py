@@ -252,12 +252,10 @@ def _of_solution(
         state = "complete"
     else:
         state = "converging" if holes or len(read) < replicas else "incomplete"
-    origins = {
-        origin: max(
-            (_live(job["origins"][origin]) for job in jobs.values()), key=itemgetter("applied")
-        )
-        for origin in next(iter(jobs.values()))["origins"]
-    }
+    origins = {}
+    for origin in next(iter(jobs.values()))["origins"]:
+        readings = [_live(job["origins"][origin]) for job in jobs.values()]
+        origins[origin] = max(readings, key=itemgetter("applied"))
     steps += [f"the counts on {host} to be readable" for host in jobs if host not in read][:1]
     waits = (*steps, *silent_steps(silent))
     return JobState(name, state, waits, origins, {}, silent, missing, True, bool(holes), stream)
@@ -368,11 +366,9 @@ def _not_equal(
     reasons = [f"{host} to receive the job" for host in unaware]
     left_out = {host for job in jobs.values() if job["outcome"] for host in job["outcome"]["away"]}
     for host, job in jobs.items():
-        missing = [
-            text
-            for name, origin in job["origins"].items()
-            for text in _missing_from(name, origin, best[name])
-        ]
+        missing = []
+        for name, origin in job["origins"].items():
+            missing += _missing_from(name, origin, best[name])
         if missing:
             without = " (the other hosts finished without it)" if host in left_out else ""
             reasons.append(f"{host} to receive {format_list(missing)}{without}")

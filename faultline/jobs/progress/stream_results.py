@@ -227,6 +227,8 @@ def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigur
     last = [host_rows[-1] for host_rows in rows.values() if len(host_rows) > 1]
     active = [row["at"] for host_rows in rows.values() for row in _active(host_rows, "committed")]
     latency = latencies(rows)
+    overall = {f"{name}_ms": percentile(latency["total"], p) for name, p in PERCENTILES.items()}
+    by_stage = {f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS}
     files = sum(row["committed"] for row in last)
     took = max(active) - min(active) if active else 0.0
     due, shed = seconds_due(spec, rows), sum(row["shed"] for row in last)
@@ -239,13 +241,7 @@ def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigur
         "seconds": took,
         "rate": files / due if due else 0.0,
         "waited": max((row["waited"] for row in last), default=0.0),
-        "latency": {
-            **{
-                f"{name}_ms": percentile(latency["total"], share)
-                for name, share in PERCENTILES.items()
-            },
-            **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
-        },
+        "latency": overall | by_stage,
         "stats": {
             key: progress.stats[key]
             for key in ("takeovers", "speculations", "duplicates", "failures")

@@ -18,7 +18,7 @@ from faultline.chaos.workloads import Work
 from faultline.faults.network import topology
 from faultline.jobs.job_request import JobRequest
 from faultline.jobs.plan_files import files_by_origin
-from faultline.jobs.submit_job import Submission, activate, prepare, specify
+from faultline.jobs.submit_job import Submission, activation, prepare, specify
 from faultline.wc_client.job_hosts import JobHosts
 from tests.end_to_end.support import admin, applied, holding
 from tests.faults.commands import run
@@ -68,7 +68,7 @@ def submit_job(cluster, folder, job):
         shares = files_by_origin(hosts, request, print, Findings())
         spec = replace(specify(cluster.inventory, request, shares), batch=1)
         prepare(hosts, Submission(spec, shares), HOSTS)
-        activate(hosts, spec)
+        hosts.call_each(hosts.origins(spec), activation(spec))
 
 
 def test_a_job_keeps_counting_correctly_during_every_kind_of_partition(cluster, folder):
