@@ -31,6 +31,7 @@ from faultline.history.verdict import (
     VALID,
     Circumstances,
     Evidence,
+    Fault,
     Verdict,
     abridged,
     gather,
@@ -50,7 +51,13 @@ _MODELS = {kind: model for model in (REGISTERS, SETS, COUNTERS) for kind in mode
 
 
 def judge(
-    history: Sequence[Operation], seconds: float = 60, kinds: Sequence[str] = KINDS, **known: Any
+    history: Sequence[Operation],
+    seconds: float = 60,
+    kinds: Sequence[str] = KINDS,
+    faults: Sequence[Fault] = (),
+    clients: Sequence[str] = (),
+    gaps: Sequence[str] = (),
+    **more: Any,
 ) -> Verdict:
     """Check every key, and return the worst verdict along with its evidence.
 
@@ -63,12 +70,12 @@ def judge(
       operations, the check can overrun it by about a second.
     - ``kinds``: the kinds of operation to check. Problems with other kinds make the verdict
       unknown.
-    - ``known``: the fields of `Circumstances`, such as ``faults``.
+    - The remaining arguments are the fields of `Circumstances`.
 
     The verdict is also unknown without enough evidence (see progress.py and inconclusive.py).
     """
     deadline = time.monotonic() + seconds
-    given = Circumstances(**known)
+    given = Circumstances(tuple(faults), tuple(clients), tuple(gaps), **more)
     evidence = gather(history, given)
     unknown_reason, note = inconclusive.last_fault(history, evidence)
     if NO_RECOVERY in given.allow:
