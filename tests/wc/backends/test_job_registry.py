@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import threading
 
 import pytest
@@ -61,7 +62,7 @@ def test_a_job_can_be_deleted_when_redis_is_out_of_memory(one_host: Cluster) -> 
 def test_every_job_key_is_listed_for_deletion() -> None:
     keys = JobKeys("job")
     names = {key for key in vars(keys).values() if key.startswith("{job}:")}
-    for name, method in vars(JobKeys).items():
+    for name, method in inspect.getmembers(JobKeys):
         if (
             callable(method)
             and not name.startswith("_")
