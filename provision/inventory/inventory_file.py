@@ -74,7 +74,7 @@ def load(path: str | Path) -> Inventory:
         problems.append(
             "[cluster] counting = false leaves nothing to run. Add a [[programs]] table."
         )
-    _check_across(tables, hosts, path.parent, problems)
+    problems += _check_across(tables, hosts, path.parent)
     if problems:
         raise InventoryError("\n".join(f"{path}: {problem}" for problem in problems))
     _apply_computed_defaults(tables, hosts, path.parent)
@@ -153,48 +153,46 @@ def _host_count_error(wanted: int, cluster: Values, listed: object) -> str:
     return ""
 
 
-def _check_across(
-    tables: dict[str, Values], hosts: list[Values], base: Path, problems: list[str]
-) -> None:
-    """Run the checks that involve several keys or the file system. Paths are relative to `base`.
+def _check_across(tables: dict[str, Values], hosts: list[Values], base: Path) -> Iterator[str]:
+    """Yield the errors that involve several keys or the file system. Paths are relative to `base`.
 
     Invalid keys have already been reported and removed, so the checks skip any key that is missing.
     """
     cluster, redis = tables["cluster"], tables["redis"]
     name = cluster.get("name", "")
     if name.endswith("-redis"):
-        problems.append(
+        yield (
             f'[cluster] name cannot end in "-redis", got {name!r}. That suffix is reserved for the'
             " user that runs Redis."
         )
-    _check_workers(name, tables["workers"], problems)
+    yield from _check_workers(name, tables["workers"])
     for key in ("name", "address"):
-        _check_unique(hosts, key, problems)
+        yield from _check_unique(hosts, key)
     for host in hosts:
         where = f"[[hosts]] {host.get('name', '?')}:"
         if "address" in host and "subnet" in cluster:
-            _check_address(where, host["address"], cluster, problems)
+            yield from _check_address(where, host["address"], cluster)
         if cluster.get("connection") in LOCAL and host.get("name") == "switch":
-            problems.append(f'{where} The name "switch" is reserved for the cluster\'s bridge.')
+            yield f'{where} The name "switch" is reserved for the cluster\'s bridge.'
         if host.get("identity_file") and not _resolve(host["identity_file"], base).is_file():
-            problems.append(f"{where} identity_file {host['identity_file']!r} was not found.")
+            yield f"{where} identity_file {host['identity_file']!r} was not found."
         socket = (
             f"{host.get('data', DEFAULT_DATA)}/{name}/{host.get('name', '')}/run/supervisor.sock"
         )
         if len(socket) > SOCKET_PATH_BYTES:
-            problems.append(
+            yield (
                 f"{where} The socket path {socket} is {len(socket)} bytes long, but the limit is"
                 f" {SOCKET_PATH_BYTES}. Choose a shorter data directory."
             )
-    _check_credentials(tables["job"].get("credentials"), base, problems)
+    yield from _check_credentials(tables["job"].get("credentials"), base)
     if cluster.get("connection") == "ssh":
-        _check_ssh(cluster, hosts, base, problems)
+        yield from _check_ssh(cluster, hosts, base)
     if redis.get("replication") == "raft":
-        _check_raft(redis, hosts, problems)
+        yield from _check_raft(redis, hosts)
     if redis.get("replication") == "wait":
-        _check_wait(redis, hosts, problems)
+        yield from _check_wait(redis, hosts)
     if redis.get("tls") and cluster.get("counting") is False:
-        problems.append(
+        yield (
             "[redis] tls = true would encrypt nothing, because [cluster] counting = false runs only"
             " your programs. Remove the setting, and configure TLS in the programs themselves."
         )
@@ -203,115 +201,111 @@ def _check_across(
     replicas = len(hosts) if on_each_host else 1
     quorum = tables["workers"].get("write_quorum") or 1
     if hosts and quorum > replicas:
-        problems.append(
+        yield (
             f"[workers] write_quorum cannot exceed the number of replicas ({replicas}),"
             f" got {quorum}."
         )
 
 
-def _check_credentials(typed: str | None, base: Path, problems: list[str]) -> None:
+def _check_credentials(typed: str | None, base: Path) -> Iterator[str]:
     if not typed:
         return
     where, path = f"[job] credentials = {typed!r}:", _resolve(typed, base)
     if not path.is_file():
-        problems.append(f"{where} The file was not found.")
+        yield f"{where} The file was not found."
     elif path.stat().st_mode & 0o077:
-        problems.append(f"{where} Other users can access this file. Run `chmod 600 {path}`.")
+        yield f"{where} Other users can access this file. Run `chmod 600 {path}`."
     else:
         try:
             read_credentials(path)
         except PermissionError:
             pass  # only `fab provision` needs the content
         except UsageError as error:
-            problems.append(f"{where} {error}")
+            yield f"{where} {error}"
 
 
-def _check_workers(cluster: str, workers: Values, problems: list[str]) -> None:
+def _check_workers(cluster: str, workers: Values) -> Iterator[str]:
     user = workers.get("user", "")
     if user == "root" or user in (f"fl-{cluster}", f"fl-{cluster}-redis"):
         reason = "workers must run unprivileged" if user == "root" else "that name is reserved"
-        problems.append(
+        yield (
             f'[workers] user cannot be "{user}", because {reason}. Choose another user, or remove'
             " the setting to have one created for you."
         )
     minimum, maximum = workers.get("per_host"), workers.get("max_per_host")
     if minimum and maximum and maximum < minimum:
-        problems.append(
-            f"[workers] max_per_host must be between per_host ({minimum}) and 256, got {maximum}."
-        )
+        yield f"[workers] max_per_host must be between per_host ({minimum}) and 256, got {maximum}."
 
 
-def _check_raft(redis: Values, hosts: list[Values], problems: list[str]) -> None:
+def _check_raft(redis: Values, hosts: list[Values]) -> Iterator[str]:
     """Validate the settings for `replication = "raft"`."""
     if hosts and len(hosts) % 2 == 0:
-        problems.append(
+        yield (
             f'[redis] replication = "raft" requires an odd number of hosts, got {len(hosts)}.'
             f" Raft needs a majority, so a cluster of {len(hosts)} tolerates no more failures than"
             f" a cluster of {len(hosts) - 1}."
         )
     for key, file in (("raft_server", "Redis 7.2 server"), ("raft_module", "RedisRaft module")):
         if redis.get(key) == "":
-            problems.append(
+            yield (
                 f'[redis] {key} is required with replication = "raft". Set it to the path of the'
                 f" {file} on the hosts. There is no Debian package for it"
                 " (see docs/explanation/replication.md)."
             )
     if redis.get("durability"):
-        problems.append(
+        yield (
             f'[redis] durability = "{redis["durability"]}" cannot be used with replication ='
             ' "raft". Raft always waits until a majority of nodes have saved each write to disk.'
             " Remove the setting."
         )
 
 
-def _check_wait(redis: Values, hosts: list[Values], problems: list[str]) -> None:
+def _check_wait(redis: Values, hosts: list[Values]) -> Iterator[str]:
     """Validate the settings for `replication = "wait"`."""
     if len(hosts) < WAIT_HOSTS or len(hosts) % 2 == 0:
-        problems.append(
+        yield (
             f'[redis] replication = "wait" requires an odd number of hosts (at least {WAIT_HOSTS}),'
             f" got {len(hosts)}. The primary is elected by majority vote, so an even number of"
             " hosts adds no fault tolerance."
         )
     durability = redis.get("durability")
     if durability not in (None, "", "aof"):
-        problems.append(
+        yield (
             f'[redis] durability must be "aof" with replication = "wait", got {durability!r}.'
             " Otherwise, any data that the primary loses in a restart would also be erased from its"
             " replicas. Remove the setting."
         )
     if redis.get("port") == redis.get("sentinel_port"):
-        problems.append(
-            f"[redis] sentinel_port and port must differ, but both are {redis.get('port')}."
-        )
+        yield f"[redis] sentinel_port and port must differ, but both are {redis.get('port')}."
 
 
-def _check_unique(hosts: list[Values], key: str, problems: list[str]) -> None:
+def _check_unique(hosts: list[Values], key: str) -> Iterator[str]:
     values = [host.get(key) for host in hosts]
     for number, value in enumerate(values, start=1):
         first = values.index(value) + 1
         if value is not None and first < number:
-            problems.append(
+            yield (
                 f"[[hosts]] {number}: The {key} {value!r} is already used by host {first}. Each"
                 f" host needs a unique {key}."
             )
 
 
-def _check_address(where: str, address: str, cluster: Values, problems: list[str]) -> None:
+def _check_address(where: str, address: str, cluster: Values) -> Iterator[str]:
     subnet: ipaddress.IPv4Network = cluster["subnet"]
     ip = ipaddress.IPv4Address(address)
     reserved = {subnet.network_address: "network", subnet.broadcast_address: "broadcast"}
     if cluster.get("connection") in LOCAL:
         reserved[switch_address(subnet)] = "switch"
     if ip not in subnet:
-        problems.append(f"{where} The address {address} is outside the cluster's subnet, {subnet}.")
+        yield f"{where} The address {address} is outside the cluster's subnet, {subnet}."
     elif ip in reserved:
-        problems.append(f"{where} {address} is reserved as the {reserved[ip]} address of {subnet}.")
+        yield f"{where} {address} is reserved as the {reserved[ip]} address of {subnet}."
 
 
-def _check_ssh(cluster: Values, hosts: list[Values], base: Path, problems: list[str]) -> None:
+def _check_ssh(cluster: Values, hosts: list[Values], base: Path) -> Iterator[str]:
     known_hosts = cluster.get("known_hosts")
     if known_hosts and not _resolve(known_hosts, base).is_file():
-        problems.append(
+        yield (
             f"[cluster] known_hosts file {str(known_hosts)!r} was not found. Collect the host keys"
             " with `ssh-keyscan ADDRESS >> FILE`, and verify their fingerprints."
         )
@@ -322,7 +316,7 @@ def _check_ssh(cluster: Values, hosts: list[Values], base: Path, problems: list[
         target = host.get("ssh_address") or host["address"]
         key = (target, host.get("port"), host.get("proxy_command"))
         if key in seen:
-            problems.append(
+            yield (
                 f"[[hosts]] {host.get('name', '?')} has the same SSH address and port as"
                 f" {seen[key]}. Each host must be a separate machine."
             )

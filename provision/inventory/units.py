@@ -25,8 +25,8 @@ ListOption = str | float | PathLike[str] | Iterable[object] | None
 
 T_co = TypeVar("T_co", covariant=True)
 W = TypeVar("W")
+N = TypeVar("N", int, float)
 
-WHOLE = re.compile(r"([0-9]+)\s*([a-z]*)", re.IGNORECASE)
 NUMBER = re.compile(r"((?:[0-9]+\.?|[0-9]*\.[0-9]+)(?:e[+-]?[0-9]+)?)\s*([a-z%]*)", re.IGNORECASE)
 SIZES = {"": 1, "b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9}
 SIZES |= {"kib": 2**10, "mib": 2**20, "gib": 2**30}
@@ -85,49 +85,39 @@ def count(minimum: int = 0, maximum: int | None = None) -> Quantity[int]:
     """Return a parser for integers in an inclusive range."""
     limits = f"of at least {minimum}" if maximum is None else f"between {minimum} and {maximum}"
     allowed = str(minimum) if minimum == maximum else f"an integer {limits}"
-    return Quantity(lambda text: int(_number(text, WHOLE, {"": 1}, minimum, maximum)), allowed)
+    return _in_range(int, {"": 1}, minimum, maximum, allowed)
 
 
 def number(minimum: float, maximum: float) -> Quantity[float]:
     """Return a parser for decimal numbers in an inclusive range."""
-    return Quantity(
-        lambda text: _number(text, NUMBER, {"": 1}, minimum, maximum),
-        f"a number between {minimum:.15g} and {maximum:.15g}",
-    )
+    allowed = f"a number between {minimum:.15g} and {maximum:.15g}"
+    return _in_range(float, {"": 1}, minimum, maximum, allowed)
 
 
 def size(minimum: int = 1) -> Quantity[int]:
     """Return a parser that converts a size such as 64MiB to bytes."""
-    return Quantity(
-        lambda text: int(_number(text, WHOLE, SIZES, minimum, LARGEST)),
-        f"a size between {_describe_size(minimum)} and {_describe_size(LARGEST)} (a whole number"
-        " of bytes, kB, MB, GB, KiB, MiB or GiB)",
-    )
+    limits = f"between {_describe_size(minimum)} and {_describe_size(LARGEST)}"
+    allowed = f"a size {limits} (a whole number of bytes, kB, MB, GB, KiB, MiB or GiB)"
+    return _in_range(int, SIZES, minimum, LARGEST, allowed)
 
 
 def duration(minimum: float, maximum: float = LONGEST) -> Quantity[float]:
     """Return a parser that converts a duration such as 20m to seconds."""
     limits = f"between {describe_duration(minimum)} and {describe_duration(maximum)}"
-    return Quantity(
-        lambda text: _number(text, NUMBER, DURATIONS, minimum, maximum),
-        f"a duration {limits} (in seconds, or with a unit: ms, s, m, h or d)",
-    )
+    allowed = f"a duration {limits} (in seconds, or with a unit: ms, s, m, h or d)"
+    return _in_range(float, DURATIONS, minimum, maximum, allowed)
 
 
 def percent(minimum: float, maximum: float) -> Quantity[float]:
     """Return a parser for percentages, written as 50 or 50%."""
-    return Quantity(
-        lambda text: _number(text, NUMBER, {"": 1, "%": 1}, minimum, maximum),
-        f"a percentage between {minimum:g} and {maximum:g}",
-    )
+    allowed = f"a percentage between {minimum:g} and {maximum:g}"
+    return _in_range(float, {"": 1, "%": 1}, minimum, maximum, allowed)
 
 
 def share() -> Quantity[float]:
     """Return a parser for fractions between 0 and 1, written as 0.25 or 25%."""
-    return Quantity(
-        lambda text: _number(text, NUMBER, {"": 1, "%": 0.01}, 0, 1),
-        "a number between 0 and 1 or a percentage between 0% and 100%",
-    )
+    allowed = "a number between 0 and 1 or a percentage between 0% and 100%"
+    return _in_range(float, {"": 1, "%": 0.01}, 0, 1, allowed)
 
 
 def describe_duration(seconds: float) -> str:
@@ -145,18 +135,16 @@ def _describe_size(size: int) -> str:
     return f"{size // SIZES[unit.lower()]}{unit}"
 
 
-def _number(
-    text: str,
-    shape: re.Pattern[str],
-    units: Mapping[str, float],
-    minimum: float,
-    maximum: float | None,
-) -> float:
-    match = shape.fullmatch(text)
-    if not match or match[2].lower() not in units:
-        raise ValueError(text)
-    number = int(match[1]) if shape is WHOLE else float(match[1])
-    value = number * units[match[2].lower()]
-    if value < minimum or (maximum is not None and value > maximum):
-        raise ValueError(text)
-    return value
+def _in_range(
+    kind: type[N], units: Mapping[str, N], minimum: float, maximum: float | None, allowed: str
+) -> Quantity[N]:
+    def parse(text: str) -> N:
+        match = NUMBER.fullmatch(text)
+        if not match or match[2].lower() not in units:
+            raise ValueError(text)
+        value = kind(match[1]) * units[match[2].lower()]
+        if value < minimum or (maximum is not None and value > maximum):
+            raise ValueError(text)
+        return value
+
+    return Quantity(parse, allowed)
