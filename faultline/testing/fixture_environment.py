@@ -11,27 +11,26 @@ from faultline.history.operation import Operation
 from faultline.history.recording import Environment, wall_clock
 
 
+def look_back(since: float) -> str:
+    """Return a `--last` value that covers a Unix time, with a minute for the command to start."""
+    return f"{max(0, wall_clock() - since) + 60:.3f}"
+
+
 def cluster_environment(cluster: CoreCluster) -> Environment:
     """Return an `Environment` that lets the history checker look up the cluster's faults."""
-    return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
+    return Environment(lambda since: cluster.faults(last=look_back(since)))
 
 
 @dataclass
 class FixtureEnvironment(Environment):
-    """The environment of a test that uses the fixture.
+    """The environment of a test that uses the fixture."""
 
-    - ``test``: the argument that makes pytest run this test.
-    - ``replay``: the value of --faultline-replay.
-    - ``reset``: the Unix time at which the cluster was last reset.
-    - ``judged``: the operations of the last history to be checked, and the Unix time that they
-      count from.
-    - ``chaos_reports``: the explanation of each `chaos(clients=...)` call that did not pass.
-    """
-
-    test: str = ""
-    replay: str | None = None
-    reset: float = field(default_factory=wall_clock)
+    test: str = ""  # the argument that makes pytest run this test
+    replay: str | None = None  # the value of --faultline-replay
+    reset: float = field(default_factory=wall_clock)  # the Unix time of the cluster's last reset
+    #: The operations of the last history to be checked, and the Unix time that they count from.
     judged: tuple[Sequence[Operation], float] = ((), 0.0)
+    #: The explanation of each `chaos(clients=...)` call that did not pass.
     chaos_reports: list[str] = field(default_factory=list)
 
     def of(

@@ -139,13 +139,21 @@ class Reservation:
         self.inventory = open_inventory(str(self._path), reaches_hosts=False)
 
     def _wait(self, file: str, cause: str) -> Lock:
+        """Lock a file, and explain why if that takes a while. Raises CommandError on timeout."""
         reason = (
             f"Another pytest process is using cluster {self._name}, which cannot be copied because"
             f" {cause}."
         )
-        return self._stack.enter_context(
-            closing(_wait_for_lock(lock_path(file), reason, self._say))
-        )
+        path = lock_path(file)
+        if not (lock := wait_until(lambda: try_lock(path), SILENT_SECONDS, POLL_SECONDS)):
+            self._say(f"{reason} Waiting for up to {WAIT_SECONDS} s.")
+            lock = wait_until(lambda: try_lock(path), WAIT_SECONDS - SILENT_SECONDS, POLL_SECONDS)
+        if not lock:
+            raise CommandError(
+                f"{reason} Gave up after {WAIT_SECONDS} s. Try again when it has finished. With"
+                " pytest-xdist, pass `--dist loadgroup` to run these tests in one process."
+            )
+        return self._stack.enter_context(closing(lock))
 
 
 def obstacle(inventory: Inventory) -> str:
@@ -300,16 +308,3 @@ def try_lock(path: Path) -> Lock | None:
         return lock
     os.close(lock.descriptor)
     return None
-
-
-def _wait_for_lock(path: Path, reason: str, say: Callable[[str], None]) -> Lock:
-    """Lock a file, and show `reason` if that takes a while. Raises CommandError on timeout."""
-    if lock := wait_until(lambda: try_lock(path), SILENT_SECONDS, POLL_SECONDS):
-        return lock
-    say(f"{reason} Waiting for up to {WAIT_SECONDS} s.")
-    if lock := wait_until(lambda: try_lock(path), WAIT_SECONDS - SILENT_SECONDS, POLL_SECONDS):
-        return lock
-    raise CommandError(
-        f"{reason} Gave up after {WAIT_SECONDS} s. Try again when it has finished. With"
-        " pytest-xdist, pass `--dist loadgroup` to run these tests in one process."
-    )

@@ -9,11 +9,12 @@ from pathlib import Path
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.checker import judge
 from faultline.history.operation import read
-from faultline.history.recording import LOG, History, wall_clock
+from faultline.history.recording import LOG, History
 from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
 from faultline.runs.log_lines import Line
 from faultline.runs.record_history import keep_history
 from faultline.tasks.command import Error
+from faultline.testing.fixture_environment import look_back
 from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.programs.supervisord import short_name
 from provision.host.layout import program_names
@@ -65,8 +66,7 @@ def read_logs(
             except Error as error:
                 text = unread_log(error)
             logs[f"{host.name}-{name}.log"] = text
-    last = max(0, wall_clock() - since) + 60
-    past = cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+    past = cluster.run("faults", "--last", look_back(since), codes=(0, 1, 2))
     ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
     return logs | {EXITS: saved_log(sorted(map(exit_line, ended)), since)}
 

@@ -23,7 +23,7 @@ from faultline.history.verdict import INVALID, Verdict
 from faultline.runs.moment import last_lines, moment
 from faultline.runs.run_folders import Run, RunError, RunFolders, folder_name
 from faultline.tasks.command import Error
-from faultline.testing.fixture_environment import FixtureEnvironment, cluster_environment
+from faultline.testing.fixture_environment import FixtureEnvironment, cluster_environment, look_back
 from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
 from faultline.testing.saved_runs import copy_logs, run_name, save_run
@@ -35,8 +35,6 @@ from provision.inventory.schema import Inventory
 
 #: How many lines from the end of each program's log to show if provisioning fails.
 LOG_LINES = 20
-#: Extra time to look back, because `fab faults --last` is relative to when that command starts.
-MARGIN_SECONDS = 60
 SAVED_LINES = 999_999  # the most that `fab logs` returns
 
 
@@ -86,8 +84,7 @@ class SessionCluster:
 
     def _past(self) -> dict[str, Any]:
         """Return the faults and program exits since the test started, plus any lookup errors."""
-        last = wall_clock() - self._began + MARGIN_SECONDS
-        past = self._forking.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+        past = self._forking.run("faults", "--last", look_back(self._began), codes=(0, 1, 2))
         errors = past["errors"] if "errors" in past else {"all hosts": past["error"]["message"]}
         return {
             "errors": errors,
@@ -190,30 +187,6 @@ def _plain_errors() -> Iterator[None]:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
 
 
-@contextmanager
-def _session_cluster(
-    factory: type[CoreCluster], path: Path | None, say: Callable[[str], None]
-) -> Iterator[SessionCluster]:
-    """Reserve and provision a cluster, and destroy it afterwards unless it already existed.
-
-    If ``path`` is None, use the same inventory as `fab`. Raises CommandError on failure.
-    """
-    with ExitStack() as stack:
-        # Treat SIGTERM (from `timeout`, for example) like Ctrl-C.
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            signal.signal(signal.SIGTERM, signal.default_int_handler)
-            stack.callback(signal.signal, signal.SIGTERM, signal.SIG_DFL)
-        reservation = Reservation(stack, path, say)
-        inventory = reservation.inventory
-        session = SessionCluster(factory(inventory.path), inventory)
-        with _keeping_logs(session.cluster, inventory, shown=LOG_LINES):
-            session.cluster.provision()
-        reservation.allow_copies()
-        if reasons := _blocked_addresses(inventory):
-            stack.enter_context(guarded(reasons, session.note_refusal))
-        yield session
-
-
 def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
     """Return the host addresses to block, with an error message for each.
 
@@ -240,7 +213,7 @@ class Clusters:
         self._session: SessionCluster | BaseException | None = None
 
     def of(self, path: Path | None) -> SessionCluster:
-        """Return the cluster for an inventory, provisioning it if necessary.
+        """Return the cluster for an inventory (by default, `fab`'s), provisioning it if necessary.
 
         If provisioning fails, every test that uses this inventory fails.
         """
@@ -249,13 +222,30 @@ class Clusters:
             self._path = path
             try:
                 with _plain_errors():
-                    session = _session_cluster(self._class, path, self._say)
-                    self._session = self._stack.enter_context(session)
+                    self._session = self._stack.enter_context(self._provisioned())
             except pytest.fail.Exception as error:
                 self._session = error
         if isinstance(self._session, BaseException):
             raise self._session
         return self._session
+
+    @contextmanager
+    def _provisioned(self) -> Iterator[SessionCluster]:
+        """Reserve and provision a cluster, and destroy it afterwards unless it already existed."""
+        with ExitStack() as stack:
+            # Treat SIGTERM (from `timeout`, for example) like Ctrl-C.
+            if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+                signal.signal(signal.SIGTERM, signal.default_int_handler)
+                stack.callback(signal.signal, signal.SIGTERM, signal.SIG_DFL)
+            reservation = Reservation(stack, self._path, self._say)
+            inventory = reservation.inventory
+            session = SessionCluster(self._class(inventory.path), inventory)
+            with _keeping_logs(session.cluster, inventory, shown=LOG_LINES):
+                session.cluster.provision()
+            reservation.allow_copies()
+            if reasons := _blocked_addresses(inventory):
+                stack.enter_context(guarded(reasons, session.note_refusal))
+            yield session
 
     def close(self) -> None:
         self._session = None
