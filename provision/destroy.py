@@ -31,13 +31,13 @@ from provision.exclusive import cluster_lock, exclusive_hosts
 from provision.host import disk_image, facts, namespaces, supervision
 from provision.host.facts import OURS
 from provision.host.layout import ROSTER, unit_name, unit_path, user_comment
-from provision.host.operations import MACHINE_LOCK
+from provision.host.operations import locked
 from provision.host.server_commands import python
 from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Recap, Reporter, StepCounts
 
-#: Timeouts in seconds. Removing a host with thousands of jobs can take minutes on a busy machine.
-ROSTER_SECONDS, STEP_SECONDS = 60, 600
+#: Removing a host with thousands of jobs can take minutes on a busy machine.
+STEP_SECONDS = 600
 #: How long to keep trying to remove a user that is still in use, in seconds.
 USER_SECONDS = 30
 GONE = "If the host is gone for good, run `fab destroy --orphans --forget`."
@@ -153,49 +153,37 @@ def run(
     force: bool = False,
     forget: bool = False,
 ) -> Result[Recap]:
-    """Remove the given hosts, or the orphaned hosts if `hosts` is empty.
-
-    `force` allows the last copy of a result to be removed. `forget` drops unreachable orphans from
-    the list of members, instead of failing.
-    """
+    """Ask for confirmation unless `yes` is set, call `destroy` and return the recap."""
     names = [host.name for host in hosts]
     if not yes:
         targets = ", ".join(names) or "the orphaned hosts"
         listener.confirm("destroy", f"Destroy {targets} in cluster {inventory.cluster.name}?")
     with Reporter(names, listener.out) as reporter:
-        if hosts:
-            destroy(inventory, list(hosts), reporter, force=force)
-        else:
-            _destroy_orphans(inventory, reporter, force=force, forget=forget)
+        destroy(inventory, list(hosts), reporter, force=force, forget=forget)
     return reporter.recap()
 
 
 def destroy(
-    inventory: Inventory, hosts: list[Host], reporter: Reporter, *, force: bool = True
+    inventory: Inventory, hosts: list[Host], reporter: Reporter, *, force: bool, forget: bool
 ) -> None:
-    """Remove `hosts`, and report the changes and failures.
+    """Remove `hosts`, or the orphaned hosts if it is empty, and report the changes and failures.
 
-    A failure on one host does not stop the others. If `hosts` covers the whole inventory, hosts
-    that were dropped from the inventory earlier are removed too, because there would be no way to
-    find them afterward. Raises ProvisionError if another `fab provision` or `fab destroy` is
-    running. Unless `force` is true, raises LastCopy if a result would be lost.
+    A failure on one host does not stop the others. If `hosts` covers the whole inventory, the
+    orphans are removed too, because there would be no way to find them afterward. `forget` drops
+    unreachable orphans from the list of members, instead of failing.
+
+    Raises ProvisionError if another `fab provision` or `fab destroy` is running. Unless `force` is
+    true, raises LastCopy if a result would be lost.
     """
     with cluster_lock(inventory.cluster.name):
-        orphans = _orphans(inventory) if len(hosts) == len(inventory.hosts) else []
-        _destroy(inventory, [*hosts, *orphans], reporter, force=force)
-
-
-def _destroy_orphans(
-    inventory: Inventory, reporter: Reporter, *, force: bool, forget: bool
-) -> None:
-    """Like `destroy`, but remove only the hosts that are no longer in the inventory."""
-    with cluster_lock(inventory.cluster.name):
-        orphans = _orphans(inventory)
-        if not orphans:
+        is_limited = 0 < len(hosts) < len(inventory.hosts)
+        orphans = [] if is_limited else _orphans(inventory)
+        if not (hosts or orphans):
             reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
-        _destroy(inventory, orphans, reporter, force=force, forget=forget)
-        remaining = [host for host in orphans if reporter.counts[host.name].failed]
-        _update_rosters(inventory, rosters.roster_file([*inventory.hosts, *remaining]))
+        _destroy(inventory, [*hosts, *orphans], reporter, force=force, forget=forget)
+        if not hosts:
+            remaining = [host for host in orphans if reporter.counts[host.name].failed]
+            _update_rosters(inventory, rosters.roster_file([*inventory.hosts, *remaining]))
 
 
 def _orphans(inventory: Inventory) -> list[Host]:
@@ -208,10 +196,7 @@ def _orphans(inventory: Inventory) -> list[Host]:
         def read(host: Host) -> str:
             command = f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER} 2>/dev/null"
             connector = cluster.connector(host)
-            done = connector.run(
-                command, check=False, outside=connector.lacks_network, timeout=ROSTER_SECONDS
-            )
-            return done.stdout
+            return connector.run(command, check=False, outside=connector.lacks_network).stdout
 
         texts = cluster.each(read).values()
     roster = facts.roster("".join(text for text in texts if isinstance(text, str)))
@@ -235,12 +220,7 @@ def _update_rosters(inventory: Inventory, names: bytes) -> None:
 
 
 def _destroy(
-    inventory: Inventory,
-    hosts: list[Host],
-    reporter: Reporter,
-    *,
-    force: bool,
-    forget: bool = False,
+    inventory: Inventory, hosts: list[Host], reporter: Reporter, *, force: bool, forget: bool
 ) -> None:
     reporter.counts = {host.name: StepCounts() for host in hosts}  # including the orphans
     listed = {host.name for host in inventory.hosts}
@@ -323,7 +303,7 @@ def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:
     unmount = disk_image.command("unmount the disk", inventory, host, ManageDisk(step="remove"))
     step(unmount.reason, DISK.format(unmount=unmount.command, **fill), unmount.stdin)
     step("remove cgroups", GROUPS.format(**fill))
-    step("remove directories and users", f"{MACHINE_LOCK} sh -c {quote(FOLDERS.format(**fill))}")
+    step("remove directories and users", locked(FOLDERS.format(**fill)))
     if not reporter.counts[name].changed:
         reporter.counts[name].ok += 1
 

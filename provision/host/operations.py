@@ -99,6 +99,10 @@ class PreconditionError(ProvisionError):
     """The host cannot be provisioned in its current state."""
 
 
+def locked(script: str, lock: str = MACHINE_LOCK) -> str:
+    return f"{lock} sh -c {shlex.quote(script)}"
+
+
 def packages(facts: Facts) -> Iterator[Action]:
     """Install the Debian packages for any missing programs, without starting their services.
 
@@ -114,12 +118,7 @@ def packages(facts: Facts) -> Iterator[Action]:
     if facts.systemd and "redis-server" in names:
         after = "systemctl disable --quiet redis-server || :"
     script = APT + APT_INSTALL.format(names=" ".join(names), after=after)
-    yield Command(
-        f"install {', '.join(names)}",
-        f"{MACHINE_LOCK} sh -c {shlex.quote(script)}",
-        outside=True,
-        timeout=APT_SECONDS,
-    )
+    yield Command(f"install {', '.join(names)}", locked(script), outside=True, timeout=APT_SECONDS)
 
 
 def cluster_user(facts: Facts, name: str, comment: str) -> Iterator[Action]:
@@ -156,7 +155,7 @@ fi
 setsid useradd --system $group --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin \\
     --comment {shlex.quote(comment)} {name}
 """
-    yield Command(f"create user {name}", f"{MACHINE_LOCK} sh -c {shlex.quote(create)}")
+    yield Command(f"create user {name}", locked(create))
 
 
 def existing_user(facts: Facts, name: str) -> Iterator[Action]:
@@ -188,9 +187,7 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
     if path in facts.paths:
         yield NoOp(f"{path} exists")
         return
-    yield Command(
-        f"create {path}", f"{MACHINE_LOCK} sh -c {shlex.quote(_create_base_script(facts, path))}"
-    )
+    yield Command(f"create {path}", locked(_create_base_script(facts, path)))
 
 
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
@@ -202,7 +199,7 @@ def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterat
     (action,) = marked_folder(facts, path, kind)
     if isinstance(action, Command):
         script = f"{_create_base_script(facts, base)} && {action.command}"
-        action = replace(action, command=f"{MACHINE_LOCK} sh -c {shlex.quote(script)}")
+        action = replace(action, command=locked(script))
     yield action
 
 
@@ -315,7 +312,7 @@ def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) 
     # deletes the bundle.
     python = shlex.quote(facts.python_path)
     script = f"[ -e {target}/.complete ] || {python} -I {bundle} {target} && rm -f {bundle}"
-    yield Command(f"install {target}", f"flock {folder} sh -c {shlex.quote(script)}", timeout=300)
+    yield Command(f"install {target}", locked(script, f"flock {folder}"))
 
 
 def unused_environments(
@@ -331,10 +328,7 @@ def unused_environments(
         yield NoOp("no unused environments")
         return
     script = f"{unused_script(cluster_folder)} | sed 's#^#{cluster_folder}/env/#' | xargs -r rm -rf"
-    yield Command(
-        "remove unused environments",
-        f"flock {cluster_folder}/env sh -c {shlex.quote(script)}",
-    )
+    yield Command("remove unused environments", locked(script, f"flock {cluster_folder}/env"))
 
 
 def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Iterator[Action]:

@@ -148,7 +148,13 @@ def test_a_locked_cluster_cannot_be_provisioned_or_destroyed(cluster, monkeypatc
         with pytest.raises(ProvisionError, match="Another provision"):
             provision(cluster)
         with pytest.raises(ProvisionError, match="Another provision"):
-            destroy(cluster.inventory, list(cluster.inventory.hosts), Reporter([], None))
+            destroy(
+                cluster.inventory,
+                list(cluster.inventory.hosts),
+                Reporter([], None),
+                force=True,
+                forget=False,
+            )
     assert cluster.all_run("h1")
 
 

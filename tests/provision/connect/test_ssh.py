@@ -211,7 +211,7 @@ def test_a_host_cannot_be_provisioned_or_destroyed_while_another_controller_hold
         with pytest.raises(ProvisionError, match=message):
             provisioning.provision(inventory, h2, Options(), Reporter([], None))
         with pytest.raises(ProvisionError, match=message):
-            destroy(inventory, h2, Reporter([], None))
+            destroy(inventory, h2, Reporter([], None), force=True, forget=False)
     assert not lock_files(over_ssh)
 
 
