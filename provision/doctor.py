@@ -32,7 +32,7 @@ from provision.build import extension
 from provision.connect import agent, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts
+from provision.connect.hosts import Hosts, results_or_raise
 from provision.host import capability_checks, namespaces, server_commands
 from provision.host.facts import (
     REDIS_AT_LEAST,
@@ -49,7 +49,6 @@ from provision.system_programs import CONDA_REDIS, is_linux, remedy
 PYTHON_AT_LEAST = (3, 11, 0)
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
 FREE_BYTES = 2 << 30  # warn if there is less free space than this
-HOST_SECONDS = 60
 EXPIRY_NOTICE = timedelta(days=90)  # warn if a certificate expires sooner than this
 TRY_AGAIN = "Fix the problem and run `fab doctor` again."
 UNKNOWN = "cannot tell whether processes survive a logout"
@@ -89,15 +88,12 @@ class Findings(TypedDict):
 
 @dataclass(frozen=True)
 class _Leftover:
-    """A leftover namespace, directory or system user.
-
-    It records the processes that are using the resource, and the command that removes it.
-    """
+    """A leftover namespace, directory or system user."""
 
     cluster: str
     text: str
-    pids: Sequence[int]
-    command: str
+    pids: Sequence[int]  # the processes that are using it
+    command: str  # the command that removes it
 
 
 def run(inventory: Inventory) -> Result[Findings]:
@@ -143,49 +139,44 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
             _run_here(remove)
 
 
-def _ssh_host(inventory: Inventory, connector: Connector) -> list[Finding]:
+def _ssh_host(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
     """Check an SSH host, and report any data directories that belong to other clusters."""
     host = connector.host
 
     def run(command: str) -> tuple[int, str]:
-        done = connector.run(command, check=False, timeout=HOST_SECONDS)
+        done = connector.run(command, check=False)
         return done.exit_code, done.stdout if done.exit_code == 0 else done.stderr
 
-    findings = [Finding(OK, "ssh", "reachable, with root access")]
+    yield Finding(OK, "ssh", "reachable, with root access")
     if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
-        findings += _python(python)
-    findings += _any_machine(inventory, host.data, run)
-    findings += _try((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
-    findings += _certificates(inventory.folder(host), run)
+        yield from _python(python)
+    yield from _any_machine(inventory, host.data, run)
+    yield from _try((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
+    yield from _certificates(inventory.folder(host), run)
     if python >= PYTHON_AT_LEAST:
-        findings += _ssh_logout_risks(inventory, connector)
+        yield from _ssh_logout_risks(inventory, connector)
     marks = f"find {host.data} -mindepth 3 -maxdepth 3 -name {placement.MARK}"
-    _, folders = run(
-        f"{marks} ! -path '{inventory.cluster_folder(host)}/*' -printf '%h\\n' 2>/dev/null"
-    )
-    fix = "Destroy that cluster if it is no longer in use."
-    for folder in folders.split():
+    others = f"{marks} ! -path '{inventory.cluster_folder(host)}/*' -printf '%h\\n' 2>/dev/null"
+    for folder in run(others)[1].split():
         text = f"data directory {folder} belongs to another cluster"
-        findings.append(Finding(WARNING, "leftover", text, fix))
-    return findings
+        yield Finding(WARNING, "leftover", text, "Destroy that cluster if it is no longer in use.")
 
 
 def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
-    """Check all SSH hosts and yield the findings, prefixed with the host name.
+    """Check all SSH hosts and yield the findings, prefixed with the host name."""
 
-    An unreachable host is reported as a problem.
-    """
+    def check(host: Host) -> list[Finding]:
+        try:
+            return list(_ssh_host(inventory, hosts.connector(host)))
+        except ConnectorError as error:
+            text = str(error).removeprefix(f"{host.name} ").removeprefix(f"{host.name}: ")
+            return [Finding(PROBLEM, "ssh", text, TRY_AGAIN)]
+
     with Hosts(inventory) as hosts:
-        results = hosts.each(lambda host: _ssh_host(inventory, hosts.connector(host)))
-    for name, result in results.items():
-        if isinstance(result, ConnectorError):
-            text = str(result).removeprefix(f"{name} ").removeprefix(f"{name}: ")
-            yield Finding(PROBLEM, f"{name} ssh", text, TRY_AGAIN)
-        elif isinstance(result, Exception):
-            raise result
-        else:
-            for finding in result:
-                yield replace(finding, subject=f"{name} {finding.subject}")
+        results = results_or_raise(hosts.each(check))
+    for name, findings in results.items():
+        for finding in findings:
+            yield replace(finding, subject=f"{name} {finding.subject}")
 
 
 def _any_machine(inventory: Inventory, data: str, run: Run) -> Iterator[Finding]:
@@ -407,33 +398,29 @@ def _processes() -> list[tuple[int, int, str]]:
 def _faults(inventory: Inventory) -> Iterator[Finding]:
     """Report active faults, faults whose timer has died, and hosts that cannot be checked."""
 
-    def list_faults(host: Host) -> list[ActiveFault]:
-        # A reboot removes a host's namespace, but not its fault records.
-        with agent.ignore_unprovisioned():
-            return hosts.call(host, ListFaults(), outside=True)
+    def check(host: Host) -> list[Finding]:
+        try:
+            # A reboot removes a host's namespace, but not its fault records.
+            with agent.ignore_unprovisioned():
+                return [_fault(host, one) for one in hosts.call(host, ListFaults(), outside=True)]
+        except ConnectorError as error:
+            text = f"cannot check {host.name}: {str(error).removeprefix(f'{host.name}: ')}"
+            return [Finding(WARNING, "faults", text, TRY_AGAIN)]
         return []
 
     with Hosts(inventory) as hosts:
-        results = hosts.each(list_faults)
-    findings = []
-    for name, faults in results.items():
-        if isinstance(faults, ConnectorError):
-            text = f"cannot check {name}: {str(faults).removeprefix(f'{name}: ')}"
-            findings.append(Finding(WARNING, "faults", text, TRY_AGAIN))
-            continue
-        if isinstance(faults, Exception):
-            raise faults
-        for fault in faults:
-            text = f"{fault['target']} on {name}: {fault['text']}"
-            if fault["stale"]:
-                text = f"{text} (will not expire, because its timer is gone)"
-                fix = f"Run `fab provision` or `fab heal --only {fault['id']}` to heal it."
-                findings.append(Finding(PROBLEM, "fault", text, fix))
-            else:
-                text = f"{text}, {fault['seconds_left']:.0f} s left ({fault['id']})"
-                fix = f"It heals automatically. Run `fab heal --only {fault['id']}` to end it now."
-                findings.append(Finding(WARNING, "fault", text, fix))
+        findings = [one for found in results_or_raise(hosts.each(check)).values() for one in found]
     yield from findings or [Finding(OK, "faults", "none active")]
+
+
+def _fault(host: Host, fault: ActiveFault) -> Finding:
+    text = f"{fault['target']} on {host.name}: {fault['text']}"
+    heal = f"`fab heal --only {fault['id']}`"
+    if fault["stale"]:
+        text = f"{text} (will not expire, because its timer is gone)"
+        return Finding(PROBLEM, "fault", text, f"Run `fab provision` or {heal} to heal it.")
+    text = f"{text}, {fault['seconds_left']:.0f} s left ({fault['id']})"
+    return Finding(WARNING, "fault", text, f"It heals automatically. Run {heal} to end it now.")
 
 
 def _local_logout_risks(inventory: Inventory) -> Iterator[tuple[str, str]]:
@@ -489,9 +476,8 @@ def summary(findings: Sequence[Finding]) -> Iterator[str]:
             if more := len(of_subject) - len(shown):
                 yield f"{'':8} and {more} more (see `fab doctor --json`)"
     good = [finding for finding in findings if finding.level == OK]
-    texts = (f" ({finding.text})" if finding.text != "works" else "" for finding in good)
-    names = (_label(finding.subject) for finding in good)
-    yield f"{OK:8} {', '.join(map(''.join, zip(names, texts, strict=True)))}"
+    names = (_label(f.subject) + ("" if f.text == "works" else f" ({f.text})") for f in good)
+    yield f"{OK:8} {', '.join(names)}"
 
 
 def _label(subject: str) -> str:

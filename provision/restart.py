@@ -6,6 +6,7 @@ from typing import TypedDict
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener, Result, reasons
+from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms
 from provision.agent.programs.supervisord import short_name
 from provision.connect.hosts import Hosts, split_results
 from provision.host import start_order
@@ -57,8 +58,6 @@ def restart(
     *,
     empty: bool,
 ) -> Result[Readiness]:
-    from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms  # noqa: PLC0415
-
     names = [program.name for program in inventory.programs]
     if process and process not in names:
         raise UsageError(
@@ -74,20 +73,17 @@ def restart(
         raise UsageError(
             f"There is nothing to restart on {where}. Check [[programs]] in the inventory."
         )
+
+    def restart_on(host: Host) -> None:
+        deferrals = start_order.deferrals(inventory, own[host])
+        cluster.call(host, RestartPrograms(names=own[host], empty=empty, deferrals=deferrals))
+
     with Hosts(inventory) as cluster:
         # Kill all nodes first, or a wiped node could copy data from one that is still running.
         if empty and len(own) > 1:
             # Ignore errors here. The restart kills them again and reports any failures.
             cluster.each(lambda host: cluster.call(host, KillPrograms(names=own[host])), own)
-        restarts = {
-            host: RestartPrograms(
-                names=names, empty=empty, deferrals=start_order.deferrals(inventory, names)
-            )
-            for host, names in own.items()
-        }
-        _, failed = split_results(
-            cluster.each(lambda host: cluster.call(host, restarts[host]), own)
-        )
+        _, failed = split_results(cluster.each(restart_on, own))
         starting = {host: own[host] for host in own if host.name not in failed}
         failed |= start_order.release(cluster, starting, listener.warn)
         not_ready, silent, advice = wait(cluster, (h for h in own if h.name not in failed))

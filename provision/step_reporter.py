@@ -24,13 +24,7 @@ from faultline_common.reporting.result import Result, reasons
 
 T = TypeVar("T")
 
-STYLES = {
-    "note": "yellow",
-    "would": "yellow",
-    "changed": "yellow",
-    "failed": "bold red",
-    "ok": "green",
-}
+STYLES = {"would": "yellow", "changed": "yellow", "failed": "bold red", "ok": "green"}
 #: List the individual changes below the table if there are no more than this many.
 FEW_CHANGES = 9
 #: The widths of the step column and of each host column, in characters.

@@ -133,7 +133,8 @@ def last_copies(
     description of the loss, or "" if there is none, and the errors of the doomed hosts that are
     unreachable.
     """
-    saving = [host for host in others if save and host in cluster.inventory.redis_hosts]
+    servers = [host for host in others if host in cluster.inventory.redis_hosts]
+    saving = servers if save else []
     found, errors = split_results(
         cluster.each(lambda h: read(cluster, h, *["--save"] * (h in saving)), [*doomed, *others])
     )
@@ -144,19 +145,14 @@ def last_copies(
     deleted = {job for one in found.values() for job in one["deleted"]}
     at_risk = {name: found[name]["at_risk"] for name in names if name in found}
     copies = [found[host.name]["copies"] for host in others if host.name in found]
+    checked = [h for h in servers if h.name in found and not found[h.name]["errors"]]
     if not save:  # a dry run, so assume that the others could save what their replica has
-        servers = (found.get(host.name) for host in others if host in cluster.inventory.redis_hosts)
-        copies += [one["served"] for one in servers if one and not one["errors"]]
+        copies += [found[host.name]["served"] for host in checked]
     if not (lost := set(lacking(newest(at_risk.values()), *copies)) - deleted):
         return "", unreachable
     holders = [name for name in at_risk if lost & at_risk[name].keys()]
     text = f"{format_list(holders)} {'has' if len(holders) == 1 else 'have'} the only copy of"
-    unsure = [
-        f"{host.name} could not be fully checked."
-        for host in others
-        if host in cluster.inventory.redis_hosts
-        and (host.name in errors or found[host.name]["errors"])
-    ]
+    unsure = [f"{host.name} could not be fully checked." for host in servers if host not in checked]
     return " ".join([f"{text} {named_jobs(lost)}.", *unsure]), unreachable
 
 
@@ -218,23 +214,21 @@ class Results:
         `restarted` lists the programs that were restarted on each host. If a host's Redis is not
         among them, the host is only given one attempt, unless `must_succeed` is true.
         """
-        has_data = self.has_jobs or self._deleted
-        is_new = {
-            host: REDIS in restarted[host.name]
-            for host in hosts
-            if host in self._inventory.redis_hosts and (has_data or must_succeed)
-        }
+        if not (self.has_jobs or self._deleted or must_succeed):
+            return
+        servers = [host for host in hosts if host in self._inventory.redis_hosts]
+        new = [host for host in servers if REDIS in restarted[host.name]]
+        awaited = servers if must_succeed else new
 
         def catch_up(host: Host) -> None:
             self._reporter.step(host.name, "results")
-            if not (problem := self._catch_up(host, is_new[host], must_succeed or is_new[host])):
-                return
-            text = f"has not caught up. {problem} Fix the cause, and run `fab provision` again."
-            if must_succeed or is_new[host]:
-                raise ConnectorError(f"The host {text}")
-            self._reporter.note(f"{host.name} {text}")
+            if problem := self._catch_up(host, host in new, host in awaited):
+                text = f"has not caught up. {problem} Fix the cause, and run `fab provision` again."
+                if host in awaited:
+                    raise ConnectorError(f"The host {text}")
+                self._reporter.note(f"{host.name} {text}")
 
-        behind = [host for host in is_new if must_succeed or is_new[host] or self._lacking(host)]
+        behind = [host for host in servers if host in awaited or self._lacking(host)]
         self._reporter.successes(self._cluster.each(catch_up, behind))
         for host in behind:
             self._reporter.step(host.name, "")

@@ -82,74 +82,48 @@ class Facts:
     """The observed state of one host.
 
     Versions are (major, minor, patch) tuples, or () if the program is missing.
-
-    - `is_root`: whether commands run as root and can change file ownership.
-    - `memory`: the memory available to processes in bytes, or 0 if unknown.
-    - `may_install`: whether provisioning can install packages.
-    - `package_manager`: a key of system_programs.INSTALL, or "".
-    - `missing`: required programs that are not installed.
-    - `server`, `redis`: the Redis server's path and version.
-    - `server_version`: its name and release, such as "Redis 7.0".
-    - `server_problems`: problems with the server, Raft module or Python set in the inventory.
-    - `environments`: fully installed Python environments.
-    - `unused_environments`: environments that no link or process refers to.
-    - `pending`: programs that still need a restart.
-    - `programs`: each program's state, or None if supervisord is not running in the host's network.
-    - `damaged`: whether Redis exited because it could not read its data.
-    - `library`: the output of `wc.cli.redis_admin check`.
-    - `faults`: the active faults.
-    - `not_ready`: user programs that are not ready.
-    - `foreign`: directories at our paths that provisioning did not create.
-    - `exposed`: which of the base directory and its parents non-root users can modify.
-    - `roster`: the cluster's hosts by name, as recorded by earlier runs.
-    - `append_only`: the `appendonly` value in redis.conf, or "" if the file is missing.
-    - `programs_conf`: the contents of programs.conf.
-    - `has_raft_log`: whether the host's Raft node has joined a cluster.
-    - `redis_users`: the users in users.acl.
-    - `config`: the contents of wc.json.
-    - `ca_certificate`, `host_certificate`: the contents of the TLS certificate files.
-    - `clock`: the host's time, in seconds since the epoch.
-    - `disk`: the keywords printed by `disk_script`.
-    - `stale`: whether the host has changed since these facts were gathered.
     """
 
     python: tuple[int, ...] = ()
     python_path: str = "python3"
-    is_root: bool = True
+    is_root: bool = True  # whether commands run as root and can change file ownership
     machine: str = ""
-    memory: int = 0
-    may_install: bool = False
-    package_manager: str = ""
-    missing: tuple[str, ...] = ()
-    server: str = ""
-    server_version: str = ""
-    redis: tuple[int, ...] = ()
-    server_problems: tuple[str, ...] = ()
+    memory: int = 0  # the bytes available to processes, or 0 if unknown
+    may_install: bool = False  # whether provisioning can install packages
+    package_manager: str = ""  # a key of system_programs.INSTALL, or ""
+    missing: tuple[str, ...] = ()  # required programs that are not installed
+    server: str = ""  # the Redis server's path
+    server_version: str = ""  # its name and release, such as "Redis 7.0"
+    redis: tuple[int, ...] = ()  # its version
+    server_problems: tuple[str, ...] = ()  # with the inventory's server, Raft module or Python
     systemd: bool = False
     users: dict[str, UserFact] = field(default_factory=dict)
     paths: dict[str, PathFact] = field(default_factory=dict)
-    environments: frozenset[str] = frozenset()
-    unused_environments: frozenset[str] = frozenset()
-    pending: frozenset[str] = frozenset()
+    environments: frozenset[str] = frozenset()  # fully installed Python environments
+    unused_environments: frozenset[str] = frozenset()  # no link or process refers to these
+    pending: frozenset[str] = frozenset()  # programs that still need a restart
     listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, directory
+    #: Each program's state, or None if supervisord is not running in the host's network.
     programs: dict[str, str] | None = None
-    damaged: bool = False
-    library: dict[str, Any] = field(default_factory=dict)
+    damaged: bool = False  # whether Redis exited because it could not read its data
+    library: dict[str, Any] = field(default_factory=dict)  # from `wc.cli.redis_admin check`
     faults: Sequence[ActiveFault] = ()
-    not_ready: Sequence[str] = ()
-    foreign: frozenset[str] = frozenset()
+    not_ready: Sequence[str] = ()  # user programs that are not ready
+    foreign: frozenset[str] = frozenset()  # directories at our paths that we did not create
+    #: Which of the base directory and its parents non-root users can modify.
     exposed: frozenset[str] = frozenset()
+    #: The cluster's hosts by name, as recorded by earlier runs.
     roster: dict[str, dict[str, Any]] = field(default_factory=dict)
-    append_only: str = ""
-    programs_conf: str = ""
-    has_raft_log: bool = False
-    redis_users: frozenset[str] = frozenset()
-    config: dict[str, Any] = field(default_factory=dict)
+    append_only: str = ""  # the `appendonly` value in redis.conf, or "" if the file is missing
+    programs_conf: str = ""  # the contents of programs.conf
+    has_raft_log: bool = False  # whether the host's Raft node has joined a cluster
+    redis_users: frozenset[str] = frozenset()  # the users in users.acl
+    config: dict[str, Any] = field(default_factory=dict)  # the contents of wc.json
     ca_certificate: bytes = b""
     host_certificate: bytes = b""
-    clock: int = 0
-    disk: frozenset[str] = frozenset()
-    stale: bool = False
+    clock: int = 0  # the host's time, in seconds since the epoch
+    disk: frozenset[str] = frozenset()  # the keywords printed by `disk_script`
+    stale: bool = False  # whether the host has changed since these facts were gathered
 
 
 @dataclass(frozen=True)

@@ -58,13 +58,11 @@ def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) 
         lines += [f"link set {port} master {BRIDGE}" for port in ports if port.startswith("p-")]
     rebuilt = [host for host in hosts if host.name in changed]
     for host in rebuilt:
-        if _port_name(host) in ports:
-            lines.append(f"link del {_port_name(host)}")
-        lines += [
-            f"link add {_port_name(host)} type veth peer name eth0"
-            f" netns {inventory.namespace(host)}",
-            f"link set {_port_name(host)} master {BRIDGE} up",
-        ]
+        port, namespace = _port_name(host), inventory.namespace(host)
+        if port in ports:
+            lines.append(f"link del {port}")
+        lines.append(f"link add {port} type veth peer name eth0 netns {namespace}")
+        lines.append(f"link set {port} master {BRIDGE} up")
     _batch(switch, lines)
     for host in rebuilt:
         _batch(inventory.namespace(host), _configure("eth0", _with_prefix(inventory, host.address)))
@@ -99,19 +97,13 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
 
 
 def of_cluster(cluster: str) -> list[str]:
-    """Return the names of the cluster's namespaces: one per host, plus the virtual switch.
-
-    Only namespaces that currently exist are included.
-    """
+    """Return the cluster's existing namespaces: one per host, plus the virtual switch."""
     return [name for name in existing() if name.rpartition("-")[0] == f"fl-{cluster}"]
 
 
 def existing() -> list[str]:
     """Return the names of all faultline namespaces on this machine."""
-    try:
-        return sorted(name for name in os.listdir(NAMESPACES) if name.startswith("fl-"))
-    except FileNotFoundError:
-        return []
+    return sorted(path.name for path in NAMESPACES.glob("fl-*"))
 
 
 def pids(names: Iterable[str]) -> list[int]:

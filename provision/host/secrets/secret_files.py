@@ -87,27 +87,23 @@ class Survey:
 
     def stored(self, name: str, digest: str) -> Key:
         """Return an existing secret. It is fetched only once, even if several threads read it."""
-        fetch = cache(self._fetch)
+
+        @cache
+        def fetch() -> bytes:
+            host = next(host for host in self.facts if self.hash_on(host, name) == digest)
+            path = secret_path(self.inventory.folder(host), name)
+            content = self.read(host, path)
+            if sha256(content) != digest:
+                raise PreconditionError(
+                    f"{path} on {host.name} changed during provisioning. Run `fab provision` again."
+                )
+            return content
 
         def read() -> bytes:
             with _fetching:
-                return fetch(name, digest)
+                return fetch()
 
         return Key(digest, read)
-
-    def _fetch(self, name: str, digest: str) -> bytes:
-        """Read a secret from a host whose copy has the hash `digest`.
-
-        Raises PreconditionError if the file has changed since the facts were gathered.
-        """
-        host = next(host for host in self.facts if self.hash_on(host, name) == digest)
-        path = secret_path(self.inventory.folder(host), name)
-        content = self.read(host, path)
-        if sha256(content) != digest:
-            raise PreconditionError(
-                f"{path} on {host.name} changed during provisioning. Run `fab provision` again."
-            )
-        return content
 
     def require_all_hosts(self, secret: str) -> None:
         """Raise PreconditionError if an unreachable host may hold a secret that we cannot find."""
