@@ -20,13 +20,12 @@ from faultline_common.reporting.result import reasons
 from faultline_common.wording import plural
 from provision import redis_queries
 from provision.connect.contract import run_as
-from provision.connect.hosts import Hosts, results_or_raise, split_results
+from provision.connect.hosts import results_or_raise, split_results
 from provision.host import config_files, supervision
 from provision.host.facts import Facts
 from provision.host.operations import Action, Command
-from provision.host.plan import Options, Plan, Stage
+from provision.host.plan import Plan, Stage
 from provision.inventory.schema import Host, Inventory
-from provision.step_reporter import Reporter
 from provision.stored_results import Results, named_jobs
 from wc.protocol.holdings import Versions, lacking, newest
 
@@ -57,19 +56,20 @@ def _members(servers: list[dict[str, Any]]) -> set[tuple[str, int]]:
     return {(server["address"], server["port"]) for server in servers}
 
 
-def require_possible(
-    inventory: Inventory,
-    change: str,
-    facts: Mapping[str, Facts],
-    errors: Mapping[str, Exception],
-    results: Results,
-    *,
-    check: bool,
-) -> None:
-    """Save every result, or raise ProvisionError if one of them would not survive the change.
+def prepare(plan: Plan, change: str, results: Results) -> None:
+    """Save the results and empty every server. Raises ProvisionError if data would be lost."""
+    hosts = [plan.inventory.host(name) for name, facts in plan.facts.items() if facts.config]
+    _save_results(plan, change, hosts, results)
+    _require_no_foreign_keys(plan, change, hosts)
+    if results.jobs:
+        kept = plural(len(results.jobs), "job")
+        plan.reporter.note(f"The results of {kept} will be copied to the new Redis servers.")
+    _empty_servers(plan, hosts)
 
-    `errors` has the hosts whose plans are known to fail. If `check` is true, nothing is saved.
-    """
+
+def _save_results(plan: Plan, change: str, hosts: list[Host], results: Results) -> None:
+    """Save every result, or raise ProvisionError if one of them would not survive the change."""
+    inventory, facts = plan.inventory, plan.facts
 
     def refuse(problem: str) -> ProvisionError:
         return ProvisionError(f"Cannot {change}. {problem} No server was changed.")
@@ -96,7 +96,7 @@ def require_possible(
             f"All hosts must change together, but {format_list(absent)} did not respond or"
             f" {'is' if len(absent) == 1 else 'are'} not in --limit."
         )
-    if errors:
+    if errors := split_results(plan.cluster.each(plan.rehearse, hosts))[1]:
         raise refuse(reasons(errors))
     if unread := {name: error for name, error in results.errors.items() if name in facts}:
         raise refuse(f"{reasons(unread)} {previous}")
@@ -107,17 +107,15 @@ def require_possible(
             f"Replicas cannot merge the counts of {named_jobs(jobs)}, which used --commit. Export"
             " them with `fab top --output`, and then run `fab delete-job`."
         )
-    if not check and results.jobs:
+    if not plan.options.check and results.jobs:
         results.survey("--save", "--force")
         require_in(one["saved"] for one in results.found.values())
 
 
-def require_no_foreign_keys(
-    cluster: Hosts, change: str, hosts: list[Host], reporter: Reporter
-) -> None:
+def _require_no_foreign_keys(plan: Plan, change: str, hosts: list[Host]) -> None:
     """Raise ProvisionError if the change would delete keys that a user has stored in Redis."""
     replies, errors = split_results(
-        cluster.each(lambda host: redis_queries.ask(cluster, host, "foreign-keys"), hosts)
+        plan.cluster.each(lambda host: redis_queries.ask(plan.cluster, host, "foreign-keys"), hosts)
     )
     for name, found in replies.items():
         if found["count"]:
@@ -128,20 +126,18 @@ def require_no_foreign_keys(
                 " changed."
             )
     if errors:
-        reporter.note(
+        plan.reporter.note(
             f"Could not check Redis on {format_list([*errors])} for keys that faultline did not"
             " create. Only job results are carried over."
         )
 
 
-def empty_servers(
-    cluster: Hosts, facts: Mapping[str, Facts], options: Options, reporter: Reporter
-) -> dict[str, Facts]:
-    """Stop the word count on every host, then delete Redis's files. Return the updated facts.
+def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
+    """Stop the word count on every host, then delete Redis's files and update the plan's facts.
 
     Raises ConnectorError if this fails on any host.
     """
-    inventory = cluster.inventory
+    inventory, facts = plan.inventory, plan.facts
 
     def running(host: Host) -> list[str]:
         own = [program.name for program in inventory.programs_of(host)]
@@ -162,21 +158,14 @@ def empty_servers(
             command = f"{run_as(inventory.redis_user)}{delete} && sync {folders}"
             yield Command("delete the old Redis data, now that the results are saved", command)
 
-    hosts = [host for host in inventory.hosts if facts[host.name].config]
-
     def apply(actions: Callable[[Host, Facts], Iterator[Action]], host: Host) -> None:
-        stage = Stage(partial(actions, host), step="old servers")
-        plan = Plan(cluster, host, options, reporter)
-        plan.apply([stage], facts[host.name], lambda _: facts[host.name])
-        reporter.step(host.name, "")
+        plan.apply(host, [Stage(partial(actions, host), step="old servers")], facts[host.name])
 
     for actions in (stop, empty):  # a server that is still running could refill the others
-        results_or_raise(cluster.each(partial(apply, actions), hosts))
-    emptied = dict(facts)
+        results_or_raise(plan.cluster.each(partial(apply, actions), hosts))
     for host in hosts:
         found = facts[host.name]
         programs = found.programs and found.programs | dict.fromkeys(running(host), "STOPPED")
-        emptied[host.name] = replace(
+        facts[host.name] = replace(
             found, programs=programs, append_only="", damaged=False, library={}
         )
-    return emptied

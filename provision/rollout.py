@@ -9,7 +9,7 @@ and the others may need them. In a new cluster, that is every host.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -18,7 +18,7 @@ from provision import redis_queries
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import ConnectorError
-from provision.connect.hosts import Hosts
+from provision.connect.hosts import Hosts, split_results
 from provision.host import layout
 from provision.host.facts import Facts
 from provision.host.plan import Plan
@@ -30,34 +30,24 @@ from provision.step_reporter import Reporter
 ROUND_SECONDS = 2.0
 
 
-def batches(
-    cluster: Hosts,
-    facts: Mapping[str, Facts],
-    rehearse: Callable[[Host, Facts], Plan],
-    size: int,
-    *,
-    has_jobs: bool,
-    changes_links: bool,
-) -> list[list[Host]]:
-    """Divide the hosts in `facts` into batches, which are updated one after another.
+def batches(plan: Plan, *, has_jobs: bool, changes_links: bool) -> list[list[Host]]:
+    """Divide the plan's hosts into batches, which are updated one after another.
 
-    The first batch has the hosts that need no rolling restart, and can be empty. `size` is the size
-    of the later batches, or 0 to choose automatically. `rehearse` returns the result of a dry run
-    on a host. `changes_links` means that updated hosts cannot connect to the others.
+    The first batch has the hosts that need no rolling restart, and can be empty. `changes_links`
+    means that updated hosts cannot connect to the others.
     """
-    inventory = cluster.inventory
+    inventory, facts, size = plan.inventory, plan.facts, plan.options.serial
     hosts = [host for host in inventory.hosts if host.name in facts]
     running = [host for host in hosts if _is_running(facts[host.name])]
     if not (running and (size or has_jobs)):
         return [hosts]
-    plans = cluster.each(lambda host: rehearse(host, facts[host.name]), running)
-    # If the dry run fails, so will the real one, and the rollout stops at that host.
-    restarted = {n: plan.restarted if isinstance(plan, Plan) else None for n, plan in plans.items()}
-    if not size and not any(names and REDIS in names for names in restarted.values()):
+    restarts, failed = split_results(plan.cluster.each(plan.rehearse, running))
+    if not size and not any(REDIS in names for names in restarts.values()):
         return [hosts]
-    later = [host for host in running if restarted[host.name] != set()]
+    # If the dry run fails, so will the real one, and the rollout stops at that host.
+    later = [host for host in running if host.name in failed or restarts[host.name]]
     if inventory.cluster.counting and inventory.redis.replication in ("wait", "raft"):
-        if changes_links or not (primary := _primary(cluster, running)):
+        if changes_links or not (primary := _primary(plan.cluster, running)):
             return [hosts]  # no host could catch up before the others have been updated
         later.sort(key=lambda host: host.name == primary)  # so that there is only one failover
     size = size or 1
@@ -110,29 +100,22 @@ def must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
     return bool(failed)
 
 
-def await_workers(
-    cluster: Hosts,
-    hosts: Sequence[Host],
-    facts: Mapping[str, Facts],
-    restarted: Mapping[str, set[str]],
-    reporter: Reporter,
-) -> None:
+def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
     """Wait until the word count's programs are ready on the hosts that have changed.
 
-    `restarted` lists the programs that were restarted on each host. A program that is the target
-    of a fault may never become ready, so it gets a note instead of an error.
+    A program that is the target of a fault may never become ready, so it only gets a note.
     """
-    inventory = cluster.inventory
+    cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
 
     def wait(host: Host) -> None:
         own = [program.name for program in inventory.programs_of(host)]
-        worker_check = "worker" if WORKERS in restarted[host.name] else ""
+        worker_check = "worker" if WORKERS in plan.restarted[host.name] else ""
         checks = {
             name: worker_check if name.startswith(f"{WORKERS}:") else ""
             for name in layout.program_names(inventory, host)
             if name not in own
         }
-        faulty = {fault["target"] for fault in facts[host.name].faults if not fault["keeps_down"]}
+        faulty = {one["target"] for one in plan.facts[host.name].faults if not one["keeps_down"]}
         deadline = time.monotonic() + inventory.cluster.ready_seconds
         reporter.step(host.name, "workers")
         reporter.event(host.name, "begin", "starting the workers")

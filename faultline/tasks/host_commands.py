@@ -47,13 +47,12 @@ class HostCommands(Commands):
         Example: fab provision --check --diff --limit h1,h2
         """
         from provision import provisioning
+        from provision.host.plan import Options
 
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
         size = units.count(1, 999).optional("--serial", serial, 0)
-        return provisioning.run(
-            inventory, hosts, self._listener, check=check, diff=diff, serial=size
-        )
+        return provisioning.run(inventory, hosts, Options(check, diff, size), self._listener)
 
     @own_process
     @command

@@ -51,12 +51,13 @@ class CommandFailed(ConnectorError):
 
     def __init__(self, host: str, result: ShellResult) -> None:
         self.host, self.result = host, result
-        output = (result.stderr.strip() or result.stdout.strip())[-OUTPUT_CHARACTERS:]
+        output = result.stderr.strip() or result.stdout.strip()
+        self.reason = output[-OUTPUT_CHARACTERS:] or "(no message)"
         line = " ".join(result.command.split())
         if len(line) > COMMAND_CHARACTERS:
             line = f"{line[:COMMAND_CHARACTERS]}..."
         super().__init__(
-            f"{host}: `{line}` failed with exit code {result.exit_code}: {output or '(no message)'}"
+            f"{host}: `{line}` failed with exit code {result.exit_code}: {self.reason}"
         )
 
 

@@ -27,6 +27,15 @@ def program_names(inventory: Inventory, host: Host) -> list[str]:
     return names + own
 
 
+def readiness_checks(inventory: Inventory, host: Host) -> dict[str, str]:
+    """Return the readiness checks for a host's user programs, in `AwaitReady` format."""
+    checks = {}
+    for program in inventory.programs_of(host):
+        kind, _, where = program.on(host.name).ready.partition(":")
+        checks[program.name] = kind if kind in ("", "run") else f"{kind}:{host.address}:{where}"
+    return checks
+
+
 def scales(inventory: Inventory, host: Host) -> bool:
     """Return True if the host's driver can request extra workers."""
     workers = inventory.workers_of(host)

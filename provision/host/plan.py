@@ -1,4 +1,4 @@
-"""Apply provisioning stages to one host, or just report what would change.
+"""Apply provisioning stages to the hosts, or just report what would change.
 
 Dry runs (`--check`) and real runs share the same code for generating and counting actions.
 """
@@ -6,17 +6,15 @@ Dry runs (`--check`) and real runs share the same code for generating and counti
 from __future__ import annotations
 
 import difflib
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from provision.connect.contract import (
-    OUTPUT_CHARACTERS,
-    CommandFailed,
-    CommandTimedOut,
-    ConnectorError,
-)
+from provision.agent.inspection import Inspect
+from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ConnectorError
 from provision.connect.hosts import Hosts
-from provision.host.facts import Facts
+from provision.host.facts import Facts, gather, host_facts
+from provision.host.layout import readiness_checks
 from provision.host.operations import Action, Command, NoOp, StepHeading, WriteFile
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
@@ -48,92 +46,111 @@ class Options:
 
 
 class Plan:
-    """Applies provisioning stages to one host.
+    """Applies stages to hosts, and holds the state that all phases of provisioning share."""
 
-    Pending restarts are recorded as files in `pending_folder`.
-    """
-
-    def __init__(self, cluster: Hosts, host: Host, options: Options, reporter: Reporter) -> None:
-        self.host, self.name, self.connector = host, host.name, cluster.connector(host)
+    def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
+        self.cluster, self.inventory = cluster, cluster.inventory
         self.options, self.reporter = options, reporter
-        #: The programs that have been started or restarted, or would be in a dry run.
-        self.restarted: set[str] = set()
-        self.pending_folder = f"{cluster.inventory.folder(host)}/run/pending"
+        #: The facts and stages of each selected host that has responded, by name.
+        self.facts: dict[str, Facts] = {}
+        self.stages: dict[str, Sequence[Stage]] = {}
+        #: The programs that have been started or restarted on each host, or would be in a dry run.
+        self.restarted = {host.name: set[str]() for host in self.inventory.hosts}
 
-    def apply(self, stages: Sequence[Stage], facts: Facts, gather: Callable[[Host], Facts]) -> None:
-        """Apply all stages, and report their actions. `gather` fetches the host's facts.
+    def gather(self, host: Host) -> Facts:
+        # A host can have files and processes even if its namespace is missing (--check, --limit).
+        connector = self.cluster.connector(host)
+        outside = connector.lacks_network
+        facts = gather(connector, host_facts(self.inventory, host), outside=outside)
+        if not facts.python:  # facts are gathered again once Python is installed
+            return facts
+        checks, redis = readiness_checks(self.inventory, host), self.inventory.redis
+        ports = [redis.port, redis.sentinel_port] if redis.replication == "wait" else [redis.port]
+        request = Inspect(checks=checks, address=host.address, ports=ports)
+        python = shlex.quote(facts.python_path)
+        return replace(facts, **self.cluster.call(host, request, python=python, outside=outside))
+
+    def update(self, host: Host) -> None:
+        self.apply(host, self.stages[host.name], self.facts[host.name])
+
+    def rehearse(self, host: Host) -> set[str]:
+        """Return the programs that `update` would restart, without changing or showing anything."""
+        dry_run = Plan(self.cluster, Options(check=True), Reporter([host.name], None))
+        dry_run.apply(host, self.stages[host.name], self.facts[host.name])
+        return dry_run.restarted[host.name]
+
+    def apply(self, host: Host, stages: Sequence[Stage], facts: Facts) -> None:
+        """Apply stages to a host, and report their actions.
 
         Raises ConnectorError or PreconditionError at the first action that fails.
         """
         for stage in stages:
             if stage.step:
-                self.reporter.step(self.name, stage.step)
+                self.reporter.step(host.name, stage.step)
             actions = list(stage.actions(facts))
             todo = [action for action in actions if not isinstance(action, NoOp)]
-            self.reporter.counts[self.name].ok += sum(type(action) is NoOp for action in actions)
+            self.reporter.counts[host.name].ok += sum(type(action) is NoOp for action in actions)
             restarts = {name for action in todo for name in action.notify}
             if restarts and not self.options.check:
                 # Record the restarts before changing any file, in case this run is interrupted.
-                paths = " ".join(f"{self.pending_folder}/{name}" for name in sorted(restarts))
-                self.connector.run(f"mkdir -p {self.pending_folder} && touch {paths}")
+                pending = f"{self.inventory.folder(host)}/run/pending"
+                paths = " ".join(f"{pending}/{name}" for name in sorted(restarts))
+                self.cluster.connector(host).run(f"mkdir -p {pending} && touch {paths}")
             for action in actions:
                 if isinstance(action, StepHeading):
-                    self.reporter.step(self.name, action.reason)
+                    self.reporter.step(host.name, action.reason)
                 elif not isinstance(action, NoOp):
-                    self._perform(action)
+                    self._perform(host, action)
             if todo and stage.gather_again and not self.options.check:
-                facts = gather(self.host)
+                facts = self.gather(host)
             elif todo:
                 facts = replace(facts, pending=facts.pending | restarts, stale=True)
+        self.reporter.step(host.name, "")
 
-    def _perform(self, action: Action) -> None:
-        self.restarted.update(action.restarts if isinstance(action, Command) else ())
-        detail = self._difference(action) if self.options.diff else ""
-        if self.options.check:
-            self.reporter.event(self.name, "would", action.reason, detail)
-            return
-        self.reporter.event(self.name, "begin", action.reason)
-        if isinstance(action, Command):
-            try:
-                done = self.connector.run(
-                    action.command,
-                    stdin=action.stdin,
-                    check=False,
-                    outside=action.outside,
-                    timeout=action.timeout,
-                )
-            except CommandTimedOut as error:
-                raise ConnectorError(f"Could not {action.reason}: {error.reason}") from None
-            if done.exit_code != 0:
-                output = (done.stderr.strip() or done.stdout.strip())[-OUTPUT_CHARACTERS:]
-                raise ConnectorError(f"Could not {action.reason}: {output or '(no message)'}")
-        elif isinstance(action, WriteFile):
-            self.connector.put(
-                action.content,
-                action.path,
-                owner=action.owner,
-                group=action.group,
-                mode=action.mode,
-            )
-        self.reporter.event(self.name, "changed", action.reason, detail)
+    def _perform(self, host: Host, action: Command | WriteFile) -> None:
+        connector = self.cluster.connector(host)
+        self.restarted[host.name].update(action.restarts if isinstance(action, Command) else ())
+        detail = _difference(connector, action) if self.options.diff else ""
+        if not self.options.check:
+            self.reporter.event(host.name, "begin", action.reason)
+            _execute(connector, action)
+        self.report_change(host, action.reason, detail)
 
-    def _difference(self, action: Action) -> str:
-        if not isinstance(action, WriteFile):
-            return ""
-        if action.secret:
-            return "(secret content not shown)\n"
-        try:
-            new = action.content.decode()
-        except UnicodeDecodeError:
-            return f"({len(action.content)} bytes)\n"
-        try:
-            old = self.connector.get(action.path).decode("utf-8", "replace")
-        except CommandFailed:  # no such file yet
-            old = ""
-        lines = difflib.unified_diff(
-            old.splitlines(keepends=True),
-            new.splitlines(keepends=True),
-            f"{action.path} (on {self.name})",
-            f"{action.path} (after provisioning)",
+    def report_change(self, host: Host, text: str, detail: str = "") -> None:
+        self.reporter.event(host.name, "would" if self.options.check else "changed", text, detail)
+
+
+def _execute(connector: Connector, action: Command | WriteFile) -> None:
+    if isinstance(action, WriteFile):
+        connector.put(
+            action.content, action.path, owner=action.owner, group=action.group, mode=action.mode
         )
-        return "".join(lines)
+        return
+    try:
+        connector.run(
+            action.command, stdin=action.stdin, outside=action.outside, timeout=action.timeout
+        )
+    except (CommandFailed, CommandTimedOut) as error:
+        raise ConnectorError(f"Could not {action.reason}: {error.reason}") from None
+
+
+def _difference(connector: Connector, action: Action) -> str:
+    if not isinstance(action, WriteFile):
+        return ""
+    if action.secret:
+        return "(secret content not shown)\n"
+    try:
+        new = action.content.decode()
+    except UnicodeDecodeError:
+        return f"({len(action.content)} bytes)\n"
+    try:
+        old = connector.get(action.path).decode("utf-8", "replace")
+    except CommandFailed:  # no such file yet
+        old = ""
+    lines = difflib.unified_diff(
+        old.splitlines(keepends=True),
+        new.splitlines(keepends=True),
+        f"{action.path} (on {connector.host.name})",
+        f"{action.path} (after provisioning)",
+    )
+    return "".join(lines)

@@ -21,7 +21,7 @@ from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, split_results
-from provision.host.layout import program_names
+from provision.host.layout import program_names, readiness_checks
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import READY_SECONDS, Host, Inventory
 
@@ -35,15 +35,6 @@ LOG_LINES = 8
 
 #: The reasons why programs are not ready, by host and program.
 Reasons = dict[str, dict[str, str]]
-
-
-def readiness_checks(inventory: Inventory, host: Host) -> dict[str, str]:
-    """Return the readiness checks for a host's user programs, in `AwaitReady` format."""
-    checks = {}
-    for program in inventory.programs_of(host):
-        kind, _, where = program.on(host.name).ready.partition(":")
-        checks[program.name] = kind if kind in ("", "run") else f"{kind}:{host.address}:{where}"
-    return checks
 
 
 def wait(

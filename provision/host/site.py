@@ -11,7 +11,7 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from threading import Lock
 from zlib import crc32
 
@@ -72,12 +72,12 @@ class Site:
     def __post_init__(self) -> None:
         inventory, host = self.inventory, self.host
         self.folder = inventory.folder(host)
-        self.environments = f"{inventory.cluster_folder(host)}/env"
+        self.cluster_folder = inventory.cluster_folder(host)
+        self.environments = f"{self.cluster_folder}/env"
         self.counting = inventory.cluster.counting
         self.has_redis = host in inventory.redis_hosts
         self.is_origin = host in inventory.origins
         self.repairs = host in (*inventory.repairing, *inventory.saving)
-        self.has_firewall = capabilities(inventory).has_firewall
         self.is_raft = server_commands.is_raft(inventory)
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.shares_machine = capabilities(inventory).is_local
@@ -124,33 +124,26 @@ class Site:
             yield from operations.existing_user(facts, self.inventory.worker_user)
         else:
             yield from operations.cluster_user(facts, self.inventory.worker_user, comment)
-        cluster_folder = self.inventory.cluster_folder(self.host)
         yield StepHeading("directories")
-        kind = "" if self.has_firewall else LOOPBACK
-        yield from operations.cluster_folder(facts, self.host.data, cluster_folder, kind)
+        kind = "" if capabilities(self.inventory).has_firewall else LOOPBACK
+        yield from operations.cluster_folder(facts, self.host.data, self.cluster_folder, kind)
         yield from operations.marked_folder(facts, self.folder)
-        for path in (
-            self.environments,
-            *(f"{self.folder}/{name}" for name in ("etc", "log", "run")),
-        ):
-            yield from operations.directory(facts, path, "root", "root", 0o755)
-        if self.counting:
-            yield from self._word_count_folders(facts)
+        yield from self._directories(facts)
 
-    def _word_count_folders(self, facts: Facts) -> Iterator[Action]:
+    def _directories(self, facts: Facts) -> Iterator[Action]:
+        directory, folder = partial(operations.directory, facts), self.folder
+        for path in (self.environments, f"{folder}/etc", f"{folder}/log", f"{folder}/run"):
+            yield from directory(path, "root", "root", 0o755)
         worker, redis = self.inventory.worker_user, self.inventory.redis_user
-        group = self._worker_group(facts)
-        for name, owner, group_of_owner, mode in (
-            ("etc/secrets", "root", "root", 0o711),
+        if self.counting:
+            group = self._worker_group(facts)
+            yield from directory(f"{folder}/etc/secrets", "root", "root", 0o711)
             # The driver needs to see checkpoint sizes, but only Redis may read the files.
-            ("redis", redis, group, 0o710),
-            ("jobs", worker, group, 0o755),
-            ("crash", worker, group, 0o755),
-        ):
-            path = f"{self.folder}/{name}"
-            yield from operations.directory(facts, path, owner, group_of_owner, mode)
+            yield from directory(f"{folder}/redis", redis, group, 0o710)
+            yield from directory(f"{folder}/jobs", worker, group, 0o755)
+            yield from directory(f"{folder}/crash", worker, group, 0o755)
         if self.has_sentinel:  # the files that Redis and Sentinel write here contain a password
-            yield from operations.directory(facts, f"{self.folder}/sentinel", redis, redis, 0o700)
+            yield from directory(f"{folder}/sentinel", redis, redis, 0o700)
 
     def files(self, facts: Facts) -> Iterator[Action]:
         """Set up the Python environment, secrets and configuration."""
@@ -234,10 +227,9 @@ class Site:
         if not self.inventory.redis.tls:
             yield from host_tls.remove(facts, self.folder)
         yield from supervision.no_stale_faults(facts, self.folder)
-        cluster_folder = self.inventory.cluster_folder(self.host)
         current = _bundle(facts).name
         linked = [bundle.name for bundle in self._packages(facts).values()]
-        yield from operations.unused_environments(facts, cluster_folder, current, linked)
+        yield from operations.unused_environments(facts, self.cluster_folder, current, linked)
 
     def library(self, facts: Facts) -> Iterator[Action]:
         """Undo runtime changes to Redis's settings, and load the current function library."""
@@ -265,26 +257,35 @@ class Site:
                 command = f"trap 'rm -f {self.folder}/etc/new-cluster' EXIT; {command}"
             yield Command("load the function library into Redis", command)
 
+    def changes_links(self, facts: Facts) -> bool:
+        """Return True if the ports, the passwords or the certificate authority will change."""
+        redis = self.inventory.redis
+        ports = {"servers": redis.port, "sentinels": redis.sentinel_port}
+        passwords = {u: facts.paths.get(layout.secret_path(self.folder, u)) for u in self.secrets}
+        return (
+            any(one["port"] != ports[key] for key in ports for one in facts.config.get(key, ()))
+            or any(not old or old.sha256 != self.secrets[u].sha256 for u, old in passwords.items())
+            or ("tls" in facts.config) != redis.tls
+            or bool(self.identity and self.identity.ca_certificate != facts.ca_certificate)
+        )
+
     def _redis_files(self, facts: Facts, values: dict[str, object]) -> Iterator[Action]:
         """Write the configuration of Redis, and of Sentinel in wait mode."""
-        files: list[tuple[str, bytes, tuple[str, ...]]] = [
-            (name, render(name, values), (REDIS,)) for name in ("redis.conf", "users.acl")
-        ]
+
+        def file(name: str, content: bytes, *notify: str) -> Iterator[Action]:
+            path, group = f"{self.folder}/etc/{name}", self.inventory.redis_user
+            secret = self.is_raft or name.endswith(".acl")
+            return operations.file(
+                facts, path, content, group=group, mode=0o640, secret=secret, notify=notify
+            )
+
+        for name in ("redis.conf", "users.acl"):
+            yield from file(name, render(name, values), REDIS)
         if self.has_sentinel:
             launcher = config_files.servers_json(self.inventory, self.host, facts.server)
-            files.append(("servers.json", launcher, (REDIS, SENTINEL)))
+            yield from file("servers.json", launcher, REDIS, SENTINEL)
             for name in ("sentinel.conf", "sentinel.acl"):
-                files.append((name, render(name, values), (SENTINEL,)))
-        for name, content, notify in files:
-            yield from operations.file(
-                facts,
-                f"{self.folder}/etc/{name}",
-                content,
-                group=self.inventory.redis_user,
-                mode=0o640,
-                secret=self.is_raft or name.endswith(".acl"),
-                notify=notify,
-            )
+                yield from file(name, render(name, values), SENTINEL)
 
     def _convert_data(self, facts: Facts) -> Iterator[Action]:
         """Convert the saved Redis data before redis.conf switches to another persistence format.

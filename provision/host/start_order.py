@@ -20,7 +20,8 @@ from provision.agent.inspection import FindListeningPrograms
 from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.ready import AwaitReady
 from provision.connect.hosts import Hosts, split_results
-from provision.host.readiness import ROUND_SECONDS, readiness_checks
+from provision.host.layout import readiness_checks
+from provision.host.readiness import ROUND_SECONDS
 from provision.inventory.programs import RUN
 from provision.inventory.schema import Host, Inventory
 
