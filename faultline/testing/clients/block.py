@@ -113,9 +113,6 @@ class Clients(History):
             except (CommandError, Error) as error:
                 LOG.warning("could not add the outage to the run: %s", error)
 
-    def _end_running(self, client: str) -> None:
-        self._journal.end_running(f"{client}:", self.now(), client_process.KILLED)
-
 
 @dataclass(frozen=True)
 class ClientPlan:
@@ -187,10 +184,9 @@ def run_clients(
                 stages=stages.readers,
             )
             for name, host in plan.places.items():
-                running.append(client := Client(name, logs, history._end_running))
-                ends.callback(client.end)
                 target = faults.targets.get(name) or Target(inventory, inventory.host(host), name)
-                client.start(_enter(inventory, host), target, shared)
+                running.append(client := Client(name, target, shared, history, logs))
+                ends.callback(client.end)
             stages.begin()
             with warning_of_changes(plan.function):
                 yield running
@@ -203,12 +199,9 @@ def run_clients(
         raise
 
 
-def _enter(inventory: Inventory, name: str) -> list[str]:
-    """Return the command prefix for running a program on the given host.
-
-    Raises `Error` if the host is unavailable.
-    """
-    host = inventory.host(name)
+def _enter(target: Target) -> list[str]:
+    """Return the command prefix for a target's host. Raises Error if the host is unavailable."""
+    inventory, host = target.inventory, target.host
     try:
         with connect_from_outside(inventory, host) as connector:
             return [*connector.enter(), *isolation_prefix.for_commands(inventory, host)]
@@ -296,43 +289,39 @@ class Stages:
 
 
 class Client:
-    """A handle to a client process.
+    """Starts a client as the process ``target``, with its output in the directory ``logs``."""
 
-    If the process is killed, ``on_kill`` is called with the client's name.
-    """
-
-    def __init__(self, name: str, logs: Path, on_kill: Callable[[str], None]) -> None:
-        self.name, self._on_kill, self._log = name, on_kill, logs / f"client-{name}.log"
-        self._control, self._theirs = socket.socketpair()
-        self._control.setblocking(False)
-        self._process: subprocess.Popen[bytes] | None = None
+    def __init__(
+        self, name: str, target: Target, shared: client_process.Shared, history: Clients, logs: Path
+    ) -> None:
+        self.name, self._history, self._log = name, history, logs / f"client-{name}.log"
         self._stage, self._was_ended, self.has_hung = 0, False, False
-        # The test's process adds the timestamps, because faults stop the client's parent too.
-        self._file = self._log.open("ab", buffering=0)
-        self._capture = Capture(self._file.fileno())
-        self._pipe = os.fdopen(self._capture.pipe, "wb")
-        self._capture.start()
+        self._control, theirs = socket.socketpair()
+        self._control.setblocking(False)
+        with theirs, ExitStack() as files:
+            files.enter_context(self._control)
+            log = files.enter_context(self._log.open("ab", buffering=0))
+            # The test's process adds the timestamps, because faults stop the client's parent too.
+            self._capture = Capture(log.fileno())
+            self._capture.start()
+            files.callback(self._capture.finish)
+            self._start(target, shared, theirs.fileno())
+            self._files = files.pop_all()
 
-    def start(self, enter: Sequence[str], target: Target, shared: client_process.Shared) -> None:
-        """Start the client as the process ``target``, using the command prefix ``enter``."""
+    def _start(self, target: Target, shared: client_process.Shared, control: int) -> None:
         addresses = {one.name: one.address for one in target.inventory.hosts}
         host = client_process.Host(target.host.name, target.host.address, addresses)
-        request = pickle.dumps((self.name, host, self._theirs.fileno(), shared))
+        request = pickle.dumps((self.name, host, control, shared))
         label = [MARKER, target.folder, target.name] if target.is_client else []
-        with self._theirs, unnamed_file(request) as source, self._pipe as log:
+        with os.fdopen(self._capture.pipe, "wb") as log, unnamed_file(request) as source:
             self._process = subprocess.Popen(
-                [*enter, sys.executable, "-Puc", START, *label],
+                [*_enter(target), sys.executable, "-Puc", START, *label],
                 # Proxies cannot be reached from a host's network, and cannot reach the hosts.
                 env={k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")},
                 stdin=source,
                 stdout=log,
                 stderr=log,
-                pass_fds=[
-                    shared.journal,
-                    shared.channel,
-                    *shared.stages.values(),
-                    self._theirs.fileno(),
-                ],
+                pass_fds=[shared.journal, shared.channel, *shared.stages.values(), control],
                 start_new_session=True,
                 preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
             )
@@ -348,8 +337,8 @@ class Client:
 
         Leaving the process unreaped prevents the kernel from reusing its process group ID.
         """
-        if self._process is None or self._process.returncode is not None:
-            return self._process.returncode if self._process else 0
+        if self._process.returncode is not None:
+            return self._process.returncode
         end = os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         return end and (end.si_status if end.si_code == os.CLD_EXITED else -end.si_status)
 
@@ -383,24 +372,20 @@ class Client:
 
     def end(self) -> None:
         """Kill the client and its children."""
-        if self._process and self._process.returncode is None:
+        if self._process.returncode is None:
             self._was_ended = self._code() is None
             self._signal(signal.SIGKILL)
             self._process.wait()
             if self._was_ended:
-                self._on_kill(self.name)
-        self._control.close()
-        self._theirs.close()
-        self._pipe.close()
-        self._capture.finish()
-        self._file.close()
+                now = self._history.now()
+                self._history._journal.end_running(f"{self.name}:", now, client_process.KILLED)
+        self._files.close()
         if self._log.stat().st_size > KEPT_BYTES:
             self._log.write_bytes(self._end_of_log(KEPT_BYTES))
 
     def _signal(self, number: int) -> None:
-        if self._process:
-            with suppress(ProcessLookupError):
-                os.killpg(self._process.pid, number)
+        with suppress(ProcessLookupError):
+            os.killpg(self._process.pid, number)
 
 
 class ClientFaults:
