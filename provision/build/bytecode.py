@@ -9,10 +9,8 @@ from __future__ import annotations
 import compileall
 import os
 
-from provision.build.cache import IN_CHECKOUT, PACKAGES
+from provision.build.cache import IN_CHECKOUT, PACKAGE_NAMES, PACKAGES
 from provision.user_files import acting_as_owner
-
-NAMES = ("cgroups", "faultline", "faultline_common", "provision", "wc")
 
 
 def compile_checkout() -> None:
@@ -23,5 +21,5 @@ def compile_checkout() -> None:
     if IN_CHECKOUT:
         with acting_as_owner(PACKAGES):
             if os.access(PACKAGES, os.W_OK, effective_ids=True):
-                for name in NAMES:
+                for name in PACKAGE_NAMES:
                     compileall.compile_dir(PACKAGES / name, quiet=2)

@@ -83,13 +83,12 @@ def _has_libraries(folder: Path) -> bool:
 def _compile(target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=target.parent) as folder:
-        command = [sys.executable, "-P", str(DATA / "setup.py"), "--quiet", "build_ext"]
+        command = [sys.executable, "-P", "-B", str(DATA / "setup.py"), "--quiet", "build_ext"]
         command += ["--build-lib", f"{folder}/lib", "--build-temp", f"{folder}/temp"]
         try:
             done = subprocess.run(
                 command,
                 cwd=PACKAGES,
-                env={**os.environ, "PYTHONDONTWRITEBYTECODE": "1"},
                 capture_output=True,
                 text=True,
                 timeout=BUILD_SECONDS,
@@ -113,14 +112,8 @@ def install() -> None:
             Path(shutil.copy(built / name, f"{path}.{os.getpid()}")).replace(path)
 
 
-def main() -> int:
+if __name__ == "__main__":
     try:
         install()
     except CannotBuild as error:
-        sys.stderr.write(f"Cannot build the C extension. {error}\n{fix()}\n")
-        return 1
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        sys.exit(f"Cannot build the C extension. {error}\n{fix()}")

@@ -154,30 +154,24 @@ def download(requirements: str, python: str, machine: str, folder: Path, *flags:
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
     staging = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
-    options = [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
     command += [f"--dest={staging}", f"--python-version={python}", "--implementation=cp"]
     command += [*flags, "--disable-pip-version-check", f"--requirement={staging / LOCK.name}"]
+    command += [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     try:
         (staging / LOCK.name).write_text(requirements)
-        done = subprocess.run(
-            [*command, *options],
-            capture_output=True,
-            text=True,
-            timeout=PIP_SECONDS,
-            check=False,
-        )
-        if done.returncode != 0:
-            raise WheelError(
-                f"Cannot download the wheels for Python {python} on {machine}. Access to a "
-                f"package index is required until they are cached in {folder.parent}. "
-                f"pip reported: {done.stderr.strip()[-600:]}"
-            )
+        subprocess.run(command, capture_output=True, text=True, timeout=PIP_SECONDS, check=True)
         try:
             staging.rename(folder)
         except OSError:  # A concurrent download may have finished first.
             if not folder.is_dir():
                 raise
+    except subprocess.CalledProcessError as error:
+        raise WheelError(
+            f"Cannot download the wheels for Python {python} on {machine}. Access to a "
+            f"package index is required until they are cached in {folder.parent}. "
+            f"pip reported: {error.stderr.strip()[-600:]}"
+        ) from None
     except subprocess.TimeoutExpired:
         raise WheelError(
             f"Downloading wheels timed out after {PIP_SECONDS} s. "
@@ -194,10 +188,9 @@ def _record_hash(data: bytes) -> str:
 
 def _zip(members: dict[str, bytes], method: int) -> bytes:
     out = io.BytesIO()
-    with zipfile.ZipFile(out, "w", method) as archive:
+    with zipfile.ZipFile(out, "w") as archive:
         for name, data in members.items():
             info = zipfile.ZipInfo(name, EPOCH)
-            info.compress_type = method
             info.external_attr = 0o644 << 16
-            archive.writestr(info, data)
+            archive.writestr(info, data, method)
     return out.getvalue()

@@ -47,7 +47,7 @@ from typing import Any, NoReturn
 import cloudpickle  # type: ignore[import-untyped]
 
 from faultline.testing.clients.channel import FatalError
-from provision.build.cache import PACKAGES
+from provision.build.cache import PACKAGE_NAMES, PACKAGES
 
 #: Values of these types are updated in place, because other objects refer to them.
 DEFINITIONS = (ModuleType, type, FunctionType, staticmethod, classmethod)
@@ -66,10 +66,7 @@ SETTINGS = ("host", "port", "db", "database", "url", "base_url", "dsn")
 #: The directories of the standard library and of faultline itself.
 NOT_USER_CODE = (
     f"{os.path.dirname(os.__file__)}/",
-    *(
-        f"{PACKAGES}/{name}/"
-        for name in ("faultline", "faultline_common", "provision", "cgroups", "wc")
-    ),
+    *(f"{PACKAGES}/{name}/" for name in PACKAGE_NAMES),
 )
 CACHED_FUNCTION = type(cache(int))
 MISSING: Any = object()
