@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any
 
 NO_DIGEST = "0" * 40
+#: The fields of `OriginStatus` on which repaired replicas agree.
+_compared = attrgetter(
+    "digest", "total", "revision", "retracted_total", "copied_revision", "dead", "lost"
+)
 
 
 @dataclass(frozen=True)
@@ -89,18 +94,8 @@ class JobStatus:
     def comparable(self) -> list[tuple[Any, ...]]:
         """A summary of this status. Replicas with equal summaries do not need repair."""
         return [
-            (
-                name,
-                o.digest,
-                o.total,
-                o.revision,
-                o.retracted_total,
-                o.copied_revision,
-                o.dead,
-                self.attempts.get(name, 0),
-                o.lost,
-            )
-            for name, o in self.origins.items()
+            (name, *_compared(origin), self.attempts.get(name, 0))
+            for name, origin in self.origins.items()
         ]
 
     @property
