@@ -177,20 +177,12 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         is limited to `slow_percent` of a core.
         """
         settings = {"slow": slow, "hosts": hosts, **tables}
-        workers = {
-            "per_host": PER_HOST,
-            "lease_seconds": LEASE_SECONDS,
-            **tables.get("workers", {}),
-        }
+        workers = {"per_host": PER_HOST, "lease_seconds": LEASE_SECONDS} | tables.get("workers", {})
         self.workers = hosts * workers["per_host"]
         each = plural(workers["per_host"], "worker")
         self.tell(f"{hosts} hosts with {each} each" if hosts > 1 else f"one host with {each}")
         for table, values in tables.items():
-            named = [
-                f"{key} = {value}"
-                for key, value in values.items()
-                if key not in UNREPORTED_SETTINGS
-            ]
+            named = [f"{key} = {values[key]}" for key in values if key not in UNREPORTED_SETTINGS]
             if named:
                 self.tell(f"[{table}] {', '.join(named)}")
         if slow:
@@ -491,14 +483,9 @@ def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
     Return 0 if the run had already finished.
     """
     name = target.get("id", kind.id(target["target"], ""))
-    return max(
-        (
-            event["left"]
-            for event in events
-            if event["host"] == target["host"] and event.get("id", "").startswith(name)
-        ),
-        default=0,
-    )
+    on_host = (event for event in events if event["host"] == target["host"])
+    left = (event["left"] for event in on_host if event.get("id", "").startswith(name))
+    return max(left, default=0)
 
 
 def _died(targets: list[Answer], events: list[dict[str, Any]]) -> int:
