@@ -36,6 +36,7 @@ def test_a_raft_cluster_survives_a_killed_leader_and_a_wiped_node(tmp_path, bibl
         # Kill the leader's Redis repeatedly during a job.
         leader = cluster.json("status")["replicas"]["h1"]["redis"]["raft"]["leader"]
         assert cluster.json("kill-redis", "--primary")["killed"][0]["host"] == leader
+        cluster.fab("wait-ready")
         cluster.fab("kill-redis", "--host", leader, "--every", "2", "--for", "20")
         cluster.fab("start-job", "--input", bible.glob, "--name", "killed", "--split-size", "20KB")
         cluster.fab("kill-redis", "--off", "--host", leader)
