@@ -31,16 +31,12 @@ class Commit(NamedTuple):
 
 
 class DueSplit(NamedTuple):
-    """A streaming split that is ready to be enqueued.
-
-    ``late`` is the number of seconds since it became due, and ``inputs`` is the number of inputs it
-    contains.
-    """
+    """A stream's split that is ready to be enqueued."""
 
     seq: int
     split: Split
-    late: float
-    inputs: int
+    late: float  # seconds since it became due
+    inputs: int  # how many inputs it contains
 
 
 #: Stream latency histograms, as {stage: {microseconds: number of inputs}}. The stages are total
@@ -49,15 +45,11 @@ Latencies = dict[str, dict[int, int]]
 
 
 class Extent(NamedTuple):
-    """Describes how much of a job's result has been published.
+    """How much of a job's result has been published."""
 
-    ``words`` is the number of words published, and ``distinct`` is the number of words in the full
-    result. ``limit`` is the maximum number of words to publish, or 0 for no limit.
-    """
-
-    words: int
-    distinct: int
-    limit: int
+    words: int  # the number of published words
+    distinct: int  # the number of words in the full result
+    limit: int  # the maximum number of words to publish, or 0 for no limit
 
     @property
     def complete(self) -> bool:

@@ -45,14 +45,10 @@ class DeltaError(ValueError):
 
 @dataclass(frozen=True)
 class Header:
-    """The header of a split's packed counts.
+    """A delta's header. The columns' widths are in bytes."""
 
-    It gives the number of distinct words, the total number of words, and the width of each column
-    in bytes.
-    """
-
-    words: int
-    total: int
+    words: int  # the number of distinct words
+    total: int  # the sum of their counts
     count_width: int
     length_width: int
 

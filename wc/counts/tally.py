@@ -95,3 +95,10 @@ def fastest(compiled: str, fallback: T) -> T:
 
 
 new_tally: Callable[[], Tally] = fastest("wc.counts.c_tally", python_tally).Tally
+
+
+def tally_of(packed: bytes) -> Tally:
+    """Return a new tally with one delta's counts. Raises DeltaError if the delta is invalid."""
+    tally = new_tally()
+    tally.add(packed)
+    return tally

@@ -60,19 +60,13 @@ TURN_BYTES, TURN_SECONDS = 32 << 20, 30.0
 
 @dataclass
 class EndedJob:
-    """The driver's record of a finished job.
-
-    - ``state``: the published digest.
-    - ``written``: the manifest's mtime in nanoseconds.
-    - ``since``: the monotonic time at which the job became idle.
-    - ``seen``: the local replica's change marker at the last successful audit.
-    """
+    """The driver's record of a finished job."""
 
     spec: JobSpec
-    state: str
-    written: int
-    since: float
-    seen: tuple[Any, ...] | None = None
+    state: str  # the published digest
+    written: int  # the manifest's mtime in nanoseconds
+    since: float  # the monotonic time at which the job became idle
+    seen: tuple[Any, ...] | None = None  # the replica's change marker at the last successful audit
     compacted: bool = False
 
 
@@ -85,7 +79,7 @@ class Driver:
         self.replicas = ReplicaSet(config, "driver")
         self.replicas.watch("driver")
         self._own = self.replicas.by_name[config.host]
-        self._deletion = JobDeletion(self.replicas, self._own, config.jobs)
+        self._deletion = JobDeletion(self.replicas)
         self._running: dict[str, tuple[threading.Thread, JobRun]] = {}
         self._saver = Saver(config, self.replicas, self._running)
         self._ended: dict[str, EndedJob] = {}

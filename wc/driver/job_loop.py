@@ -83,7 +83,7 @@ class JobRun:
         self._work_seconds = 0.0  # time spent compacting and summing in this iteration
         self._report = ProgressReport(job)
         self._convergence = Convergence(job, self._interval)
-        self._saved = SavedResult(job.replicas, job.config.jobs, job.spec)
+        self._saved = SavedResult(job.replicas, job.spec)
         self.publisher = Publisher(job, self._interval, self._report)
         self.outbox: Outbox
         self._manifest_written = 0
@@ -259,18 +259,18 @@ class JobRun:
         if status.retracted < len(outbox.manifest.retracted()):
             outbox.retract()
             return False
-        if not status.settled:
-            if outbox.enqueue(status.high) and outbox.backlog() == 0:
-                # The queue is empty, yet some dots are not settled.
-                self._convergence.repair([outbox.origin])
-                outbox.requeue()
-            elif stalled:
-                # No worker is claiming the queued splits. Either the workers on other hosts
-                # consider the job finished, or the queue has lost its consumer group.
-                self._convergence.repair([outbox.origin])
-                outbox.restore()
-            return False
-        return True
+        if status.settled:
+            return True
+        if outbox.enqueue(status.high) and outbox.backlog() == 0:
+            # The queue is empty, yet some dots are not settled.
+            self._convergence.repair([outbox.origin])
+            outbox.requeue()
+        elif stalled:
+            # No worker is claiming the queued splits. Either the workers on other hosts consider
+            # the job finished, or the queue has lost its consumer group.
+            self._convergence.repair([outbox.origin])
+            outbox.restore()
+        return False
 
     def _retract_for_others(self, status: JobStatus) -> None:
         """Complete retractions that have stalled on other hosts.

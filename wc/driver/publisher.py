@@ -20,9 +20,8 @@ from faultline_common.waiting import wait_until
 from faultline_common.wording import plural
 from wc import hold_points
 from wc.backends.redis.replica import Replica
-from wc.counts import kernel
 from wc.counts.delta import DeltaError
-from wc.counts.tally import Tally
+from wc.counts.tally import Tally, tally_of
 from wc.crdt.merged_view import View
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
@@ -219,19 +218,15 @@ class SumLeadership:
         """Return the leader's totals if their digest matches ``state``, or None otherwise."""
         leader = self._leader()
         try:
-            offered = leader.sum_offer(self._job.name).read(state)
+            if (offered := leader.sum_offer(self._job.name).read(state)) is None:
+                return None
+            packed, distinct = offered
+            return Sum(tally_of(packed), distinct)
         except Unavailable:
             return None
-        if offered is None:
-            return None
-        packed, distinct = offered
-        tally = kernel.new_tally()
-        try:
-            tally.add(packed)
         except DeltaError as error:
             log.error("%s: the totals from %s are corrupt: %s", self._job.name, leader.name, error)
             return None
-        return Sum(tally, distinct)
 
     def wait_for_sum(self, state: str) -> Sum | None:
         """Like ``take``, but keep trying briefly, because the user is waiting for the result."""

@@ -79,18 +79,11 @@ def _errors(config: Config) -> dict[str, Any]:
 
     Timestamps are converted to ages, because the hosts' clocks may differ.
     """
-    now = time.time()
-    return {
-        replica: {
-            kind: {
-                "count": error["count"],
-                "text": error["text"],
-                "seconds_ago": round(max(0.0, now - error["at"]), 1),
-            }
-            for kind, error in kinds.items()
-        }
-        for replica, kinds in error_counts.read(config.jobs).items()
-    }
+    now, counts = time.time(), error_counts.read(config.jobs)
+    for kinds in counts.values():
+        for error in kinds.values():
+            error["seconds_ago"] = round(max(0.0, now - error.pop("at")), 1)
+    return counts
 
 
 def _server(info: dict[str, Any]) -> dict[str, Any]:

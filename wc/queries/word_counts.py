@@ -62,11 +62,8 @@ def _long_list(
     reading = store.read(spec.origins)
     status, extent = reading.status, reading.extent
     words: Iterator[Group] | Tally
-    if (
-        _has_top(reading, spec, limit)
-        and extent
-        and (0 < limit <= PAGE_WORDS or not spec.has_deltas)
-    ):
+    prefers_pages = 0 < limit <= PAGE_WORDS or not spec.has_deltas
+    if prefers_pages and extent and _has_top(reading, spec, limit):
         rows = min(limit or extent.words, extent.words)
         words = _pages(store, spec, rows, status.digest)
     elif spec.has_deltas:  # adding up is faster than reading a large sorted set

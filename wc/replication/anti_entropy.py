@@ -19,6 +19,7 @@ import logging
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -76,7 +77,7 @@ class AntiEntropy:
         self.bucket.close()
 
     def serve(self) -> None:
-        """Run repair rounds until ``stop`` is called, retrying failures in the next round.
+        """Run repair rounds until ``end`` is called, retrying failures in the next round.
 
         Once the replicas are in sync, rounds are skipped until one of them changes.
         """
@@ -242,22 +243,18 @@ class _RepairStats:
     """
 
     def __init__(self) -> None:
-        self._rounds = 0
         self._seconds = 0.0
-        self._totals = dict.fromkeys(COUNTS, 0)
+        self._totals = Counter[str]()
         self.text = ""
 
     def add(self, reports: list[Report], seconds: float) -> dict[str, Any]:
         """Add a repair round to the running totals, and return the statistics for that round."""
         counts = {name: sum(getattr(report, name) for report in reports) for name in COUNTS}
-        self._rounds += 1
         self._seconds += seconds
-        for name, count in counts.items():
-            self._totals[name] += count
+        self._totals.update({"rounds": 1, **counts})
         if counts["missing"] or not self.text:
             stats = {
                 "at": round(time.time(), 3),
-                "rounds": self._rounds,
                 **self._totals,
                 "seconds": round(self._seconds, 3),
                 "last": counts | {"seconds": round(seconds, 3)},

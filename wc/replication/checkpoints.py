@@ -59,18 +59,13 @@ BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
 
 @decodable
 class Checkpoint(msgspec.Struct, frozen=True):
-    """The result of one checkpoint.
+    """The result of one checkpoint."""
 
-    ``at`` is the start time as a Unix timestamp. ``fork_milliseconds`` is how long Redis was
-    blocked while forking. ``bytes`` is the file size, or 0 if unknown. ``error`` is empty unless
-    the checkpoint failed.
-    """
-
-    at: float
+    at: float  # the start time, as a Unix timestamp
     milliseconds: float
-    fork_milliseconds: float
-    bytes: int
-    error: str = ""
+    fork_milliseconds: float  # how long Redis was blocked while forking
+    bytes: int  # the file's size, or 0 if unknown
+    error: str = ""  # empty unless the checkpoint failed
 
 
 class CheckpointLoop(threading.Thread):
@@ -187,14 +182,12 @@ def _file(config: Config, saved: background_save.BackgroundSave) -> tuple[float,
     The end time is taken from the moment the dump file was renamed into place, because Redis can
     take up to 0.1 s to notice that the checkpoint has finished.
     """
-    try:
-        status = (config.data / "redis" / "dump.rdb").stat() if config.data else None
-    except OSError:
-        status = None
-    if status is None:
-        return saved.seconds, 0
-    seconds = status.st_ctime - saved.at
-    return (max(0.0, seconds) if seconds > -TICK_SECONDS else saved.seconds), status.st_size
+    with suppress(OSError):
+        if config.data:
+            status = (config.data / "redis" / "dump.rdb").stat()
+            seconds = status.st_ctime - saved.at
+            return (max(0.0, seconds) if seconds > -TICK_SECONDS else saved.seconds), status.st_size
+    return saved.seconds, 0
 
 
 def _size(redis_log: Path | None) -> int:

@@ -74,10 +74,8 @@ def distinct_jobs(known: dict[str, list[JobSpec]]) -> list[JobSpec]:
 class JobDeletion:
     """A driver task that deletes jobs locally after they are deleted on other hosts."""
 
-    def __init__(self, replicas: ReplicaSet, own: Replica, jobs: Path) -> None:
+    def __init__(self, replicas: ReplicaSet) -> None:
         self._replicas = replicas
-        self._own = own
-        self._jobs = jobs
         self._purge_at = 0.0
 
     def run(self) -> None:
@@ -85,21 +83,18 @@ class JobDeletion:
 
         Unreachable replicas are skipped.
         """
+        own, jobs = self._replicas.all[0], self._replicas.jobs
         answers = self._replicas.ask_all(lambda replica: replica.registry.deleted())
-        disk = on_disk.read(self._jobs)
+        disk = on_disk.read(jobs)
         tombstones = {n: o for part in (disk, *answers.values()) for n, o in part.items()}
-        own = answers.get(self._own.name)
-        new = {
-            n: o
-            for n, o in tombstones.items()
-            if n not in disk or (own is not None and n not in own)
-        }
+        done = disk.keys() & answers.get(own.name, disk).keys()
+        new = {name: origins for name, origins in tombstones.items() if name not in done}
         with suppress(Unavailable):
             if new:
                 log.info("deleted: %s", ", ".join(sorted(new)))
-                delete(self._own, self._jobs, new)
-            if own is not None and time.monotonic() >= self._purge_at:
-                self._own.registry.purge(tombstones)
+                delete(own, jobs, new)
+            if own.name in answers and time.monotonic() >= self._purge_at:
+                own.registry.purge(tombstones)
                 self._purge_at = time.monotonic() + PURGE_SECONDS
 
 

@@ -75,7 +75,7 @@ class ImportState(WordCountRequest[ImportReply], command="import", timeout=None)
         from wc.transfer.job_import import merge_file
 
         targets = self.target or [host.ready_replica.name]
-        return merge_file(host.replicas, targets, Path(self.file), self.job, host.config.jobs)
+        return merge_file(host.replicas, targets, Path(self.file), self.job)
 
 
 class ListResults(WordCountRequest[Holdings], command="results", timeout=None):

@@ -154,22 +154,19 @@ class Arrivals:
         """
         files = [file for path in earlier if (file := self._inspect(path))]
         files = [file for file in files if not manifest.contains(file)]
-        if files:
-            renamed = [
-                seq
-                for file in files
-                if (seq := manifest.latest(earlier[file.path]) or _uncompressed(file, manifest))
-            ]
-            # Log the rename first. If the driver dies in between, it will rediscover the new name.
-            if renamed:
-                json_lines.append(self._job / RENAMED, [[seq] for seq in renamed])
-            for seq in renamed:
-                manifest.retract_renamed(seq)
-            due = time.time() - manifest.schedule.begins
-            json_lines.append(self._job / NAME, [[due, *vars(file).values()] for file in files])
-            for file in files:
-                manifest.append(file, due)
-        return bool(files)
+        if not files:
+            return False
+        previous = (manifest.latest(earlier[f.path]) or _uncompressed(f, manifest) for f in files)
+        # Log the rename first. If the driver dies in between, it will rediscover the new name.
+        if renamed := [seq for seq in previous if seq]:
+            json_lines.append(self._job / RENAMED, [[seq] for seq in renamed])
+        for seq in renamed:
+            manifest.retract_renamed(seq)
+        due = time.time() - manifest.schedule.begins
+        json_lines.append(self._job / NAME, [[due, *vars(file).values()] for file in files])
+        for file in files:
+            manifest.append(file, due)
+        return True
 
     def take_last(self, manifest: StreamManifest) -> None:
         """Stop watching the directory and add any remaining files to the manifest.

@@ -9,9 +9,8 @@ from pathlib import Path
 
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.counts.tally import new_tally
+from wc.counts.tally import tally_of
 from wc.crdt import state_file
-from wc.crdt.delta_archive import Archive
 from wc.crdt.state_file import StateError
 from wc.crdt.state_merge import StateMerge
 from wc.jobs import repair_logs
@@ -21,23 +20,17 @@ from wc.jobs.spec import JobSpec, SpecError
 from wc.protocol.replies import ImportedSplits, ImportReply
 
 
-def merge_file(
-    replicas: ReplicaSet, targets: Sequence[str], path: Path, job: str, jobs: Path
-) -> ImportReply:
-    """Merge jobs from a state file into the target replicas.
+def merge_file(replicas: ReplicaSet, targets: Sequence[str], path: Path, job: str) -> ImportReply:
+    """Merge one job from a state file into the target replicas, or all jobs if ``job`` is empty.
 
-    ``job`` names the job to merge. If it is empty, all jobs are merged. ``jobs`` is this host's
-    jobs directory. The archives there may contain per-split counts that the merge requires.
-
-    Raises StateError if a target is unknown or the file cannot be merged, Unavailable if a replica
-    does not respond, or Rejected if a replica returns an error. If the file is corrupt, nothing is
-    merged.
+    Raises StateError if a target is unknown or the file cannot be merged, and Unavailable if a
+    replica fails. If the file is corrupt, nothing is merged.
     """
     unknown = [name for name in targets if name not in replicas.by_name]
     if unknown:
         allowed = ", ".join(sorted(replicas.by_name))
         raise StateError(f"Unknown target replica {unknown[0]!r}. Choose from {allowed}.")
-    merges = {name: _Merge(replicas, replicas.by_name[name], jobs) for name in targets}
+    merges = {name: _Merge(replicas, replicas.by_name[name]) for name in targets}
     seen: list[str] = []
     for record in read_jobs(path):
         if isinstance(record, state_file.JobRecord):
@@ -52,20 +45,20 @@ def merge_file(
     copied = {target: merge.copied for target, merge in merges.items()}
     for name in seen:
         received = {target: by_job[name] for target, by_job in copied.items()}
-        repair_logs.note_copied(jobs / name, "import", received)
+        repair_logs.note_copied(replicas.jobs / name, "import", received)
     return {
         "jobs": [name for name in seen if job in ("", name)],
         "targets": {name: merge.report() for name, merge in merges.items()},
     }
 
 
-def restore(replicas: ReplicaSet, target: Replica, path: Path, jobs: Path) -> int:
-    """Merge a saved result into a replica, and return the number of splits that it gained.
+def restore(replicas: ReplicaSet, path: Path) -> int:
+    """Merge a saved result into this host's replica, and return how many splits it gained.
 
     The job may have been counted by hosts that no longer have a replica. This raises the same
     errors as ``merge_file``.
     """
-    merge = _Merge(replicas, target, jobs, is_import=False)
+    merge = _Merge(replicas, replicas.all[0], is_import=False)
     for record in read_jobs(path):
         merge.take(record)
     return merge.copied.total()
@@ -99,13 +92,10 @@ def read_jobs(path: Path) -> Iterator[state_file.Record]:
 class _Merge:
     """The state of a merge into one replica."""
 
-    def __init__(
-        self, replicas: ReplicaSet, target: Replica, jobs: Path, *, is_import: bool = True
-    ) -> None:
+    def __init__(self, replicas: ReplicaSet, target: Replica, *, is_import: bool = True) -> None:
         self._is_import = is_import
         self._replicas = replicas
         self._target = target
-        self._jobs = jobs
         self._merges: dict[str, StateMerge] = {}  # by job
 
     @property
@@ -151,7 +141,7 @@ class _Merge:
                 f"Known replicas: {', '.join(sorted(self._replicas.by_name))}."
             )
         self._target.registry.register([spec])
-        counter = self._replicas.counter(spec.name, Archive(self._jobs / spec.name))
+        counter = self._replicas.counter(spec.name)
         self._merges[spec.name] = StateMerge(counter, self._target.name, spec.origins)
 
     def _extra(self, record: state_file.Extra) -> None:
@@ -162,9 +152,7 @@ class _Merge:
         elif record.name == "notes" and (notes := json.loads(record.value)):
             store.keep_notes(notes)
         elif record.name == "totals":  # the job has no counts per split, so these are the result
-            tally = new_tally()
-            tally.add(record.value)
-            store.publish(self._target.name, tally, self._digest(record.job))
+            store.publish(self._target.name, tally_of(record.value), self._digest(record.job))
 
     def _digest(self, job: str) -> str:
         return self._target.job(job).status(self._merges[job].origins).digest

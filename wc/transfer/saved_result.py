@@ -24,8 +24,6 @@ import msgspec
 from faultline_common.files import atomic_file
 from faultline_common.wording import plural, sentence
 from wc import hold_points
-from wc.backends.redis.replica import Replica
-from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
 from wc.crdt import bitmap, state_file
@@ -50,21 +48,15 @@ PARTIAL = ".part"
 
 @decodable
 class Summary(msgspec.Struct, frozen=True):
-    """What a saved result contains, which can be read without reading the counts.
-
-    - ``state``: the digest of the splits.
-    - ``dots``: the bitmaps of applied and retracted splits, by origin.
-    - ``recounted``: how many splits the replica had discarded in order to recount them.
-    - ``windows``: the number of a stream's time windows.
-    """
+    """What a saved result contains, which can be read without reading the counts."""
 
     spec: str
     version: Version
-    state: str
-    dots: dict[str, tuple[bytes, bytes]]
+    state: str  # the digest
+    dots: dict[str, tuple[bytes, bytes]]  # the applied and retracted bitmaps, by origin
     is_compacted: bool
-    recounted: int
-    windows: int
+    recounted: int  # how many splits the replica had discarded in order to recount them
+    windows: int  # the number of a stream's time windows
 
 
 def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
@@ -122,11 +114,11 @@ class SavedResult:
     kept in ``error``, and the methods then do nothing for RETRY_SECONDS.
     """
 
-    def __init__(self, replicas: ReplicaSet, jobs: Path, spec: JobSpec) -> None:
-        self._replicas, self._jobs, self._spec = replicas, jobs, spec
-        self._own: Replica = replicas.all[0]
-        self._store: ResultStore = self._own.job(spec.name)
-        self._path = holdings.saved_path(jobs, spec.name)
+    def __init__(self, replicas: ReplicaSet, spec: JobSpec) -> None:
+        self._replicas, self._jobs, self._spec = replicas, replicas.jobs, spec
+        self._own = replicas.all[0]
+        self._store = self._own.job(spec.name)
+        self._path = holdings.saved_path(self._jobs, spec.name)
         self._retry_at = 0.0  # monotonic seconds
         self.error = ""
 
@@ -143,14 +135,13 @@ class SavedResult:
             return False
         with self._attempt("restore"):
             try:
-                copied = job_import.restore(self._replicas, self._own, self._path, self._jobs)
+                copied = job_import.restore(self._replicas, self._path)
             except state_file.CorruptFile:
                 _set_aside(self._path)
                 raise
-            log.warning("%s: restored %s from disk", self._spec.name, plural(copied, "split"))
-            repair_logs.note_copied(
-                self._jobs / self._spec.name, "restore", {self._own.name: copied}
-            )
+            job = self._spec.name
+            log.warning("%s: restored %s from disk", job, plural(copied, "split"))
+            repair_logs.note_copied(self._jobs / job, "restore", {self._own.name: copied})
             if self._is_behind(saved, self._store.status(self._spec.origins)):
                 raise StateError("The replica did not accept all of the saved splits.")
         return True

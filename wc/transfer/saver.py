@@ -59,7 +59,7 @@ class Saver:
     def serve(self) -> None:
         """Run a round whenever the replica or the files have changed, until ``end`` is called."""
         seen: tuple[Any, ...] | None = None
-        deletion = JobDeletion(self._replicas, self._own, self._config.jobs)
+        deletion = JobDeletion(self._replicas)
         while not self._stop.wait(max(ROUND_SECONDS, self._compared_seconds / CPU_FRACTION)):
             try:
                 if self._config.host not in self._config.origins:  # otherwise, the driver does it
@@ -80,8 +80,7 @@ class Saver:
         begun, worked = time.thread_time(), 0.0
         specs = [spec for spec in self._specs() if job in ("", spec.name)]
         self._results = {
-            spec.name: self._results.get(spec.name)
-            or SavedResult(self._replicas, self._config.jobs, spec)
+            spec.name: self._results.get(spec.name) or SavedResult(self._replicas, spec)
             for spec in specs
         }
         self._is_waiting = False

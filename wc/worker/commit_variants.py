@@ -16,6 +16,7 @@ from collections.abc import Iterable, Sequence
 from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
+from wc.counts.tally import tally_of
 from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
 from wc.text import tokenizers
@@ -72,9 +73,7 @@ class Pipeline(Deltas):
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
     ) -> list[bool]:
         for _, _, delta in commits:
-            tally = kernel.new_tally()
-            tally.add(delta)
-            counts = list(tally.items())
+            counts = list(tally_of(delta).items())
             if self.crash.armed("between-increments"):
                 half = len(counts) // 2
                 store.increment(counts[:half])

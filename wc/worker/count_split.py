@@ -39,15 +39,11 @@ FINAL = (*split_counts.FINAL, TooManyWords, TaskFailed)
 
 @dataclass(frozen=True)
 class Failure:
-    """Describes why a split could not be counted.
-
-    ``final`` means that retrying will not help. ``host_specific`` means that the split might
-    succeed on another host.
-    """
+    """Why a split could not be counted."""
 
     error: dict[str, Any]
-    final: bool
-    host_specific: bool
+    final: bool  # retrying will not help
+    host_specific: bool  # the split might succeed on another host
 
 
 class SplitAbandoned(Exception):
@@ -86,16 +82,14 @@ def count_split(
                 f"{sentence(reason)} This file also prevents {others} in the same split from being "
                 "counted. Fix it, or remove it with `fab retract`."
             )
-        return Failure(
-            {
-                "error": reason,
-                "path": without_secret(path),
-                "offset": 0 if isinstance(split, SharedSplit) else split.offset,
-                "length": split.length,
-                "worker": worker,
-                "at": time.time(),
-            },
-            final,
-            # For example, a mount may be missing only on this host.
-            spec.shared and isinstance(error, OSError | TaskFailed),
-        )
+        details = {
+            "error": reason,
+            "path": without_secret(path),
+            "offset": 0 if isinstance(split, SharedSplit) else split.offset,
+            "length": split.length,
+            "worker": worker,
+            "at": time.time(),
+        }
+        # For example, a mount may be missing only on this host.
+        host_specific = spec.shared and isinstance(error, OSError | TaskFailed)
+        return Failure(details, final, host_specific)

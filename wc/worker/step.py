@@ -49,17 +49,13 @@ log = logging.getLogger(__name__)
 
 
 class Counted(NamedTuple):
-    """A counted split that is waiting to be committed.
-
-    ``seconds`` is the CPU time used, and ``copied`` is True if the counts came from a replica.
-    ``notes`` is None unless there is something to store about the split's records.
-    """
+    """A counted split that is waiting to be committed."""
 
     claim: Claim
     delta: bytes
-    seconds: float
-    copied: bool
-    notes: RecordNotes | None = None
+    seconds: float  # CPU time
+    copied: bool  # whether the delta came from a replica
+    notes: RecordNotes | None  # None unless there is something to store about the split's records
 
 
 @dataclass

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.wc.support.cluster import SECONDS, Cluster, Node, rules
+from wc.backends.raft.nodes import timed
 from wc.backends.raft.raft_replica import RaftReplica
-from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import functions
 from wc.cli import raft_admin
 from wc.host import config

@@ -6,6 +6,7 @@ from contextlib import closing
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -42,7 +43,8 @@ class ExportableJob(ReplicatedJob):
     def merge(self, path: Path, *targets: str, job: str = "", archive: bool = True) -> Any:
         """Merge a file into these replicas, using h1's archive unless ``archive`` is False."""
         jobs = self.folder / ("h1" if archive else "no-archive")
-        return merge_file(self.replicas, targets, path, job, jobs)["targets"]
+        with patch.object(self.replicas, "jobs", jobs):
+            return merge_file(self.replicas, targets, path, job)["targets"]
 
     def state(self, host: str) -> Any:
         """Return the parts of a replica's state that a state file must preserve."""

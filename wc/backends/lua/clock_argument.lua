@@ -1,6 +1,6 @@
 -- The clock used with Raft. Every node runs each function independently and must get the same
 -- result, so functions cannot read the system clock. Instead, the caller passes the time in seconds
--- as the first argument (wc/backends/raft/timed_calls.py).
+-- as the first argument (wc/backends/raft/nodes.py).
 
 local called_at
 

@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 
 import redis
 
-from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import keys
 from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.host.config import ReplicaAddress
@@ -32,6 +31,20 @@ ATTEMPTS = 5
 RETRY_ERRORS = ("MOVED", "CLUSTERDOWN", "LOADING", "NOCLUSTER", "NOTLEADER", "TIMEOUT")
 
 Place = tuple[str, int]
+
+
+def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Any]:
+    """Rewrite a Redis function call for Raft, leaving other commands unchanged.
+
+    The current time becomes the first argument (lua/clock_argument.lua), and the hashes that hold
+    the queues' entries are added to the keys (lua/queue_sorted_sets.lua).
+    """
+    if command[0] not in ("FCALL", "FCALL_RO"):
+        return command
+    call, function, count, *rest = command
+    names, args = rest[: int(count)], rest[int(count) :]
+    entries = [keys.entries_of(name) for name in names if ":tasks:" in name]
+    return [call, function, len(names) + len(entries), *names, *entries, f"{now():.6f}", *args]
 
 
 class NodeClient(redis.Redis):

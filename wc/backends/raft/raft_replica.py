@@ -14,8 +14,7 @@ import redis
 
 from faultline_common import host_speed
 from faultline_common.waiting import attempts
-from wc.backends.raft.nodes import NodeClient, Nodes
-from wc.backends.raft.timed_calls import timed
+from wc.backends.raft.nodes import NodeClient, Nodes, timed
 from wc.backends.redis import functions, keys
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options

@@ -17,17 +17,12 @@ POLL_SECONDS = 0.02
 
 
 class BackgroundSave(NamedTuple):
-    """The result of a background save.
+    """The result of a background save."""
 
-    ``at`` is the start time as a Unix timestamp. ``seconds`` is the total duration, measured by
-    polling, and ``fork_seconds`` is the time spent forking. ``saved`` is True if the file was
-    written.
-    """
-
-    at: float
-    seconds: float
+    at: float  # the start time, as a Unix timestamp
+    seconds: float  # the total duration, measured by polling
     fork_seconds: float
-    saved: bool
+    saved: bool  # whether the file was written
 
 
 def unsaved_changes(client: redis.Redis) -> int:

@@ -15,7 +15,7 @@ import redis
 from wc.backends.backend_types import Commit, Extent
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.publication import Publication
-from wc.counts.tally import new_tally
+from wc.counts.tally import new_tally, tally_of
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
@@ -70,24 +70,6 @@ class ResultStore(Publication, CounterStore):
         Pass ``settle=True`` if the splits were claimed from this replica's queue. Their leases are
         then released as part of the commit.
         """
-        *contents, call = self._commit_commands(origin, commits, settle)
-        if contents:
-            # Store the large deltas and apply them in a single transaction.
-            pipe = self._redis.pipeline(transaction=True)
-            for command in (*contents, call):
-                pipe.execute_command(*command)
-            reply = pipe.execute()[-1]
-        else:
-            reply = self._redis.execute_command(*call)
-        return [bool(applied) for applied in reply]
-
-    def _commit_commands(
-        self, origin: str, commits: Iterable[Commit], settle: bool
-    ) -> list[tuple[Any, ...]]:
-        """Build the Redis commands that commit a batch of splits.
-
-        Large deltas are stored with separate HSETNX commands before ``wc_commit`` is called.
-        """
         keys = self.keys
         args: list[Any] = [origin]
         commands: list[tuple[Any, ...]] = []
@@ -97,7 +79,17 @@ class ResultStore(Publication, CounterStore):
                 commands.append(("HSETNX", keys.deltas(origin), seq, delta))
             args += (seq, entry if settle else "", delta[:HEAD_BYTES] if large else delta)
         names = [*keys.commit(origin), keys.injected(origin), keys.histogram]
-        return [*commands, ("FCALL", "wc_commit", len(names), *names, *args)]
+        commands.append(("FCALL", "wc_commit", len(names), *names, *args))
+        return [bool(applied) for applied in self._send_commit(commands)]
+
+    def _send_commit(self, commands: list[tuple[Any, ...]]) -> Any:
+        """Run a commit's commands atomically, and return the last reply."""
+        if len(commands) == 1:
+            return self._redis.execute_command(*commands[0])
+        pipe = self._redis.pipeline(transaction=True)
+        for command in commands:
+            pipe.execute_command(*command)
+        return pipe.execute()[-1]
 
     def commit_increments(
         self, origin: str, commits: Iterable[Commit], *, settle: bool
@@ -110,10 +102,8 @@ class ResultStore(Publication, CounterStore):
         names, empty = [*self.keys.commit(origin), self.keys.counts], new_tally().pack()
         new = []
         for seq, entry, delta in commits:
-            tally = new_tally()
-            tally.add(delta)
             args: list[Any] = [origin, seq, entry if settle else "", empty]
-            for word, count in tally.items():
+            for word, count in tally_of(delta).items():
                 args += (count, word)
             new.append(bool(self._call("wc_commit_increments", names, *args)))
         return new

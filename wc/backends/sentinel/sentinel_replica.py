@@ -7,14 +7,12 @@ A demoted primary rejects writes, which causes the client to disconnect from it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
 import redis
 from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
 
-from wc.backends.backend_types import Commit
 from wc.backends.redis import keys
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
@@ -93,7 +91,12 @@ class SentinelReplica(Replica):
         rows = []
         for server in config.servers:
             place = (server.host, server.port)
-            role = _role(place == primary, place in offsets, primary_answers=bool(info))
+            if place == primary:
+                role = "primary" if info else "away"
+            elif place in offsets:
+                role = "replica"
+            else:
+                role = "away" if info else "unknown"
             lag = end - offsets[place] if role == "replica" else None
             sentinel = server.name in states
             rows.append({"host": server.name, "role": role, "lag": lag, "sentinel": sentinel})
@@ -116,10 +119,8 @@ class _WaitingResultStore(ResultStore):
         super().__init__(client, job)
         self._quorum, self._servers = quorum, servers
 
-    def commit(self, origin: str, commits: Iterable[Commit], *, settle: bool) -> list[bool]:
-        commands = self._commit_commands(origin, commits, settle)
-        reply: list[int] = self._redis.guarded(lambda bare: self._acknowledged(bare, commands))
-        return [bool(applied) for applied in reply]
+    def _send_commit(self, commands: list[tuple[Any, ...]]) -> Any:
+        return self._redis.guarded(lambda bare: self._acknowledged(bare, commands))
 
     def _acknowledged(self, client: redis.Redis, commands: list[tuple[Any, ...]]) -> list[int]:
         """Run commands in a transaction, wait for the quorum, and return the last reply.
@@ -144,16 +145,3 @@ class _WaitingResultStore(ResultStore):
                 f" within {WAIT_SECONDS:g} s, but the write quorum is {self._quorum}."
             )
         return list(replies[-2])
-
-
-def _role(named: bool, followed: bool, *, primary_answers: bool) -> str:
-    """Determine a server's role.
-
-    ``named`` is True if the Sentinels report it as the primary, and ``followed`` is True if the
-    primary lists it as a replica.
-    """
-    if named:
-        return "primary" if primary_answers else "away"
-    if followed:
-        return "replica"
-    return "away" if primary_answers else "unknown"

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Iterator
+from functools import cache
 from typing import Any
 
 from faultline_common.wording import plural
@@ -145,13 +146,11 @@ class Outbox:
     def share(self) -> None:
         """Copy the manifest to every replica where it is missing or out of date."""
         revision = self.manifest.revision
-        packed = b""
+        pack = cache(manifest_file.pack)
 
         def keep(store: ResultStore) -> None:
-            nonlocal packed
             if store.status([self.origin]).origins[self.origin].copied_revision < revision:
-                packed = packed or manifest_file.pack(self.manifest)
-                store.keep_manifest(self.origin, revision, packed)
+                store.keep_manifest(self.origin, revision, pack(self.manifest))
 
         self._job.counter.ask_all(keep)
 
