@@ -1,4 +1,4 @@
-"""Compress deltas (the packed counts of each split) so that large jobs use less space.
+"""Compress deltas so that large jobs use less space.
 
 Compressed deltas are stored on replicas and in archives. Each one keeps its original checksum at
 the same offset, so compression does not affect a replica's digest. A second checksum covers the

@@ -149,10 +149,7 @@ def header(delta: bytes, size: int | None = None) -> Header:
 
 
 def verified(delta: bytes) -> Header:
-    """Read the header of a delta and verify the checksum.
-
-    Raises DeltaError if the header is invalid or the checksum does not match.
-    """
+    """Return a delta's header. Raises DeltaError if it is invalid or the checksum is wrong."""
     head = header(delta)
     if _digest(memoryview(delta)[BODY_START:]) != checksum(delta):
         raise DeltaError(

@@ -282,10 +282,7 @@ class Driver:
         return status.published == status.digest == ended.state and status.settled
 
     def _is_idle(self, ended: EndedJob) -> bool:
-        """Return True if a finished job can be compacted now.
-
-        The job must have been idle for long enough, and no other job may be running.
-        """
+        """Return True if a finished job is due to be compacted, and no other job is running."""
         is_old = time.monotonic() - ended.since > self.config.compact_after_seconds
         return is_old and not ended.compacted and not self._running
 

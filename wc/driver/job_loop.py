@@ -275,9 +275,7 @@ class JobRun:
     def _retract_for_others(self, status: JobStatus) -> None:
         """Complete retractions that have stalled on other hosts.
 
-        Retracting a compacted split requires its original counts, which hosts keep in an archive. A
-        host that has been replaced has lost its archive, but this host may still have a copy of the
-        counts.
+        A host that has been replaced has lost its archive, but this host may still have the deltas.
         """
         due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):

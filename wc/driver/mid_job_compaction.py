@@ -36,10 +36,8 @@ STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 class MidJobCompaction:
     """Performs one driver's share of the compaction while a job is running.
 
-    Compaction merges a host's per-split counts (deltas) into a single sum (the base). It runs when
-    the deltas exceed ``compact_bytes``, or sooner if Redis is short of memory. A large base is
-    expensive to rewrite, so compaction also waits until the deltas are larger than the current
-    base.
+    It runs when an origin's deltas exceed ``compact_bytes``, or sooner if Redis is short of memory.
+    A large base is expensive to rewrite, so it also waits until the deltas outgrow the base.
 
     If the input keeps bringing new words, even the first base would be larger than the compressed
     deltas that it replaces. The sum leader can tell from its running sum, and lets the others know.

@@ -260,8 +260,6 @@ def publish_earlier_jobs(own: Replica) -> None:
 
     This host has no splits in those jobs, so it does not run their job loops. Its replica receives
     the counts through repair.
-
-    Raises Unavailable if the local replica does not respond.
     """
     for spec in own.registry.jobs():
         if own.name in spec.origins or not spec.has_deltas:

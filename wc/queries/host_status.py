@@ -75,10 +75,7 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
 
 
 def _errors(config: Config) -> dict[str, Any]:
-    """Return this host's error counts.
-
-    Timestamps are converted to ages, because the hosts' clocks may differ.
-    """
+    """Return this host's error counts, with ages instead of times because clocks may differ."""
     now, counts = time.time(), error_counts.read(config.jobs)
     for kinds in counts.values():
         for error in kinds.values():
@@ -183,10 +180,7 @@ def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[st
 
 
 def _input(folder: JobFolder, outcome: dict[str, Any] | None) -> tuple[int, int]:
-    """Return the number and total size of this host's input files.
-
-    Both values are 0 if the job has no input file list on this host.
-    """
+    """Return the number and total size of this host's input files, or zeros without a manifest."""
     if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
         return outcome["files"], outcome["bytes"]
     try:

@@ -122,9 +122,6 @@ def _with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) 
 
 
 def _has_top(reading: ReplicaReading, spec: JobSpec, limit: int) -> bool:
-    """Return True if the ``limit`` most frequent words are published and up to date.
-
-    A limit of 0 means all words.
-    """
+    """Return True if the top ``limit`` words (0 for all) are published and up to date."""
     status = reading.status
     return status.published == status.digest and reading.lists_top(limit, spec.publish)

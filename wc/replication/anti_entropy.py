@@ -158,10 +158,7 @@ class AntiEntropy:
         return different
 
     def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
-        """Copy a job's missing splits into the local replica.
-
-        Only splits that belong to the hosts in ``origins`` are copied.
-        """
+        """Copy the missing splits of these origins into the local replica."""
         repair = Repairer(
             self.replicas.counter(spec.name),
             origins,

@@ -121,10 +121,7 @@ class CheckpointLoop(threading.Thread):
 
 
 def take(server: Replica, config: Config) -> Checkpoint:
-    """Take a checkpoint of this host's Redis server.
-
-    The result is logged and returned whether or not the checkpoint succeeds.
-    """
+    """Take a checkpoint of this host's Redis, and log and return the result even if it fails."""
     redis_log = config.data and config.data / "log" / "redis.log"
     begun, log_size = time.time(), _size(redis_log)
     try:

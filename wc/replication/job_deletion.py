@@ -53,10 +53,7 @@ def delete(own: Replica, jobs: Path, tombstones: Tombstones) -> None:
 
 
 def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
-    """Return the jobs on each reachable replica.
-
-    A job is left out if it is marked as deleted on any of them.
-    """
+    """Return the jobs on each reachable replica, except those that any of them has deleted."""
     answers = replicas.ask_all(lambda r: (r.registry.jobs(), r.registry.deleted()))
     deleted = {name for _, tombstones in answers.values() for name in tombstones}
     return {
@@ -79,10 +76,7 @@ class JobDeletion:
         self._purge_at = 0.0
 
     def run(self) -> None:
-        """Delete the local copies of jobs that were deleted elsewhere.
-
-        Unreachable replicas are skipped.
-        """
+        """Apply the tombstones on this host's disk and on the reachable replicas."""
         own, jobs = self._replicas.all[0], self._replicas.jobs
         answers = self._replicas.ask_all(lambda replica: replica.registry.deleted())
         disk = on_disk.read(jobs)

@@ -33,10 +33,7 @@ class ProgressReader:
         return {"origin": self._origin, "splits": splits, "bytes": manifest.total_bytes}
 
     def read(self, store: ResultStore) -> HostProgress:
-        """Read the current progress from a replica.
-
-        Raises Unavailable if the replica does not respond, or Rejected if it returns an error.
-        """
+        """Read the current progress from a replica. Raises Unavailable if that fails."""
         status = store.status([self._origin]).origins[self._origin]
         dots = store.dot_sets(self._origin)
         # Splits dropped by a stream are retracted on the replica but not in the manifest.

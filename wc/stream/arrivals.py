@@ -191,10 +191,7 @@ class Arrivals:
             self._left_out.note(self._folder, f"{self.trouble} Some files may have been missed.")
 
     def _inspect(self, path: str) -> FileSplit | None:
-        """Return a split for the file.
-
-        If the file cannot be counted, record the reason and return None.
-        """
+        """Return a split for the file, or record why it cannot be counted and return None."""
         file, reason = None, ""
         try:
             file = inspect(path, self._reading)

@@ -18,10 +18,7 @@ from wc.stream.left_out import is_temporary
 
 
 def fixed_reason(spec: JobSpec) -> str:
-    """Explain why a job's files cannot be updated or retracted.
-
-    Returns "" if the job supports these changes.
-    """
+    """Explain why a job's files cannot be updated or retracted, or return "" if they can."""
     if spec.stream is None:
         return ""
     if spec.stream.schedule.loop:

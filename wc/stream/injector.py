@@ -131,10 +131,7 @@ class Injector(threading.Thread):
         return inputs(self.high) - inputs(first), size(self.high) - size(first)
 
     def _inject(self) -> None:
-        """Send splits on schedule, resuming from the position stored in Redis.
-
-        If Redis has rolled back, the lost splits are sent again.
-        """
+        """Send splits on schedule, from the position in Redis, which may have rolled back."""
         status = self._job.store.status([self._origin]).origins[self._origin]
         settled = self._settled_before = self._job.settled_anywhere(self._origin, self._manifest)
         self.high = self._queued = status.high

@@ -77,10 +77,7 @@ class StreamOutbox(Outbox):
             self._requeued_at, self._earlier_high = time.monotonic(), high
 
     def _close_windows(self) -> None:
-        """Finalize the stream's completed time windows.
-
-        Does nothing unless this host is watching a directory for new files.
-        """
+        """Close the completed time windows, if this host is watching a directory."""
         if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
             self._closed_at = time.monotonic()
             status = self._job.store.status(self._job.origins)

@@ -1,12 +1,8 @@
 """Count a split with the kernel, and commit its counts in one of several ways.
 
-The default variant stores each split's counts separately, as a delta. This makes commits idempotent
-and replicas mergeable.
-
-The other variants exist for comparison on a single replica. They update the published totals
-directly, and commit an empty delta to mark the split as done. Two of these variants are not atomic.
-If a worker dies partway through such a commit, the worker that takes over the split adds the same
-counts again.
+The default variant commits deltas. The others exist for comparison on a single replica. They update
+the published totals directly, and commit an empty delta to mark the split as done. Two of them are
+not atomic: if a worker dies partway through, the one that takes over adds the same counts again.
 """
 
 from __future__ import annotations

@@ -110,10 +110,7 @@ class Stepper:
     # Claim.
 
     def _claim(self, spec: JobSpec) -> list[Claim]:
-        """Claim splits from the first queue with work available.
-
-        Returns an empty list if there is nothing to claim.
-        """
+        """Claim splits from the first queue that has any available."""
         refusal, order = "", self._order(spec)
         for replica, request in order.requests():
             if self.stopping():

@@ -125,11 +125,7 @@ class RaftReplica(Replica):
                 self._breaker.failed(error_message(error))
 
     def server(self) -> dict[str, Any]:
-        """Return the leader's INFO output, with the cluster state added under "raft".
-
-        The cluster state is {"leader", "term", "nodes": {name: state}}. Each node's state is
-        "leads", "connected" or a description of the problem.
-        """
+        """Return the leader's INFO output, with the result of ``Nodes.cluster`` under "raft"."""
         # Find the leader first, because followers also respond to INFO.
         self.client.exists(keys.REGISTRY)
         raft: Any = self.client.info("raft")

@@ -148,10 +148,7 @@ class JobRegistry:
 
 
 def _read(texts: Mapping[bytes, bytes]) -> list[JobSpec]:
-    """Parse job specs and return them oldest first.
-
-    Unreadable specs are skipped, and each one is logged once per process.
-    """
+    """Return the readable job specs, oldest first, and log each of the others once."""
     specs, unreadable = _parse(texts)
     for reason in unreadable.values():
         _log_once(reason)

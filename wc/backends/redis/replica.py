@@ -129,10 +129,7 @@ def local_server(name: str, path: Path, user: str, password: str) -> Replica:
 
 
 class Replica:
-    """A client for one replica. Any call may raise Unavailable or Rejected.
-
-    If a call gets no response, further calls are blocked until a probe succeeds.
-    """
+    """A client for one replica. Any call may raise Unavailable or Rejected."""
 
     #: The function library that drivers load.
     library = functions.STREAMS
@@ -260,10 +257,7 @@ class Replica:
         self._watched.close()
 
     def write_error(self) -> str:
-        """Probe the replica with a no-op write, bypassing the breaker.
-
-        Return the error message, or an empty string on success.
-        """
+        """Probe the replica with a no-op write, bypassing the breaker. Return the error or ""."""
         keys = JobKeys("probe")
         names = [keys.tasks(""), keys.started(""), keys.copies("")]
         try:

@@ -19,10 +19,7 @@ _UNITS = {"k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb":
 
 
 def changed_settings(client: redis.Redis, path: Path) -> dict[str, str]:
-    """Find the settings that differ between the running server and redis.conf.
-
-    Return a dict that maps each setting's name to its value in the file.
-    """
+    """Return the settings in redis.conf that have a different value on the running server."""
     lines = [shlex.split(line, comments=True) for line in path.read_text().splitlines()]
     wanted = {name: " ".join(values) for name, *values in filter(None, lines)}
     if "dir" in wanted:  # Redis reports this path with symlinks resolved
@@ -56,10 +53,7 @@ def changed_users(client: redis.Redis) -> list[str]:
 
 
 def changed(client: redis.Redis, path: Path) -> list[str]:
-    """List the Redis settings and users that were changed at run time.
-
-    Users are listed as "user NAME".
-    """
+    """List the settings and users (as "user NAME") that were changed at run time."""
     return [*changed_settings(client, path), *(f"user {name}" for name in changed_users(client))]
 
 

@@ -22,10 +22,7 @@ STRAGGLER_FACTOR, STRAGGLER_SECONDS, COPY_SECONDS = 1.5, 1.0, 2.0
 
 
 class WorkQueue:
-    """The queues that hold a job's splits on one replica.
-
-    There is one queue for the replica's own host, and one for each host whose work it has taken
-    over.
+    """A job's queues on one replica, for its own host and for each origin that it has adopted.
 
     A worker that claims a split gets a lease, which it must keep renewing. If the lease expires,
     another worker takes over the split.

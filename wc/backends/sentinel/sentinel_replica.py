@@ -32,10 +32,7 @@ class _PrimaryConnection(SentinelManagedConnection, Connection):
 
 
 class SentinelReplica(Replica):
-    """A single logical replica that consists of the Redis servers on all hosts.
-
-    It is named after the first host.
-    """
+    """The Redis servers on all hosts, as one replica that is named after the first host."""
 
     #: The maximum delay between probes, in seconds. It is short to resume quickly after a failover.
     longest_pause = 0.5

@@ -45,10 +45,7 @@ STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch", "kn
 
 
 def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) -> str:
-    """Return the contents of redis.conf for a server that replicates from ``primary``.
-
-    If ``primary`` is None, the server is configured as the primary.
-    """
+    """Return redis.conf for a replica of ``primary``, or for the primary itself if that is None."""
     text = f"{provisioned.rstrip()}\nmasterauth {secret}\n"
     if primary is None:
         return text
@@ -85,10 +82,7 @@ def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> s
 
 
 def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
-    """Wait until this server's role is known.
-
-    Return the server to replicate from, or None if this server should be the primary.
-    """
+    """Wait until this server's role is known. Return its primary, or None if it is the primary."""
     has_data, said, speak_at = _has_data(setup), "", 0.0
     others = tuple(server for server in setup.servers if server != setup.own)
     was_replica = _remembered(setup) not in (None, (setup.own.host, setup.own.port))

@@ -55,11 +55,9 @@ class Adoption:
         return {replica.name for replica in others if replica.unavailable_seconds() > after}
 
     def update(self, away: set[str]) -> set[str]:
-        """Take over the splits of unreachable hosts, and hand them back when the hosts recover.
+        """Adopt the splits of unreachable hosts, and hand them back when the hosts recover.
 
-        Returns the hosts whose splits could not be taken over because the local replica has no copy
-        of their manifests.
-
+        Returns the origins that could not be adopted because their manifests are missing here.
         Raises Unavailable if a request to a replica fails.
         """
         adopted = away.intersection(self._job.origins) if self._is_adopter(away) else set()
@@ -70,22 +68,14 @@ class Adoption:
         return {origin for origin in sorted(adopted) if not self._adopt(origin)}
 
     def _is_allowed(self, origin: str) -> bool:
-        """Return True if this driver may take over the splits of the host ``origin``.
-
-        This is always allowed if repair is automatic. Otherwise, the user must have requested it
-        during the current outage.
-        """
+        """Return True if repair is automatic, or the user allowed adoption during this outage."""
         if not self._job.spec.manual_repair:
             return True
         gone_at = time.time() - self._job.replicas.by_name[origin].unavailable_seconds()
         return self._job.folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
 
     def _is_adopter(self, away: set[str]) -> bool:
-        """Return True if this host is responsible for the splits of unreachable hosts.
-
-        Of the job's reachable hosts, the one whose name sorts first is responsible. No host takes
-        over unless the input files are shared.
-        """
+        """Return True if the files are shared and this is the first reachable origin by name."""
         present = {replica.name for replica in self._job.replicas.available()} - away
         present.intersection_update(self._job.origins)
         return self._job.spec.shared and self._job.host == min(present, default="")
@@ -117,10 +107,7 @@ class Adoption:
         return True
 
     def _manifest(self, origin: str, revision: int) -> Manifest | None:
-        """Return a host's manifest if it is newer than ``revision``.
-
-        Pass -1 to accept any revision.
-        """
+        """Return an origin's manifest if it is newer than ``revision``, which is -1 for any."""
         copy = self._job.store.manifest_copy(origin)
         if copy is not None:
             return manifest_file.unpack(copy[1]) if copy[0] > revision else None

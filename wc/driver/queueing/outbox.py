@@ -32,10 +32,7 @@ ENQUEUE_SPLITS, ENQUEUE_FILES, BACKLOG_FILES = 500, 5_000, 20_000
 
 
 class Outbox:
-    """Sends one host's splits to the queue on the local replica.
-
-    Methods may raise Unavailable.
-    """
+    """Sends one origin's splits to the local replica's queue. Methods may raise Unavailable."""
 
     def __init__(self, job: JobContext, origin: str, manifest: Manifest) -> None:
         self._job = job
@@ -54,10 +51,7 @@ class Outbox:
         )
 
     def enqueue(self, high: int) -> bool:
-        """Fill the queue with splits, starting after split number ``high``.
-
-        Returns True if all splits are enqueued, or False if some are left for a later call.
-        """
+        """Fill the queue with the splits after seq ``high``. Return True if none are left."""
         if high >= self.manifest.total:
             return True
         queued = self.backlog()
@@ -175,10 +169,7 @@ class Outbox:
 def _batches(
     splits: Iterable[tuple[int, Split]],
 ) -> Iterator[tuple[list[tuple[int, Split]], int]]:
-    """Group splits into batches for enqueuing.
-
-    Yields (batch, n) pairs, where n is the maximum number of files per split in that batch.
-    """
+    """Yield batches of splits, each with the largest number of files in any of its splits."""
     batch: list[tuple[int, Split]] = []
     files = max_files = 0
     for seq, split in splits:

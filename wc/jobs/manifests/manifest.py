@@ -97,8 +97,7 @@ class Manifest:
     def revise(self, revision: int, retract: Iterable[str], added: Iterable[Entry]) -> Manifest:
         """Return a new revision that retracts the paths in ``retract`` and appends ``added``.
 
-        Retracting a file retracts its whole split, so any other files in that split are added back
-        ahead of the new files. Raises ValueError if a path is unknown or already retracted.
+        Raises ValueError if a path is unknown or already retracted.
         """
         names = set(retract)
         if unknown := names - {file.path for file in self.live}:
@@ -117,19 +116,13 @@ class Manifest:
         return Manifest(self.split_bytes, [*entries, *recounted, *added], revision)
 
     def recounted(self, retract: Iterable[str]) -> list[InputFile]:
-        """Return the files that must be recounted if the given paths are retracted.
-
-        A split is retracted as a whole, so any other files in it have to be counted again.
-        """
+        """Return the files that must be recounted because they share a split with these paths."""
         names = set(retract)
         revised = (entry for entry in self.entries if _has_live(entry, names))
         return [file for entry in revised for file in files_of(entry) if file.path not in names]
 
     def cut_files(self) -> Iterator[tuple[InputFile, range]]:
-        """Yield (file, split numbers) for each file that spans more than one split.
-
-        Retracted files are skipped.
-        """
+        """Yield (file, seqs) for each live file that spans more than one split."""
         ends = [*self._first[1:], self.total + 1]
         for entry, first, end in zip(self.entries, self._first, ends, strict=False):
             if end - first > 1 and isinstance(entry, InputFile) and not entry.retracted:

@@ -44,10 +44,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     loop: bool = False
 
     def expected(self, seconds: float) -> float:
-        """Return the expected number of inputs after ``seconds`` have elapsed.
-
-        This is the integral of the rate over that time.
-        """
+        """Return the expected number of inputs after ``seconds``, by integrating the rate."""
         ramp = min(seconds, self.ramp_seconds)
         if not ramp:
             return self.rate * seconds

@@ -153,10 +153,7 @@ class StreamManifest(Manifest):
         return SharedSplit(tuple(SharedFile(f.path, f.size, f.mtime_ns) for f in (first, *others)))
 
     def counted(self, without: bytes) -> Counter[FileSplit]:
-        """Return how many times each input occurs in the stream.
-
-        ``without`` is a bitmap of splits to ignore.
-        """
+        """Return how often each input occurs, ignoring the splits in the bitmap ``without``."""
         times: Counter[int] = Counter()  # keyed by input index
         for seq in range(1, self.total + 1):
             if not bitmap.contains(without, seq):
