@@ -14,13 +14,7 @@ from tempfile import TemporaryDirectory
 
 from faultline.grader.bubblewrap import is_rootless
 from faultline.grader.course_environment import prepare, with_greenlet
-from faultline.grader.grades.grade_store import (
-    GradedRun,
-    GradeRecord,
-    Settings,
-    Store,
-    grader_version,
-)
+from faultline.grader.grades import grade_store
 from faultline.grader.grades.gradebook import FEEDBACK, GRADES, grade_rows, write_grades
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.terminal_output import Grades, Progress
@@ -64,7 +58,7 @@ ROOTLESS = (
 def grade(
     folder: str,
     output: Path,
-    settings: Settings,
+    settings: grade_store.Settings,
     listener: Listener,
     *,
     points: TextOption,
@@ -107,7 +101,7 @@ def grade(
         if settings.is_replicated:
             data.markers  # noqa: B018 - refuses unsuitable files before any work starts
         settings = replace(settings, versions=environment.versions, packages=environment.python)
-        store = Store(place, replace(settings, digest=data.digest))
+        store = grade_store.Store(place, replace(settings, digest=data.digest))
         records = [store.record(submission) for submission in submissions]
         changed = write_grades(place, store.shown(), values)
         if all(record.complete for record in records) and not changed:
@@ -117,7 +111,7 @@ def grade(
             listener.warn(f"Reusing {plural(stored, 'run')} already saved in {output}.")
         progress.begin(records)
 
-        def each(run: GradedRun, record: GradeRecord) -> None:
+        def each(run: grade_store.GradedRun, record: grade_store.GradeRecord) -> None:
             progress.add(run, record)
             if record.complete:
                 write_grades(place, store.shown(), values)
@@ -131,7 +125,7 @@ def grade(
     return replace(result, text=() if as_csv else chain(result.text, [where]))
 
 
-def caveats(records: Sequence[GradeRecord], output: Path) -> list[str]:
+def caveats(records: Sequence[grade_store.GradeRecord], output: Path) -> list[str]:
     """Return what an instructor should know before relying on the grades in ``records``."""
     texts = []
     if any(run.outcome.rootless for record in records for run in record.runs):
@@ -148,7 +142,9 @@ def caveats(records: Sequence[GradeRecord], output: Path) -> list[str]:
         )
     if any(record.settings.keep_client for record in records):
         texts.append("With --keep-client, the words test does not check MyRedis.top().")
-    if older := [one.submission for one in records if one.runs and one.grader != grader_version()]:
+    if older := [
+        one.submission for one in records if one.runs and one.grader != grade_store.grader_version()
+    ]:
         texts.append(
             f"{output / GRADES} includes results from another version of faultline for "
             f"{format_list(older)}. To regrade everything with this version, use a new --output."

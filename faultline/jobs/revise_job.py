@@ -17,15 +17,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypedDict
 
-from faultline.jobs import input_patterns, old_jobs
+from faultline.jobs import input_patterns, job_request, old_jobs
 from faultline.jobs.input_patterns import format_globs
 from faultline.jobs.job_lookup import JobError, all_origins, require
-from faultline.jobs.job_request import (
-    JobRequest,
-    reading_options,
-    require_same_options,
-    warn_of_ignored,
-)
 from faultline.jobs.plan_files import SIZE, assign_files, files_per_split, plan
 from faultline.wc_client.job_hosts import JobHosts
 from faultline_common.files.redaction import without_secrets
@@ -37,14 +31,8 @@ from provision.inventory.schema import Host, Inventory
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec
+from wc.requests import job_requests
 from wc.requests.input_requests import FilesReply, ListFiles, Row
-from wc.requests.job_requests import (
-    ActivateJob,
-    FindUnretractable,
-    PrepareRevision,
-    RetryFailedSplits,
-    ReviseReply,
-)
 
 #: The number of leading row fields that identify a file version (path, size, mtime, compression).
 VERSION = 4
@@ -144,7 +132,7 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
 
 
 def update(
-    cluster: JobHosts, request: JobRequest, warn: Callable[[str], None]
+    cluster: JobHosts, request: job_request.JobRequest, warn: Callable[[str], None]
 ) -> tuple[JobSpec, Revision, Findings]:
     """Bring a job's counts up to date with new, changed and deleted files.
 
@@ -158,8 +146,8 @@ def update(
             f"The input for job {spec.name} is {format_globs(spec.input)}, not "
             f"{format_globs(request.input)}. To update the job, run the command without --input."
         )
-    require_same_options(request, spec)
-    warn_of_ignored(request, spec, warn)
+    job_request.require_same_options(request, spec)
+    job_request.warn_of_ignored(request, spec, warn)
     findings = Findings()
     planned = compare_files(cluster, spec, findings)
     if findings.utf16:
@@ -173,7 +161,7 @@ def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
     with JobHosts(inventory) as cluster:
         spec = require(cluster, job)
         name, hosts = spec.name, all_origins(cluster, spec)
-        results = cluster.call_each(hosts, RetryFailedSplits(job=name))
+        results = cluster.call_each(hosts, job_requests.RetryFailedSplits(job=name))
     revived = sum(answer["revived"] for answer in results_or_raise(results).values())
     text = f"Job {name} has no failed splits."
     if revived:
@@ -278,9 +266,9 @@ def _revise(cluster: JobHosts, spec: JobSpec, planned: RevisionPlan) -> Revision
         )
     revision = max(answer["revision"] for answer in planned.counted.values()) + 1
 
-    def prepare(host: Host) -> ReviseReply:
+    def prepare(host: Host) -> job_requests.ReviseReply:
         rows = planned.added.get(host.name, [])
-        request = PrepareRevision(
+        request = job_requests.PrepareRevision(
             job=spec.name,
             revision=revision,
             retracted=planned.retracted.get(host.name, []),
@@ -293,7 +281,9 @@ def _revise(cluster: JobHosts, spec: JobSpec, planned: RevisionPlan) -> Revision
     prepared = results_or_raise(cluster.on_all(prepare, hosts))
     retracts = {origin: answer["retracts"] for origin, answer in prepared.items()}
     _require_counts(cluster, spec, retracts)
-    results_or_raise(cluster.call_each(hosts, ActivateJob(job=spec.name, revision=revision)))
+    results_or_raise(
+        cluster.call_each(hosts, job_requests.ActivateJob(job=spec.name, revision=revision))
+    )
     counted = sum(answer["counted"] for answer in prepared.values())
     return replace(planned.changes, counted=counted, retracted_splits=_sum(retracts))
 
@@ -306,7 +296,7 @@ def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[i
     """
     if not _sum(retracts):
         return
-    request = FindUnretractable(job=spec.name, splits=retracts)
+    request = job_requests.FindUnretractable(job=spec.name, splits=retracts)
     lacking = results_or_raise(cluster.call_each(cluster.inventory.hosts, request))
     lost = sum(
         len(set.intersection(*(set(answer[origin]) for answer in lacking.values())))
@@ -324,7 +314,7 @@ def _recount_command(spec: JobSpec) -> str:
     """Return the command that recounts a job from scratch."""
     inputs = format_inputs(without_secrets(spec.input))
     command = f"fab start-job --replace --name {spec.name} {inputs}"
-    for name, value in reading_options(spec).items():
+    for name, value in job_request.reading_options(spec).items():
         if value not in (None, JOB_OPTIONS[name].default) or (name == "column" and spec.by_field):
             command += f" --{name.replace('_', '-')} {shlex.quote(value)}"
     return command

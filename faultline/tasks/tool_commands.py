@@ -223,22 +223,17 @@ class ToolCommands(Commands):
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
-        from faultline.grader.grade_command import (
-            default_runs,
-            faults_to_test,
-            grade,
-            schedule_to_replay,
-        )
+        from faultline.grader import grade_command
         from faultline.grader.grades.grade_store import Settings
         from faultline.grader.sandbox.sandbox_messages import SCHEDULES, SEARCH
 
         if not self._listener.is_person:
             self._warn_ignored("with --json", csv=csv)
-        if SEARCH not in (tested := faults_to_test(lab, faults)):
+        if SEARCH not in (tested := grade_command.faults_to_test(lab, faults)):
             self._warn_ignored("without the search test", schedules=schedules)
         settings = Settings(
             faults=tested,
-            runs=units.count(1, 1000).optional("--runs", runs, default_runs(tested)),
+            runs=units.count(1, 1000).optional("--runs", runs, grade_command.default_runs(tested)),
             seed=units.count().option("--seed", seed),
             seconds=units.duration(1, 86400).option("--timeout", timeout),
             keep_client=keep_client,
@@ -247,9 +242,9 @@ class ToolCommands(Commands):
             python=path_of(python) or "",
             requirements=path_of(requirements) or "",
             schedules=units.count(0, 10**7).optional("--schedules", schedules, SCHEDULES),
-            replay=schedule_to_replay(replay, tested),
+            replay=grade_command.schedule_to_replay(replay, tested),
         )
-        return grade(
+        return grade_command.grade(
             str(folder or ""), Path(output or ""), settings, self._listener, as_csv=csv,
             points=path_of(points), jobs=units.count(1, 100).optional("--jobs", jobs, None),
             trusted=trusted,

@@ -11,15 +11,9 @@ import time
 from itertools import product
 from random import Random
 
+from faultline.faults import injection
 from faultline.faults.answers import Partitioned
 from faultline.faults.fault_call import FaultCall
-from faultline.faults.injection import (
-    FaultReport,
-    NoEffectError,
-    entry,
-    heal_hint,
-    job_may_be_running,
-)
 from faultline.faults.kind import LINKS, FaultPlan, Kind, fork_rng
 from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.addresses import Coverage
@@ -69,7 +63,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     )  # fmt: skip
     if seed is not None:
         answer["seed"] = seed
-    report = FaultReport(request.listener, answer)
+    report = injection.FaultReport(request.listener, answer)
     report.say(f"{name}: {'would apply' if dry_run else 'applying'} {command} for {seconds:g} s")
     if not firewall:
         report.say(stalls.NOTE)
@@ -95,15 +89,15 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
         if spec.dead and not unmeasured:
             _measure(spec, report, until)
         may_drift = spec.dead and len(inventory.replicas) > 1
-        if may_drift and request.listener.is_person and job_may_be_running(report.hosts):
+        if may_drift and request.listener.is_person and injection.job_may_be_running(report.hosts):
             report.say("A job is running. Run `fab status --watch` to see the replicas diverge.")
-    report.say(heal_hint(seconds, "heal"))
+    report.say(injection.heal_hint(seconds, "heal"))
     report.say(f"To heal only this partition, run `fab heal --only {name}`.")
     return report.result()
 
 
 def _plans(
-    spec: PartitionSpec, tag: str, report: FaultReport[Partitioned], unmeasured: bool
+    spec: PartitionSpec, tag: str, report: injection.FaultReport[Partitioned], unmeasured: bool
 ) -> dict[Host, FaultPlan]:
     """Ask the hosts for their addresses, plan their rules, and report whatever stays open."""
     hosts, inventory, answer = report.hosts, report.hosts.inventory, report.answer
@@ -137,7 +131,7 @@ def _probes(spec: PartitionSpec, host: str) -> int:
     return number * (len(spec.ports) or 1)
 
 
-def _warn_of_closed_ports(spec: PartitionSpec, report: FaultReport[Partitioned]) -> None:
+def _warn_of_closed_ports(spec: PartitionSpec, report: injection.FaultReport[Partitioned]) -> None:
     """Name the ports that are already blocked, so that this is not mistaken for our effect."""
     rows, _ = reachability.matrix(report.hosts, CONNECT_TIMEOUT, spec.ports)
     for host, row in rows.items():
@@ -159,7 +153,7 @@ def _rules(order: StartFault) -> list[str]:
     ]
 
 
-def _begin(orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:
+def _begin(orders: dict[Host, StartFault], report: injection.FaultReport[Partitioned]) -> bool:
     """Apply a partition on all affected hosts. On failure, roll it back and return False."""
     replies = report.hosts.each(lambda host: report.hosts.call(host, orders[host]), orders)
     if len(report.succeeded(replies)) < len(orders):
@@ -167,12 +161,12 @@ def _begin(orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> 
         report.end_faults(orders, EndFaults(ids=[report.answer["id"]]))
         return False
     for host, order in orders.items():
-        report.answer["faults"].append(entry(order, host.name) | {"text": order.text})
+        report.answer["faults"].append(injection.entry(order, host.name) | {"text": order.text})
         report.say(f"{host.name}: {order.text}")
     return True
 
 
-def _measure(spec: PartitionSpec, report: FaultReport[Partitioned], until: float) -> None:
+def _measure(spec: PartitionSpec, report: injection.FaultReport[Partitioned], until: float) -> None:
     """Measure reachability, and report an error for any blocked link that still works.
 
     `until` is the time at which the partition heals, on the monotonic clock. A measurement that
@@ -197,7 +191,8 @@ def _measure(spec: PartitionSpec, report: FaultReport[Partitioned], until: float
         name = reachability.column(inventory, b, port)
         if (reason := rows.get(a, {}).get(name)) == "":
             report.fail(
-                a, NoEffectError(f"The partition had no effect. {name} is still reachable.")
+                a,
+                injection.NoEffectError(f"The partition had no effect. {name} is still reachable."),
             )
         elif spec.reset and reason == reachability.NO_ANSWER:
             report.listener.warn(
