@@ -16,7 +16,8 @@ from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.output import json_pieces
 from provision.connect.contract import CommandFailed, ShellResult
 from tests.netns import unique_name, write_inventory
-from wc.counts import delta, kernel, python_kernel
+from wc.counts import delta, python_kernel
+from wc.counts.tally import new_tally
 from wc.protocol import tsv_chunks
 from wc.protocol.word_groups import grouped
 from wc.requests.word_requests import StreamTsv
@@ -30,7 +31,7 @@ def written(file_format, pairs):
     return file_format.header + "".join(file_format.rows(*group) for group in grouped(pairs))
 
 
-@pytest.mark.parametrize("new_tally", [kernel.new_tally, python_kernel.Tally])
+@pytest.mark.parametrize("new_tally", [new_tally, python_kernel.Tally])
 @pytest.mark.parametrize("limit", [0, 1, 5000, 10**6])
 def test_a_tally_returns_words_in_the_same_order_with_or_without_grouping(new_tally, limit):
     # These words have many ties and long common prefixes, and some differ only in trailing NULs.

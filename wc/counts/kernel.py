@@ -1,16 +1,16 @@
 """Define the counting kernel interface and select an implementation.
 
-A kernel provides `count`, which turns a byte stream into encoded word counts (a delta), `divide`,
-which cuts a delta into hash ranges, and `Tally`, which adds up deltas. The encoding is canonical,
-so all kernels produce identical output and hosts with different kernels can share a job. Always
-import from this module rather than from a specific kernel.
+A kernel provides `count`, which turns a byte stream into encoded word counts (a delta), and
+`divide`, which cuts a delta into hash ranges. Deltas are added up by tally.py. The encoding is
+canonical, so all kernels produce identical output and hosts with different kernels can share a job.
+Always import from this module rather than from a specific kernel.
 """
 
 from collections.abc import Iterable
 from typing import Protocol
 
 from wc.counts import python_kernel
-from wc.counts.tally import Tally, fastest
+from wc.counts.tally import fastest
 from wc.text.csv_header import COLUMN, Header
 from wc.text.csv_records import Extracted
 from wc.text.tweets_csv import Part
@@ -21,13 +21,6 @@ class Kernel(Protocol):
 
     KERNEL: str
     """The kernel's display name."""
-
-    def Tally(self, parts: int = 1, /) -> Tally:  # noqa: N802  # a class
-        """Create an empty tally.
-
-        If all of its deltas will be the same part from `divide`, pass the number of parts. This
-        makes adding them faster, and never changes the result.
-        """
 
     def divide(self, packed: bytes, parts: int, /) -> list[bytes]:
         """Divide a delta into one or more deltas, some of which may be empty.
@@ -74,6 +67,6 @@ class Kernel(Protocol):
 
 
 _kernel: Kernel = fastest("wc.counts.c_kernel", python_kernel)
-KERNEL, count, divide, new_tally = _kernel.KERNEL, _kernel.count, _kernel.divide, _kernel.Tally
+KERNEL, count, divide = _kernel.KERNEL, _kernel.count, _kernel.divide
 extract, valid_length = _kernel.extract, _kernel.valid_length
 release_memory = _kernel.release_memory

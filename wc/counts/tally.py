@@ -94,7 +94,9 @@ def fastest(compiled: str, fallback: T) -> T:
     return fallback
 
 
-new_tally: Callable[[], Tally] = fastest("wc.counts.c_tally", python_tally).Tally
+#: Creates an empty tally. If all of its deltas will be the same part from `kernel.divide`, pass the
+#: number of parts. This makes adding them faster, and never changes the result.
+new_tally: Callable[..., Tally] = fastest("wc.counts.c_tally", python_tally).Tally
 
 
 def tally_of(packed: bytes) -> Tally:

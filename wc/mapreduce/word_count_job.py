@@ -23,6 +23,7 @@ import msgspec
 
 from faultline_common.wording import plural
 from wc.counts import delta, kernel
+from wc.counts.tally import new_tally
 from wc.errors import CannotRunJob
 from wc.inputs import split_counts, storage
 from wc.inputs.decompress import DECOMPRESSORS
@@ -97,7 +98,7 @@ class WordCountJob(Job):
         return counted + _kernel_warning()
 
     def _reduce(self, number: int) -> Counters:
-        name, tally = PART.format(number), kernel.new_tally(self.reduces)
+        name, tally = PART.format(number), new_tally(self.reduces)
         with self._task(name, self.output / name) as (file, _):
             batch, size = [], 0
             for task in self.splits:
@@ -137,7 +138,7 @@ def _count(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
     if len(splits) > 1 and not reading.is_csv:
         with suppress(*split_counts.FINAL):
             return kernel.count(text(), reading.tokenizer, reading.errors), notes
-    tally, notes = kernel.new_tally(), RecordNotes()
+    tally, notes = new_tally(), RecordNotes()
     for split in splits:
         packed, noticed = split_counts.count(split, reading)
         notes.add(noticed)

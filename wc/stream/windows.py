@@ -18,7 +18,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
 
-from wc.counts import kernel
+from wc.counts.tally import new_tally
 from wc.crdt.batching import slices
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
@@ -183,7 +183,7 @@ class Windows:
 
         ``missing`` is the number of inputs that were not counted.
         """
-        tally, total = kernel.new_tally(), 0
+        tally, total = new_tally(), 0
         for origin, inputs in counted.items():
             for batch in slices(list(inputs), BATCH):
                 deltas = self._counter.find_deltas(origin, batch)

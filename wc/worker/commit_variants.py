@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
-from wc.counts.tally import tally_of
+from wc.counts.tally import new_tally, tally_of
 from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
 from wc.text import tokenizers
@@ -21,7 +21,7 @@ from wc.worker.count_split import SplitAbandoned
 from wc.worker.crash_points import CrashPoints
 
 #: A placeholder delta for splits whose counts went directly into the sorted set.
-EMPTY = kernel.new_tally().pack()
+EMPTY = new_tally().pack()
 
 
 class Deltas:

@@ -9,7 +9,8 @@ from wc.backends.backend_types import Extent
 from wc.backends.redis import publication
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica
-from wc.counts import delta, kernel
+from wc.counts import delta
+from wc.counts.tally import new_tally
 
 pytestmark = pytest.mark.cluster
 
@@ -41,7 +42,7 @@ def test_publishing_overwrites_the_sorted_set_with_the_most_frequent_words(
     admin, keys = backend.client("h1"), JobKeys("set")
     store = replica.job("set")
     counts = dict(list(WORDS.items())[:words])
-    tally = kernel.new_tally()
+    tally = new_tally()
     tally.add(delta.pack(counts))
     admin.zadd(keys.counts, {"older": 5})
     admin.config_resetstat()
@@ -63,7 +64,7 @@ def test_a_read_returns_the_requested_words_and_says_how_many_words_are_publishe
 ) -> None:
     store = replica.job("some")
     assert (store.extent(), store.read(["h1"], ["a"]).published) == (None, {})
-    tally = kernel.new_tally()
+    tally = new_tally()
     tally.add(delta.pack({"a": 2, "b": 1, "": 3}))
     store.publish("h1", tally, "state", 3, 9)
     extent = Extent(3, 9, 3)

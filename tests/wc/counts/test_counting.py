@@ -14,6 +14,7 @@ from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting
 from wc.counts.delta import DeltaError
+from wc.counts.tally import new_tally
 from wc.protocol.word_groups import tsv_rows
 from wc.text import split_boundaries
 from wc.text.utf8_stream import BadEncoding
@@ -32,7 +33,7 @@ def kernel(request):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(counting, "count", module.count)
         patch.setattr(counting, "divide", module.divide)
-        patch.setattr(counting, "new_tally", module.Tally)
+        patch.setattr(f"{__name__}.new_tally", module.Tally)
         yield
 
 
@@ -64,7 +65,7 @@ def bad_offsets(data):
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
 def test_the_whitespace_tokenizer_gives_the_same_counts_after_a_file_is_split(data, split, piece):
-    tally = counting.new_tally()
+    tally = new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, errors="replace"))
     expected = Counter(data.decode(errors="replace").split())
@@ -74,7 +75,7 @@ def test_the_whitespace_tokenizer_gives_the_same_counts_after_a_file_is_split(da
 
 @given(strategies.nasty_bytes, strategies.sizes, strategies.sizes)
 def test_the_letters_tokenizer_gives_the_same_counts_after_a_file_is_split(data, split, piece):
-    tally = counting.new_tally()
+    tally = new_tally()
     for start, stop in split_regions(data, split):
         tally.add(count(data[start:stop], piece, "letters", "replace"))
     assert tally.pack() == count(data, max(1, len(data)), "letters", "replace")
@@ -139,7 +140,7 @@ def test_memory_use_does_not_grow_with_the_input():
 
 @given(st.lists(strategies.counts, max_size=4))
 def test_a_tally_behaves_like_a_counter(many):
-    tally, expected = counting.new_tally(), Counter()
+    tally, expected = new_tally(), Counter()
     for counts in many:
         tally.add(delta.pack(counts))
         expected.update(counts)
@@ -156,7 +157,7 @@ def test_a_tally_behaves_like_a_counter(many):
 @given(strategies.counts, st.integers(0, 14))
 def test_the_most_frequent_words_are_in_the_same_order_as_in_redis(counts, k):
     """Like ZREVRANGE, a tally sorts words by count and then by bytes, in descending order."""
-    tally = counting.new_tally()
+    tally = new_tally()
     tally.add(delta.pack(counts))
     ordered = sorted(counts.items(), key=lambda pair: (pair[1], pair[0].encode()), reverse=True)
     assert tally.top(k) == (ordered[:k] if k else ordered)
@@ -168,7 +169,7 @@ def test_the_most_frequent_words_are_in_the_same_order_as_in_redis(counts, k):
 
 def test_words_with_equal_counts_are_ranked_by_their_utf8_bytes():
     """Sorting by UTF-16 code units would put these two characters in the opposite order."""
-    tally = counting.new_tally()
+    tally = new_tally()
     tally.add(delta.pack({"\uffff": 1, "\U00010000": 1}))
     assert tally.top(0) == [("\U00010000", 1), ("\uffff", 1)]
     with pytest.raises(ValueError, match="negative, got -1"):
@@ -177,7 +178,7 @@ def test_words_with_equal_counts_are_ranked_by_their_utf8_bytes():
 
 @pytest.mark.parametrize("less", [{"a": 1, "b": 3}, {"a": 1, "c": 1}])
 def test_a_tally_refuses_a_subtraction_that_would_make_a_count_negative(less):
-    tally = counting.new_tally()
+    tally = new_tally()
     tally.add(delta.pack({"a": 1, "b": 2}))
     before = tally.pack()
     with pytest.raises(ValueError, match="Cannot subtract"):
@@ -186,7 +187,7 @@ def test_a_tally_refuses_a_subtraction_that_would_make_a_count_negative(less):
 
 
 def test_a_corrupt_delta_leaves_the_tally_unchanged():
-    tally = counting.new_tally()
+    tally = new_tally()
     tally.add(delta.pack({"a": 1}))
     for change in (tally.add, tally.subtract):
         with pytest.raises(DeltaError):
@@ -195,7 +196,7 @@ def test_a_corrupt_delta_leaves_the_tally_unchanged():
 
 
 def test_a_large_tally_is_sorted_correctly_if_its_counts_vary_widely():
-    tally = counting.new_tally()
+    tally = new_tally()
     counts = {f"{number:x}": number % 97 + number // 8000 * 60_000 + 1 for number in range(10_000)}
     tally.add(delta.pack(counts))
     ordered = sorted(counts.items(), key=lambda pair: (pair[1], pair[0]), reverse=True)
@@ -220,7 +221,7 @@ def test_a_corrupt_delta_cannot_be_divided():
 @pytest.mark.parametrize("taken", [[5], range(16)], ids=["one part", "all parts"])
 def test_a_tally_for_one_part_adds_up_any_deltas_correctly(taken):
     parts = counting.divide(delta.pack({str(n): n for n in range(1, 30_000)}), 16)
-    tally, expected = counting.new_tally(16), Counter()
+    tally, expected = new_tally(16), Counter()
     for packed in (parts[number] for number in taken):
         tally.add(packed, packed)
         expected.update({word: 2 * n for word, n in delta.unpack(packed).items()})
@@ -232,7 +233,7 @@ def test_a_tally_formats_its_top_words_as_tsv(k):
     special = ["", *(f"{'é' * n}{c}{'x' * n}" for c in '"\t\n\r\0,\\' for n in (0, 3, 8, 30))]
     counts = {word: 7**n % 10**18 for n, word in enumerate([*special, '"' * 600_000])}
     counts |= {f"word{n}": n % 11 + 1 for n in range(30_000)}
-    tally = counting.new_tally()
+    tally = new_tally()
     assert not list(tally.tsv(k))
     tally.add(delta.pack(counts))
     expected = "".join(tsv_rows(number, [word]) for word, number in tally.top(k))
@@ -242,7 +243,7 @@ def test_a_tally_formats_its_top_words_as_tsv(k):
 @pytest.mark.parametrize(("k", "sizes"), [(0, [3, 3, 1]), (3, [3]), (4, [3, 1])])
 def test_a_tally_encodes_its_top_words_as_arguments_for_zadd(k, sizes):
     words = ["", "é\r\n$1\0", "a" * 9, "b" * 10, "c" * 100_000, "d", "e"]
-    tally = counting.new_tally()
+    tally = new_tally()
     assert not list(tally.resp(k, 3))
     tally.add(delta.pack({word: 10 ** (3 * n) for n, word in enumerate(words)}))
 

@@ -13,7 +13,8 @@ from wc.backends.backend_types import Extent
 from wc.backends.redis import keys, sum_offer
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
-from wc.counts import delta, kernel
+from wc.counts import delta
+from wc.counts.tally import new_tally
 from wc.driver import publisher
 from wc.driver.job_context import JobContext
 from wc.driver.publisher import FEW_WORDS, SUM_TIMEOUT, SumLeadership
@@ -31,7 +32,7 @@ JOB = "count"
 
 
 def tally(words):
-    result = kernel.new_tally()
+    result = new_tally()
     result.add(delta.pack(words))
     return result
 

@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, given, settings
 from tests.wc.support import strategies
 from tests.wc.support.recount import count_file
 from wc.counts import delta, kernel
+from wc.counts.tally import new_tally
 from wc.inputs.expand import expand
 from wc.inputs.split_reader import PIECE_BYTES, BadInput, InputChanged, SplitReader
 from wc.jobs.job_options import Reading
@@ -45,7 +46,7 @@ def splits(whole, length):
 def test_the_splits_of_a_file_add_up_to_the_whole_file(tmp_path, data, size):
     path = tmp_path / "input"
     path.write_bytes(data)
-    tally = kernel.new_tally()
+    tally = new_tally()
     read = []
     for split in splits(whole_file(path), size):
         pieces = SplitReader(split, Reading())

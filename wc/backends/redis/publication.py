@@ -16,6 +16,7 @@ from wc.backends.backend_types import Extent
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.packer import Encoded
 from wc.counts.tally import Tally
+from wc.crdt.store import CounterStore
 
 #: Members per ZADD. This takes Redis under 1 ms, or under 5 ms just after a large hash table has
 #: doubled and new members touch fresh memory.
@@ -26,10 +27,9 @@ TRIP = 40 * SLICE
 READ_ROWS = 10_000
 
 
-class Publication:
+class Publication(CounterStore):
     """The methods of ResultStore that write and read the published counts."""
 
-    _redis: Any
     keys: JobKeys
 
     def publish(

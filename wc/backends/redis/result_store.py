@@ -19,7 +19,6 @@ from wc.counts.tally import new_tally, tally_of
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
-from wc.crdt.store import CounterStore
 
 #: Deltas of LARGE_BYTES or more are stored with HSETNX to avoid copying them into Lua. The function
 #: only receives the first HEAD_BYTES, which hold the version and checksum.
@@ -55,12 +54,12 @@ class ReplicaReading:
         return self.extent.complete or 0 < limit <= self.extent.words
 
 
-class ResultStore(Publication, CounterStore):
+class ResultStore(Publication):
     """One job's results on one replica."""
 
     def __init__(self, client: redis.Redis, job: str) -> None:
         super().__init__(client, job)
-        self.keys: JobKeys = JobKeys(job)
+        self.keys = JobKeys(job)
 
     # Commits.
 
