@@ -13,10 +13,12 @@ half of the experiment's own CPU time.
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache
+from pathlib import Path
 from typing import NamedTuple
 
 import psutil
@@ -33,6 +35,7 @@ class _Process(NamedTuple):
     identity: psutil.Process  # unlike a PID, this is never reused
     started: float
     parent: int
+    user: int
     command: str
     is_kernel: bool
     by_itself: float
@@ -152,7 +155,8 @@ def _read() -> _Reading:
                 processes[pid] = _snapshot(psutil.Process(pid))
     finally:
         psutil.PROCFS_PATH = usual
-    times = dict(enumerate(psutil.cpu_times(percpu=True)))
+    online = re.findall(r"cpu(\d+)", Path("/proc/stat").read_text())  # psutil omits their numbers
+    times = dict(zip(map(int, online), psutil.cpu_times(percpu=True), strict=False))
     allowed = os.sched_getaffinity(0)
     # A container may list only its own cores, and may renumber them.
     cores = [times[n] for n in allowed] if allowed < times.keys() else list(times.values())
@@ -173,6 +177,7 @@ def _snapshot(process: psutil.Process) -> _Process:
         identity=process,
         started=info["create_time"],
         parent=info["ppid"],
+        user=process.uids().real,
         command=" ".join(info["cmdline"] or ()),
         is_kernel=info["name"] == "kthreadd",  # the parent of all kernel threads
         by_itself=times.user + times.system,
@@ -183,7 +188,7 @@ def _snapshot(process: psutil.Process) -> _Process:
 def _ours(processes: Processes, itself: int, cluster: str) -> set[int]:
     """Return the PIDs of the following processes and their descendants.
 
-    - This process and its forks, which have the same command line and are no older.
+    - This process and its forks, which have the same user and command line and are no older.
     - Its command server and that server's forks, such as the timers of faults.
     - The hosts' daemons, which have the cluster's directory in their command line.
     - Kernel threads, because they do our disk and network I/O.
@@ -191,7 +196,10 @@ def _ours(processes: Processes, itself: int, cluster: str) -> set[int]:
     this, label = processes[itself], server_label()
     roots = set()
     for pid, one in processes.items():
-        is_fork = one.command == this.command and one.started >= this.started
+        is_fork = (one.user, one.command) == (
+            this.user,
+            this.command,
+        ) and one.started >= this.started
         if is_fork or one.command.endswith(label) or f"/{cluster}/" in one.command or one.is_kernel:
             roots.add(pid)
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
