@@ -11,11 +11,13 @@ from collections.abc import Generator
 import pytest
 
 from provision import own_namespaces
-from tests import random_examples
+from tests import machine, random_examples
 
 random_examples.configure()
 # Give replicas longer to respond on a busy machine. All processes and hosts inherit the variable.
 os.environ.setdefault("FAULTLINE_TIMEOUT_SCALE", "2")
+
+Report = pytest.TestReport | pytest.CollectReport
 
 #: Path prefixes of the slowest tests. They run first, so that the pytest processes all finish at
 #: about the same time.
@@ -37,7 +39,8 @@ FIRST = (
 SHARING = ("three hosts", "one host")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "large: runs in scripts/test --nightly instead of in CI")
     # Without root, a command forks to enter a user namespace. Turn that off, because a command
     # that runs in the test's process would fork pytest itself.
     own_namespaces.enter_unless_root = lambda *_: None
@@ -74,6 +77,31 @@ def _position(item: pytest.Item) -> tuple[bool, list[str], bool]:
     return not item.nodeid.startswith(FIRST), item.nodeid.split("/")[:2], group in SHARING
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("large") and os.environ.get("FAULTLINE_LARGE") != "1":
+        machine.skip_deliberately("large test (run `scripts/test --nightly`)")
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, Report, Report]:
+    """If FAULTLINE_SKIP=no, turn every skip that is not deliberate into a failure."""
+    report = yield
+    if os.environ.get("FAULTLINE_SKIP") != "no" or hasattr(report, "wasxfail"):
+        return report
+    if report.skipped and _reason(report) not in machine.DELIBERATE_REASONS:
+        report.outcome = "failed"
+        report.longrepr = f"FAULTLINE_SKIP=no forbids this skip: {_reason(report)}"
+    return report
+
+
+pytest_make_collect_report = pytest_runtest_makereport  # for skips of a whole module
+
+
+def _reason(skipped: Report) -> str:
+    return skipped.longrepr[2].removeprefix("Skipped: ")
+
+
 class FailureReporter:
     """A plugin that prints each failure immediately, in case pytest is killed before the end."""
 
@@ -92,8 +120,7 @@ class FailureReporter:
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Say how many tests were skipped for each reason."""
     skipped = terminalreporter.stats.get("skipped", ())
-    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
-    for reason, number in reasons.most_common():
+    for reason, number in Counter(map(_reason, skipped)).most_common():
         terminalreporter.write_line(f"{number} skipped: {reason}")
 
 

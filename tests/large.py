@@ -1,17 +1,13 @@
-"""Pytest marks for tests that take minutes. These tests run only with FAULTLINE_LARGE=1."""
+"""Marks for the tests that run only in `scripts/test --nightly`, or with FAULTLINE_LARGE=1."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from typing import Any
 
 import pytest
 
-large = pytest.mark.skipif(
-    os.environ.get("FAULTLINE_LARGE") != "1",
-    reason="takes several minutes (set FAULTLINE_LARGE=1 to run)",
-)
+large = pytest.mark.large
 
 
 def each(every: int, values: Sequence[Any]) -> list[Any]:

@@ -15,12 +15,19 @@ import pytest
 from provision import own_namespaces
 from provision.connect import placement
 
+#: The reasons that have been passed to `skip_deliberately`.
+DELIBERATE_REASONS: set[str] = set()
+
 
 def skip(reason: str) -> NoReturn:
-    """Skip the test, or fail it if FAULTLINE_SKIP=no forbids skipping."""
-    if os.environ.get("FAULTLINE_SKIP") == "no":
-        pytest.fail(reason)
+    """Skip the test or module. Like any other skip, this fails if FAULTLINE_SKIP=no."""
     pytest.skip(reason, allow_module_level=True)
+
+
+def skip_deliberately(reason: str) -> NoReturn:
+    """Skip the test or module even if FAULTLINE_SKIP=no, because CI is not expected to run it."""
+    DELIBERATE_REASONS.add(reason)
+    skip(reason)
 
 
 @cache

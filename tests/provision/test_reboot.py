@@ -18,6 +18,7 @@ from provision.exclusive import exclusive_hosts
 from provision.host import config_files, namespaces
 from provision.inventory.schema import Inventory
 from tests.disks import devices, give_disks
+from tests.machine import skip_deliberately
 from tests.netns import SECONDS, TestCluster, poll, ssh_cluster, start_sshd
 from tests.provision.support import MINIMAL, provision
 
@@ -32,7 +33,7 @@ pytestmark = [
 def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
     """One SSH host with a dedicated disk, and a Redis server that does not save its data."""
     if os.path.isdir("/run/systemd/system"):
-        pytest.skip("systemd would start the host's programs outside its namespace")
+        skip_deliberately("systemd would start the host's programs outside its namespace")
     tables = {"redis": {"durability": "none"}, **MINIMAL}
     with ssh_cluster(tmp_path_factory.mktemp("reboot"), 1, **tables) as cluster:
         give_disks(cluster, "64MiB")

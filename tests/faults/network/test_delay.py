@@ -20,6 +20,7 @@ from provision.host.capability_checks import NETEM
 from tests.faults.commands import errors_of, run
 from tests.faults.network.wires import PORT, all_rules, heal, partition, udp_link
 from tests.faults.worker import records
+from tests.machine import skip_deliberately
 from tests.netns import CHECKOUT, SECONDS, TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
@@ -28,7 +29,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 @pytest.fixture
 def without_netem(cluster: TestCluster) -> TestCluster:
     if subprocess.run(["sh", "-c", NETEM], capture_output=True, check=False).returncode == 0:
-        pytest.skip("this kernel has netem, so --delay does not use NFQUEUE")
+        skip_deliberately("this kernel has netem, so --delay does not use NFQUEUE")
     return cluster
 
 
