@@ -101,6 +101,12 @@ install_packages() {
     done
 }
 
+# find_raft: Set the array `raft` to the variables that tell the tests where RedisRaft is. sudo would
+# drop them.
+find_raft() {
+    mapfile -t raft < <(env | grep '^FAULTLINE_RAFT_')
+}
+
 # find_python: Print the path to `python3` if it is version 3.11 or later and the cluster's users
 # can run it. Otherwise, print the path to the system Python.
 find_python() {

@@ -18,7 +18,13 @@ jobs:
       fail-fast: false
       matrix:
         python: ["3.11", "3.15"] # the oldest and newest supported versions
-        command: [scripts/test, scripts/test --slow]
+        command: [scripts/test, scripts/test --all]
+        include:
+          # Only --all runs as root. The other command has to skip the tests that need root.
+          - command: scripts/test --all
+            skip: "no"
+    env:
+      FAULTLINE_SKIP: ${{ matrix.skip }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,4 +33,9 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
+      - name: Let the tests' users create namespaces and read the checkout
+        if: matrix.skip == 'no'
+        run: |
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+          chmod o+x ~
       - run: ${{ matrix.command }}

@@ -50,14 +50,16 @@ class Upgrade:
 
 
 def old_commits():
-    """Return the commits to upgrade from. All except the latest release are marked as large."""
+    """Yield the commits to upgrade from. All except the latest release are marked as large."""
     lines = Path(__file__).with_name("upgrade_from.txt").read_text().splitlines()
     rows = [line.split() for line in lines if not line.startswith("#")]
     latest = [commit for commit, *reason in rows if reason[0] == "released:"][-1]
-    return [pytest.param(commit, marks=[] if commit == latest else large) for commit, *_ in rows]
+    for commit, *_ in rows:
+        group = pytest.mark.xdist_group(commit[:8])  # so that upgrades can run in parallel
+        yield pytest.param(commit, id=commit[:8], marks=[group] + [large] * (commit != latest))
 
 
-@pytest.fixture(scope="module", params=old_commits())
+@pytest.fixture(scope="module", params=list(old_commits()))
 def upgrade(request, tmp_path_factory, public, bible):
     tmp_path, inputs = tmp_path_factory.mktemp("upgrade"), Path(mkdtemp(dir=public))
     inputs.chmod(0o755)

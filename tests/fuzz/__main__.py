@@ -56,6 +56,12 @@ def options() -> argparse.Namespace:
         default=1,
         help="Number of builds to run in parallel (default: 1).",
     )
+    parser.add_argument(
+        "--seed",
+        type=partial(integer, least=1),
+        default=0,
+        help="Random seed (default: a new one).",
+    )
     parser.add_argument("--again", type=Path, metavar="FILE", help="Replay this input and exit.")
     given = parser.parse_args()
     if given.again and not (given.target and given.again.is_file()):
@@ -73,7 +79,9 @@ def say(text: str) -> None:
     print(text, flush=True)
 
 
-def fuzz(target: str, build: Build, seconds: int, fuzzers: Path, stop: threading.Event) -> Outcome:
+def fuzz(
+    target: str, build: Build, given: argparse.Namespace, fuzzers: Path, stop: threading.Event
+) -> Outcome:
     """Fuzz one build of a target."""
     name = f"{target}/{build.name}"
     kept = cache() / target
@@ -83,7 +91,8 @@ def fuzz(target: str, build: Build, seconds: int, fuzzers: Path, stop: threading
         [kept / build.corpus, kept / "findings", fuzzers / f"seeds-{target}"],
         kept / "findings",
         log=fuzzers / f"{target}-{build.name}.log",
-        seconds=max(1, seconds * build.share // sum(build.share for build in BUILDS)),
+        seconds=max(1, given.seconds * build.share // sum(build.share for build in BUILDS)),
+        seed=given.seed,
         progress=lambda now: say(f"  {name}: {now.executions:,} executions, {now.edges} edges"),
         stop=stop,
     )
@@ -123,7 +132,7 @@ def fuzz_all(given: argparse.Namespace, fuzzers: Path) -> int:
     stop = threading.Event()
     with ThreadPoolExecutor(given.jobs) as pool:
         started = [
-            pool.submit(fuzz, target, build, given.seconds, fuzzers, stop)
+            pool.submit(fuzz, target, build, given, fuzzers, stop)
             for target in targets
             for build in BUILDS
         ]
