@@ -46,7 +46,8 @@ def run(
     if not options.check:
         bytecode.compile_checkout()
     names = [host.name for host in hosts]
-    with Reporter(names, listener.out, by_step=not (options.check or options.diff)) as reporter:
+    is_brief = not (options.verbose or options.check or options.diff)
+    with Reporter(names, listener.out, is_brief=is_brief) as reporter:
         provision(inventory, hosts, options, reporter)
     result = reporter.recap()
     if not (result.failed or options.check) and listener.is_person and reporter.console.is_terminal:

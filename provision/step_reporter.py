@@ -1,34 +1,29 @@
 """Progress output and the final recap for `fab provision` and `fab destroy`.
 
-On a terminal, each host has a live status line, shown below either a table of steps or a list of
-changes. Redirected output has one plain line per change.
+On a terminal, each host has a live status line. Every change gets a line of its own, except in a
+brief report, which sums up each host's routine changes at the end.
 """
 
 from __future__ import annotations
 
 import threading
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from io import StringIO
 from typing import NotRequired, TextIO, TypedDict, TypeVar
 
-from rich.console import Console, Group, RenderableType
-from rich.live import Live
+from rich.console import Console
 from rich.markup import escape
 from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
-from rich.table import Table
 
+from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.output import with_program_name
 from faultline_common.reporting.result import Result, reasons
 
 T = TypeVar("T")
 
 STYLES = {"would": "yellow", "changed": "yellow", "failed": "bold red", "ok": "green"}
-#: List the individual changes below the table if there are no more than this many.
-FEW_CHANGES = 9
-#: The widths of the step column and of each host column, in characters.
-STEP_WIDTH, HOST_WIDTH = 18, 12
 
 
 class HostRecap(TypedDict):
@@ -73,68 +68,67 @@ class Reporter:
     It also counts the changes and failures of each host, in `counts`.
     """
 
-    def __init__(self, hosts: Iterable[str], out: TextIO | None, *, by_step: bool = False) -> None:
+    def __init__(self, hosts: Iterable[str], out: TextIO | None, *, is_brief: bool = False) -> None:
         self.console = Console(file=out or StringIO(), highlight=False, soft_wrap=True)
         self._lock = threading.Lock()
-        self._hosts = list(hosts)
-        self.counts = {host: StepCounts() for host in self._hosts}
+        self.counts = {host: StepCounts() for host in hosts}
         self.notes: list[str] = []
-        self._by_step = by_step and self.console.is_terminal
-        self._steps: dict[str, dict[str, Counter[str]]] = {}  # step -> host -> kinds of events
-        self._current: dict[str, str] = {}
-        self._changes: list[str] = []
+        #: The step that each host is working on.
+        self.steps: dict[str, str] = {}
+        #: The hosts that are being provisioned for the first time.
+        self.new_hosts: set[str] = set()
+        self._is_brief = is_brief
+        self._changed_steps = defaultdict[str, list[str]](list)
+        self._restarts = defaultdict[str, list[str]](list)
         self._activities: dict[str, str] = {}
         columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
-        self._progress = Progress(*columns, console=self.console)
-        self._rows = {host: self._progress.add_task(host, total=None) for host in self._hosts}
-        self._live = Live(console=self.console, transient=True, get_renderable=self._screen)
+        self._progress = Progress(*columns, console=self.console, transient=True)
+        self._rows = {host: self._progress.add_task(host, total=None) for host in self.counts}
 
     def __enter__(self) -> Reporter:
         if self.console.is_terminal:
-            self._live.start()
+            self._progress.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._live.stop()
-        if self._steps:
-            self.console.print(self._table(), soft_wrap=False)
-        for line in self._changes if len(self._changes) <= FEW_CHANGES else ():
-            self.console.print(line)
+        self._progress.live.stop()
+        for host in self.counts:
+            if summary := self._summary(host):
+                self._print(host, "changed", summary)
+
+    def _summary(self, host: str) -> str:
+        """Describe a host's routine changes, such as "configuration; restarted redis"."""
+        steps, verb = ", ".join(dict.fromkeys(self._changed_steps[host])), "restarted"
+        if steps and host in self.new_hosts:
+            steps, verb = "new host", "started"
+        programs = format_list(dict.fromkeys(self._restarts[host]))
+        return "; ".join(filter(None, (steps, programs and f"{verb} {programs}")))
+
+    def _print(self, host: str, kind: str, text: str) -> None:
+        label, text = ("pending", f"would {text}") if kind == "would" else (kind, text)
+        self.console.print(
+            f"[{STYLES[kind]}]{label:8}[/] {host}: {escape(with_program_name(text))}"
+        )
 
     def step(self, host: str, name: str) -> None:
         """Record that a host has started the step `name`. Pass "" if no step is in progress."""
-        self._current[host] = name
-        if self._by_step and name:
-            self._steps.setdefault(name, {}).setdefault(host, Counter())
+        self.steps[host] = name
 
-    def _screen(self) -> RenderableType:
-        tables = [self._table()] if self._steps else []
-        return Group(*tables, self._progress)
-
-    def _table(self) -> Table:
-        table = Table("step", *self._hosts, box=None, pad_edge=False)
-        is_wide = STEP_WIDTH + HOST_WIDTH * len(self._hosts) <= self.console.width
-        for step in list(self._steps):  # copy, because other threads add steps
-            table.add_row(step, *(self._cell(step, host, is_wide) for host in self._hosts))
-        return table
-
-    def _cell(self, step: str, host: str, is_wide: bool) -> str:
-        events = self._steps[step].get(host)
-        if events is None:
-            return "-"
-        if events["failed"]:
-            return "[bold red]failed[/]"
-        if self._current[host] == step:
-            return "..."
-        if number := events["changed"]:
-            return f"[yellow]{'changed ' if is_wide else '+'}{number}[/]"
-        return "[green]ok[/]"
-
-    def event(self, host: str, kind: str, text: str, detail: str = "") -> None:
+    def event(
+        self,
+        host: str,
+        kind: str,
+        text: str,
+        detail: str = "",
+        *,
+        is_routine: bool = False,
+        restarts: Sequence[str] = (),
+    ) -> None:
         """Report an event on a host.
 
         `kind` is "begin", "would" or "changed". A "begin" event only updates the live status line.
-        Use `fail` to report a failure.
+        Use `fail` to report a failure. For a routine change, a brief report only names the programs
+        that it `restarts`, or else its step.
         """
         with self._lock:
             if host in self._rows:
@@ -143,22 +137,22 @@ class Reporter:
                 return
             if kind != "failed":
                 self.counts[host].changed += 1
-            label, text = ("pending", f"would {text}") if kind == "would" else (kind, text)
-            line = f"[{STYLES[kind]}]{label:8}[/] {host}: {escape(with_program_name(text))}"
-            if self._by_step and (step := self._current.get(host)):
-                self._steps[step][host][kind] += 1
-                if kind == "changed":
-                    self._changes.append(line)
-                    return
-            self.console.print(line)
+            if not (self._is_brief and is_routine):
+                self._print(host, kind, text)
+            elif restarts:
+                self._restarts[host] += restarts
+            else:
+                self._changed_steps[host].append(self.steps[host])
             if detail:
                 self.console.print(escape(detail.rstrip("\n")))
 
     def waiting(self, host: str, activity: str) -> None:
-        """Say what a host is busy with. Redirected output gets a line whenever this changes."""
+        """Say what a host is busy with. A full report to a pipe gets a line for each activity."""
         self.event(host, "begin", activity)
+        if self._is_brief or self.console.is_terminal:
+            return
         with self._lock:
-            if not self.console.is_terminal and self._activities.get(host) != activity:
+            if self._activities.get(host) != activity:
                 self._activities[host] = activity
                 self.console.print(f"waiting  {host}: {escape(activity)}")
 

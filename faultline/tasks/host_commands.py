@@ -34,6 +34,7 @@ class HostCommands(Commands):
         limit: Limit = None,
         check: Annotated[bool, "Show what would change without changing anything."] = False,
         diff: Annotated[bool, "Show a diff for each changed file."] = False,
+        verbose: Annotated[bool, "List every change instead of a summary for each host."] = False,
         serial: Annotated[
             Number,
             "Update this many running hosts at a time (default: 1 if Redis has data and must"
@@ -52,7 +53,8 @@ class HostCommands(Commands):
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
         size = units.count(1, 999).optional("--serial", serial, 0)
-        return provisioning.run(inventory, hosts, Options(check, diff, size), self._listener)
+        options = Options(check, diff, size, verbose)
+        return provisioning.run(inventory, hosts, options, self._listener)
 
     @own_process
     @command

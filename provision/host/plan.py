@@ -16,8 +16,12 @@ from provision.connect.hosts import Hosts
 from provision.host.facts import Facts, gather, host_facts
 from provision.host.layout import readiness_checks
 from provision.host.operations import Action, Command, NoOp, StepHeading, WriteFile
+from provision.host.supervision import REDIS
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
+
+#: The steps whose commands only create users, directories and files.
+ROUTINE_STEPS = ("ports and users", "directories", "Python environment", "secrets", "certificates")
 
 
 @dataclass(frozen=True)
@@ -25,7 +29,7 @@ class Stage:
     """A provisioning stage, which decides what actions to take based on a host's facts.
 
     If `gather_again` is set, facts are refreshed after the stage changes anything. `step` is the
-    stage's initial heading in the progress table.
+    name of the stage's first step, which appears in the summary of a host's changes.
     """
 
     actions: Callable[[Facts], Iterator[Action]]
@@ -38,11 +42,13 @@ class Options:
     """Provisioning options. `check` enables a dry run, and `diff` shows changes to files.
 
     `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
+    `verbose` lists every change, as `check` and `diff` also do.
     """
 
     check: bool = False
     diff: bool = False
     serial: int = 0
+    verbose: bool = False
 
 
 class Plan:
@@ -51,6 +57,7 @@ class Plan:
     def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
         self.cluster, self.inventory = cluster, cluster.inventory
         self.options, self.reporter = options, reporter
+        self._kind = "would" if options.check else "changed"
         #: The facts and stages of each selected host that has responded, by name.
         self.facts: dict[str, Facts] = {}
         self.stages: dict[str, Sequence[Stage]] = {}
@@ -71,7 +78,10 @@ class Plan:
         return replace(facts, **self.cluster.call(host, request, python=python, outside=outside))
 
     def update(self, host: Host) -> None:
-        self.apply(host, self.stages[host.name], self.facts[host.name])
+        facts = self.facts[host.name]
+        if self.inventory.folder(host) not in facts.paths:
+            self.reporter.new_hosts.add(host.name)
+        self.apply(host, self.stages[host.name], facts)
 
     def rehearse(self, host: Host) -> set[str]:
         """Return the programs that `update` would restart, without changing or showing anything."""
@@ -109,15 +119,32 @@ class Plan:
 
     def _perform(self, host: Host, action: Command | WriteFile) -> None:
         connector = self.cluster.connector(host)
-        self.restarted[host.name].update(action.restarts if isinstance(action, Command) else ())
+        restarts = action.restarts if isinstance(action, Command) else ()
+        self.restarted[host.name].update(restarts)
         detail = _difference(connector, action) if self.options.diff else ""
         if not self.options.check:
             self.reporter.event(host.name, "begin", action.reason)
             _execute(connector, action)
-        self.report_change(host, action.reason, detail)
+        is_routine = bool(restarts) or isinstance(action, WriteFile) or self._is_routine_step(host)
+        self.reporter.event(
+            host.name, self._kind, action.reason, detail, is_routine=is_routine, restarts=restarts
+        )
 
-    def report_change(self, host: Host, text: str, detail: str = "") -> None:
-        self.reporter.event(host.name, "would" if self.options.check else "changed", text, detail)
+    def _is_routine_step(self, host: Host) -> bool:
+        """Return True if a summary is enough for the commands of the host's current step.
+
+        Other commands are always listed, because they may move data or undo what a user has done.
+        """
+        step = self.reporter.steps.get(host.name)
+        if host.name in self.reporter.new_hosts:  # it has nothing to lose, but its machine may
+            return step != "system packages"
+        if step == "Redis functions":  # they are loaded after every restart
+            return REDIS in self.restarted[host.name]
+        return step in ROUTINE_STEPS
+
+    def report_change(self, host: Host, text: str) -> None:
+        """Report a routine change that was made outside the stages."""
+        self.reporter.event(host.name, self._kind, text, is_routine=True)
 
 
 def _execute(connector: Connector, action: Command | WriteFile) -> None:

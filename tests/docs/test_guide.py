@@ -13,7 +13,7 @@ import pytest
 from provision.host import namespaces
 from tests.docs.blocks import matches, shell_blocks
 from tests.fab_server import forking_fab
-from tests.netns import CHECKOUT, netns_cluster
+from tests.netns import CHECKOUT, netns_cluster, poll
 
 #: The pages whose examples are run, in order. The last page's examples destroy the cluster.
 PAGES = ("tutorials/count-your-files.md", "how-to/jobs.md", "tutorials/break-the-cluster.md")
@@ -83,11 +83,12 @@ def test_the_quickstart_can_be_interrupted_and_run_again(cluster, public):
 
     # Interrupt the script twice: with SIGTERM during provisioning, then with Ctrl-C during the job.
     for message, send, number in (
-        ("create the namespace", os.kill, signal.SIGTERM),
+        ("Creating three hosts", os.kill, signal.SIGTERM),
         ("Counting", os.killpg, signal.SIGINT),
     ):
         with start() as run:
             assert any(message in line for line in run.stdout), f"{message!r} was never printed"
+            poll(cluster.folder("h1").exists)
             send(run.pid, number)
             assert run.wait() == 128 + number
             survivors = subprocess.run(["pgrep", "-s", str(run.pid)], check=False)

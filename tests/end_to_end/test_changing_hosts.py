@@ -65,13 +65,13 @@ def test_redis_restarts_on_one_host_at_a_time(cluster):
     assert redis_pids(cluster) == before
 
     expected = [f"{step} {host}" for host in host_names(cluster) for step in ("restart", "catch")]
-    assert steps(cluster.fab("provision").stdout) == expected
+    assert steps(cluster.fab("provision", "--verbose").stdout) == expected
     assert all(map(cluster.all_run, host_names(cluster)))
 
 
 def test_the_serial_option_sets_the_batch_size(cluster):
     set_redis(cluster, max_memory="600MB")
-    found = steps(cluster.fab("provision", "--serial", "2").stdout)
+    found = steps(cluster.fab("provision", "--serial", "2", "--verbose").stdout)
     assert sorted(found[:2]) == ["restart h1", "restart h2"]
     assert found[4:] == ["restart h3", "catch h3"]
 

@@ -38,9 +38,9 @@ def published(cluster, host, job):
     return [(word.decode(), int(count)) for word, count in rows]
 
 
-def test_provision_prints_a_table_and_suggests_the_next_command(provisioned):
+def test_provision_prints_a_summary_and_suggests_the_next_command(provisioned):
     _, output = provisioned
-    assert re.search(r"^supervisord( +changed 1){3}", output, re.MULTILINE), output
+    assert re.findall(r"changed +(h\d): new host; started redis", output) == ["h1", "h2", "h3"]
     assert re.search(r"failed=0\n.*`fab start-job`.*\n\Z", output), output
 
 

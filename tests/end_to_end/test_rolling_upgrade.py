@@ -40,7 +40,7 @@ def test_a_stream_keeps_counting_and_stays_exact_during_an_upgrade(cluster, fold
     cluster.fab("provision", "--limit", "h1")
     before = counted()
     until(lambda: counted() > before + 10)
-    output = cluster.fab("provision").stdout
+    output = cluster.fab("provision", "--verbose").stdout
     assert output.index("h2: catching up") < output.index("changed  h3")
     before = counted()
     until(lambda: counted() > before + 10)

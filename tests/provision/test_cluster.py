@@ -202,9 +202,10 @@ def test_fab_provision_and_fab_destroy_can_be_rerun_after_an_interruption(cluste
     wait_for_programs(cluster)
     pids, network = cluster.programs("h1"), machine_network()
     with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as other:
-        interrupt(other.command("provision"), signal.SIGINT, after="create user")
-        interrupt(other.command("provision"), signal.SIGKILL, after="upload the Python environment")
-        interrupt(other.command("provision"), signal.SIGTERM, after="supervisord.conf")
+        command = other.command("provision", "--verbose")
+        interrupt(command, signal.SIGINT, after="create user")
+        interrupt(command, signal.SIGKILL, after="upload the Python environment")
+        interrupt(command, signal.SIGTERM, after="supervisord.conf")
         provision(other)
         assert provision(other).changed == 0
         assert machine_network() == network

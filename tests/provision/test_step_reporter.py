@@ -1,10 +1,64 @@
-"""The recap that follows provisioning."""
+"""What provisioning prints."""
 
 from __future__ import annotations
 
+import io
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
+from provision.host.operations import Command, StepHeading, WriteFile, quarantine_data
+from provision.host.plan import Options, Plan, Stage
+from provision.inventory.inventory_file import load
 from provision.step_reporter import Reporter
+from tests.netns import CHECKOUT
+
+INVENTORY = load(CHECKOUT / "inventory.toml")
+ROUTINE = [
+    StepHeading("directories"),
+    Command("create /etc", ""),
+    StepHeading("configuration"),
+    WriteFile("create redis.conf", "", b""),
+    WriteFile("create wc.json", "", b""),
+    StepHeading("supervisord"),
+    Command("start supervisord", "", restarts=("redis", "workers")),
+    StepHeading("Redis functions"),
+    Command("load the function library", ""),
+]
+
+
+def printed(actions, *, is_new=False, is_brief=True):
+    """Return the lines that are printed while h1 performs the actions."""
+    host, out = INVENTORY.hosts[0], io.StringIO()
+    with Reporter(["h1", "h2"], out, is_brief=is_brief) as reporter:
+        plan = Plan(Mock(inventory=INVENTORY), Options(), reporter)
+        plan.facts["h1"] = SimpleNamespace(paths=[] if is_new else [INVENTORY.folder(host)])
+        plan.stages["h1"] = [Stage(lambda _: iter(actions), gather_again=True)]
+        plan.gather = Mock()
+        plan.update(host)
+    assert reporter.counts["h1"].changed == sum(type(one) is not StepHeading for one in actions)
+    return [line.removeprefix("changed  h1: ") for line in out.getvalue().splitlines()]
+
+
+def test_routine_changes_take_one_line_unless_the_details_are_wanted():
+    steps = "directories, configuration, Redis functions"
+    assert printed(ROUTINE) == [f"{steps}; restarted redis and workers"]
+    assert printed(ROUTINE, is_new=True) == ["new host; started redis and workers"]
+    assert len(printed(ROUTINE, is_brief=False)) == 5
+
+
+@pytest.mark.parametrize(
+    ("step", "action", "is_new"),
+    [
+        ("system packages", Command("install redis-server", ""), True),
+        ("configuration", Command("convert Redis data", ""), False),
+        ("supervisord", next(quarantine_data("dump.rdb")), False),
+        ("Redis functions", Command("restore Redis settings", ""), False),
+    ],
+)
+def test_a_change_that_is_not_routine_is_always_listed(step, action, is_new):
+    assert printed([StepHeading(step), action], is_new=is_new) == [action.reason]
 
 
 @pytest.mark.parametrize("prefix", ["", "h1: ", "h1 (root@server port 22): "])
