@@ -1,7 +1,7 @@
 """Random histories must catch the deliberate bugs in tests/wc/support/mutants.py.
 
-Only a fifth of the bugs are tested in CI. If you change how histories are generated, set
-FAULTLINE_LARGE=1 to test them all.
+CI tests a fifth of the bugs, and the nightly run tests the rest. If you change how histories are
+generated, set FAULTLINE_LARGE=1 to test them all.
 """
 
 from __future__ import annotations
