@@ -30,6 +30,7 @@ from faultline.replicas.connect import Place
 from faultline.replicas.merge_counters import Transfer
 from faultline.replicas.repair_report import Repair
 from faultline.runs.record_history import Recorded
+from provision.build.raft_install import RaftFiles
 from provision.doctor import Findings
 from provision.restart import Readiness
 from provision.shell import Ran
@@ -38,7 +39,7 @@ from provision.step_reporter import Recap
 __all__ = [
     "Begun", "Checked", "Checkpoints", "Counts", "Deleted", "Ended", "EndedStream", "Faults",
     "Findings", "Grades", "Healed", "JobResult", "Jobs", "Judgements", "KeptDown", "Killed", "Log",
-    "Output", "Partitioned", "Place", "PowerCut", "Questions", "Ran", "Readiness", "Recap",
-    "Recorded", "Repair", "Report", "Retried", "Runs", "Served", "Status", "StreamResult",
+    "Output", "Partitioned", "Place", "PowerCut", "Questions", "RaftFiles", "Ran", "Readiness",
+    "Recap", "Recorded", "Repair", "Report", "Retried", "Runs", "Served", "Status", "StreamResult",
     "Timeline", "Transfer", "Verdict", "Windows", "Wiped",
 ]  # fmt: skip

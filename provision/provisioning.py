@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.reporting.formats import format_list, format_not_ready
-from faultline_common.reporting.result import Listener, Result
+from faultline_common.reporting.result import Listener, Result, reasons
 from provision import mode_change, rollout, rosters
 from provision.agent.programs.isolation import WARNING
 from provision.build import bytecode
@@ -24,8 +24,17 @@ from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.connectivity import check_ports
 from provision.exclusive import cluster_lock, exclusive_hosts
-from provision.host import disk_image, isolation_prefix, namespaces, readiness, start_order
+from provision.host import (
+    disk_image,
+    isolation_prefix,
+    namespaces,
+    raft_files,
+    readiness,
+    server_commands,
+    start_order,
+)
 from provision.host.facts import Facts, gather, machine_facts
+from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Survey, choose_passwords
@@ -68,6 +77,8 @@ def provision(
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
         raise InventoryError("\n".join(problems))
     if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
+        raise ProvisionError(reason)
+    if reason := server_commands.copy_problem(inventory):
         raise ProvisionError(reason)
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
         plan = Plan(cluster, options, reporter)
@@ -147,6 +158,8 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
         identities = host_tls.plan(survey, [*map(inventory.host, plan.facts)], reporter.note)
         if inventory.redis.replication == "wait":
             _require_one_release(plan, excluded)
+        if server_commands.copied_raft_files(inventory) and not plan.options.check:
+            _install_raft(plan)
     if not plan.facts:  # installing Redis failed on every host
         return
     orphans = _find_orphans(plan)
@@ -207,6 +220,26 @@ def _require_one_release(plan: Plan, excluded: dict[str, Facts]) -> None:
             f'replication = "wait" requires the same Redis release on all hosts ({named}).'
             " Install the same release everywhere, and set [redis] server to its path."
         )
+
+
+def _install_raft(plan: Plan) -> None:
+    """Install the Raft files on the existing hosts, before any of their servers is stopped.
+
+    Raises ProvisionError if that fails on any host.
+    """
+
+    def install(host: Host) -> Facts:
+        stage, facts = raft_files.stage(plan.inventory, host), plan.facts[host.name]
+        if all(isinstance(action, NoOp) for action in stage.actions(facts)):
+            return facts
+        plan.apply(host, [stage], facts)
+        return plan.gather(host)
+
+    existing = [plan.inventory.host(name) for name, one in plan.facts.items() if one.config]
+    facts, errors = split_results(plan.cluster.each(install, existing))
+    if errors:
+        raise ProvisionError(f"{reasons(errors)} No server was stopped.")
+    plan.facts |= facts
 
 
 def _find_orphans(plan: Plan) -> list[Host]:

@@ -28,6 +28,7 @@ from faultline.experiments.experiment_result import BUSY, Result
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.experiments.model import Experiment, Measure, groups
 from faultline.experiments.old_results import is_older_wording
+from faultline.experiments.questions.lab4 import predates_raft
 from faultline.experiments.theory import agrees, explanation
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_duration, format_size
@@ -78,6 +79,8 @@ def stored(folder: Path, name: str) -> Result | None:
 
 def answers(result: Result, experiment: Experiment) -> bool:
     """Return whether a stored result answers the experiment's question about the same code."""
+    if predates_raft(result):
+        return False
     return (result.yes, result.code) == (experiment.yes, experiment.code) and (
         result.question == experiment.question or is_older_wording(result.name, result.question)
     )

@@ -3,8 +3,18 @@
 from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
-from faultline.tasks.command import Commands, command, for_solutions, own_process
-from faultline.tasks.option_types import Duration, Hosts, Job, Limit, Names, Number, Text
+from faultline.tasks.command import Commands, command, for_solutions, no_cluster, own_process
+from faultline.tasks.option_types import (
+    Duration,
+    File,
+    Hosts,
+    Job,
+    Limit,
+    Names,
+    Number,
+    Text,
+    path_of,
+)
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.inventory import units
@@ -16,6 +26,7 @@ if TYPE_CHECKING:
     from faultline.observe.logs import Log
     from faultline.replicas.checkpoint import Checkpoints
     from faultline.replicas.connect import Place
+    from provision.build.raft_install import RaftFiles
     from provision.doctor import Findings
     from provision.restart import Readiness
     from provision.shell import Ran
@@ -103,6 +114,35 @@ class HostCommands(Commands):
         except NoNamespaces:  # doctor reports this along with its other findings
             inventory = self._open(reaches_hosts=False)
         return doctor.run(inventory)
+
+    @no_cluster
+    @own_process
+    @command
+    def install_raft(
+        self,
+        *,
+        module: Annotated[File, "The RedisRaft module, redisraft.so (required)."] = None,
+        server: Annotated[File, "Use this Redis 7.2 server instead of building one."] = None,
+        redis_source: Annotated[
+            File, "Build Redis from this directory, without a download."
+        ] = None,
+    ) -> "Result[RaftFiles]":
+        """Set up RedisRaft for Raft clusters and lab 4.
+
+        Builds a Redis server that can load your RedisRaft module, tests them together and caches
+        both. `provision` then copies them to the hosts. RedisRaft is not part of faultline, and is
+        licensed under RSALv2 or SSPLv1.
+
+        Example: fab install-raft --module redisraft/redisraft.so
+        """
+        from provision.build import raft_install
+
+        if not (path := path_of(module)):
+            raise UsageError(
+                "--module is required. Pass the path of redisraft.so (see"
+                " docs/explanation/replication.md)."
+            )
+        return raft_install.run(path, path_of(server), path_of(redis_source), self._listener)
 
     @command
     def status(

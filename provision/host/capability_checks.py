@@ -6,6 +6,7 @@ namespace, which disappears when the command exits.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -74,7 +75,11 @@ CGROUPS = CapabilityCheck(
 
 def inventory_checks(inventory: Inventory) -> Iterator[CapabilityCheck]:
     """Yield the checks for Raft and disk images, if the inventory uses them."""
-    if server_commands.is_raft(inventory):
+    if server_commands.copied_raft_files(inventory):  # `provision` tests them on each host
+        problem = server_commands.copy_problem(inventory)
+        command = f"echo {shlex.quote(problem)} >&2; exit 1" if problem else ":"
+        yield CapabilityCheck("raft", command, True, "See docs/explanation/replication.md.")
+    elif server_commands.is_raft(inventory):
         fix = "Use Redis 7.2 and a RedisRaft module built for it (docs/explanation/replication.md)."
         yield CapabilityCheck("raft", server_commands.trial(inventory), True, fix)
     if inventory.cluster.disk:

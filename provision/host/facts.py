@@ -159,14 +159,15 @@ def needed_programs(inventory: Inventory) -> list[str]:
     names += system_programs.FIREWALL if capabilities(inventory).has_firewall else ()
     names += system_programs.USERS if inventory.redis_user != "root" else ()
     names += system_programs.DISKS if inventory.cluster.disk else ()
-    if not inventory.has_word_count or server_commands.named_server(inventory):
+    has_own_server = server_commands.named_server(inventory) or server_commands.is_raft(inventory)
+    if has_own_server or not inventory.has_word_count:
         names.remove("redis-server")
     return names
 
 
-def machine_facts(inventory: Inventory) -> list[Fact]:
-    """Return the facts about installed software, which are the same for all hosts on a machine."""
-    python, server = server_commands.python(inventory), server_commands.server(inventory)
+def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
+    """Return the facts about the software on a machine, and about `host`'s own Redis server."""
+    python, server = server_commands.python(inventory), server_commands.server(inventory, host)
     missing = system_programs.missing_script(needed_programs(inventory), python, server)
     return [
         # Single-user clusters do not have the privileges to install packages.
@@ -174,7 +175,7 @@ def machine_facts(inventory: Inventory) -> list[Fact]:
         Fact("package_manager", system_programs.MANAGER, str.strip),
         Fact("missing", missing, lines),
         Fact("server", f"echo {server}", str.strip),
-        Fact("redis", f"{server_commands.run_server(inventory)} --version", version),
+        Fact("redis", f"{server_commands.run_server(inventory, host)} --version", version),
         Fact("server_problems", server_commands.problems_script(inventory), lines),
         Fact("systemd", "[ -d /run/systemd/system ] && echo yes", bool),
     ]
@@ -189,7 +190,7 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
     owners = "root|root" if inventory.cluster.one_user else "%u|%g"
     foreign = f"for f in {cluster} {folder}; do [ ! -d $f ] || ours $f || echo $f; done"
     return [
-        *machine_facts(inventory),
+        *machine_facts(inventory, host),
         Fact("python_path", f"echo {base}", str.strip),
         Fact("python", f"{base} -V", version),
         Fact("server_version", f"{server_commands.run_server(inventory)} --version", product),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from provision.agent.protocol import ON_DISK
+from provision.build import raft
 from provision.connect.placement import MARK
 from provision.host.redis_users import USERS
 from provision.inventory.schema import Host, Inventory
@@ -68,7 +69,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     folder, cluster = inventory.folder(host), inventory.cluster_folder(host)
     etc = (
         *("redis.conf", "users.acl", "wc.json", "programs.conf", "supervisord.conf", ROSTER),
-        *("servers.json", "sentinel.conf", "sentinel.acl", SOLUTION),
+        *("servers.json", "sentinel.conf", "sentinel.acl", SOLUTION, raft.SERVER, raft.MODULE),
     )
     inside = (
         *("etc", "etc/secrets", "log", "run", "redis", "sentinel", "jobs", "crash", "env"),

@@ -1,8 +1,8 @@
 """Shell commands that locate and validate a host's Redis server and Python interpreter.
 
 Both are detected automatically unless the inventory sets their paths. There are no system packages
-for the Raft server and module, so a Raft cluster must always set those paths. All of these files
-are launched by root, so they must not be writable by other users.
+for the Raft server and module, so by default they are copied from the controller. All of these
+files are launched by root, so they must not be writable by other users.
 """
 
 from __future__ import annotations
@@ -10,12 +10,11 @@ from __future__ import annotations
 import shlex
 
 from provision import system_programs
+from provision.build import raft
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 from provision.system_programs import NOBODY
 
-#: How long to wait for a node to start, in tenths of a second.
-START_POLLS = 100
 #: How a server without TLS rejects a TLS setting, in Redis 7.0 and in later versions.
 NO_TLS = "-e 'Bad directive' -e 'Failed finding TLS support'"
 #: An error message that the Raft module contains only if it was built without TLS.
@@ -27,11 +26,46 @@ def named_server(inventory: Inventory) -> str:
     return inventory.redis.raft_server if is_raft(inventory) else inventory.redis.server
 
 
-def server(inventory: Inventory) -> str:
+def raft_paths(inventory: Inventory, host: Host) -> dict[str, str]:
+    """Return the paths of the Raft server and module on a host, by file name."""
+    folder = inventory.folder(host)
+    return {name: path or f"{folder}/etc/{name}" for name, path in _named_raft(inventory).items()}
+
+
+def copied_raft_files(inventory: Inventory) -> list[str]:
+    """Return the names of the Raft files that the hosts get from the controller."""
+    uses_raft = is_raft(inventory) and inventory.cluster.counting
+    return [name for name, path in _named_raft(inventory).items() if uses_raft and not path]
+
+
+def _named_raft(inventory: Inventory) -> dict[str, str]:
+    return {raft.SERVER: inventory.redis.raft_server, raft.MODULE: inventory.redis.raft_module}
+
+
+def copy_problem(inventory: Inventory) -> str:
+    """Return why the controller cannot supply the hosts' Raft files, or "" if it can."""
+    for file in map(raft.path, copied_raft_files(inventory)):
+        if not file.exists():
+            return (
+                f'replication = "raft" needs RedisRaft and a Redis to run it, but {file} does not'
+                f" exist. Run `{raft.INSTALL}` first."
+            )
+        if inventory.redis.tls and not raft.has_tls(file):
+            return (
+                f"{file} was built without TLS, but [redis] tls is true. Replace it with a build"
+                " that has TLS, using `fab install-raft`."
+            )
+    return ""
+
+
+def server(inventory: Inventory, host: Host | None = None) -> str:
     """Return a shell expression for the Redis server's path.
 
-    It expands to an empty string if the cluster does not use Redis.
+    It expands to an empty string if the cluster does not use Redis. If each host gets a copy of the
+    server, the string is also empty unless `host` is given and has its copy already.
     """
+    if raft.SERVER in copied_raft_files(inventory):
+        return f'"$(ls {raft_paths(inventory, host)[raft.SERVER]})"' if host else "''"
     if not inventory.has_word_count:
         return "''"
     is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
@@ -92,13 +126,13 @@ def admin_command(inventory: Inventory, host: Host, action: str) -> str:
     return f"{folder}/env/bin/python -P -m {module} {action} --config {folder}/etc/wc.json"
 
 
-def run_server(inventory: Inventory) -> str:
+def run_server(inventory: Inventory, host: Host | None = None) -> str:
     """Return the command that runs the hosts' Redis server, without any arguments."""
-    before = _as_nobody(inventory) if named_server(inventory) else ""
-    return f"{before} {server(inventory)}"
+    before = as_nobody(inventory) if named_server(inventory) else ""
+    return f"{before} {server(inventory, host)}"
 
 
-def _as_nobody(inventory: Inventory) -> str:
+def as_nobody(inventory: Inventory) -> str:
     """Return the command prefix that drops privileges, or "" in a single-user cluster."""
     return "" if inventory.redis_user == "root" else NOBODY
 
@@ -126,7 +160,7 @@ def problems_script(inventory: Inventory) -> str:
         exposed = shlex.quote(f"{setting}: This path is unsafe, because non-root users can modify ")
         checks.append(
             f"if [ ! -f {path} ]; then echo {missing}; else"
-            f" {_as_nobody(inventory)} test -{access} {path} || echo {closed};"
+            f" {as_nobody(inventory)} test -{access} {path} || echo {closed};"
             f" for p in $({_unsafe_paths_script(inventory, path)}); do echo {exposed}$p.; done; fi"
         )
     if path := inventory.cluster.python:
@@ -137,7 +171,7 @@ def problems_script(inventory: Inventory) -> str:
         checks.append(f"{is_reported} || [ {python(inventory)} = {path} ] || echo {other}")
     if redis.tls:
         checks.append(_tls_problem_script(inventory))
-    if redis.tls and is_raft(inventory):
+    if redis.tls and is_raft(inventory) and redis.raft_module:
         problem = shlex.quote(
             f"{redis.raft_module} was built without TLS, but [redis] tls is true. Set [redis]"
             " raft_module to a module that was built with `cmake -DBUILD_TLS=1`."
@@ -164,33 +198,9 @@ def _tls_problem_script(inventory: Inventory) -> str:
 
 
 def trial(inventory: Inventory) -> str:
-    """Return a script that starts and stops a standalone Raft node as a test.
-
-    If the node does not start, the script prints the server's errors and fails.
-    """
-    redis, nobody = inventory.redis, _as_nobody(inventory)
-    owner = "65534:65534" if nobody else "root"
-    config = (
-        r'port 0\nunixsocket %s/socket\nsave ""\nappendonly no\ndatabases 1\ndir %s\n'
-        rf"loadmodule {redis.raft_module}\nraft.addr 127.0.0.1:1\n"
-    )
+    """Return a script that tests the Raft files that the inventory names, and prints any errors."""
+    redis = inventory.redis
     return f"""
 problems=$({problems_script(inventory)})
 [ -z "$problems" ] || {{ echo "$problems" >&2; exit 1; }}
-folder=$(mktemp -d) && chmod 700 $folder && chown {owner} $folder || exit 1
-trap 'kill $node 2>/dev/null; wait; rm -rf $folder' EXIT
-printf {shlex.quote(config)} $folder $folder |
-    exec {nobody} {redis.raft_server} - >$folder/log 2>&1 &
-node=$!
-n=0
-until grep -q 'Ready to accept connections' $folder/log; do
-    if [ $n -ge {START_POLLS} ] || ! kill -0 $node 2>/dev/null; then
-        errors=$(sed -n -e 's/^.* # //p' -e 's/^.*<raft> //p' $folder/log | grep -v overcommit)
-        [ -n "$errors" ] || errors=$(cat $folder/log)
-        echo "$errors" | tail -n 3 | paste -sd';' >&2
-        exit 1
-    fi
-    sleep 0.1
-    n=$((n + 1))
-done
-"""
+{raft.trial(redis.raft_server, redis.raft_module, as_nobody(inventory))}"""

@@ -17,6 +17,7 @@ from zlib import crc32
 
 from provision import rosters, system_programs
 from provision.agent.programs import reaper
+from provision.build import raft
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import capabilities
@@ -28,6 +29,7 @@ from provision.host import (
     layout,
     operations,
     program_files,
+    raft_files,
     server_commands,
     start_order,
     supervision,
@@ -79,6 +81,7 @@ class Site:
         self.is_origin = host in inventory.origins
         self.repairs = host in (*inventory.repairing, *inventory.saving)
         self.is_raft = server_commands.is_raft(inventory)
+        self.copies_raft = bool(server_commands.copied_raft_files(inventory))
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.shares_machine = capabilities(inventory).is_local
         self.own_programs = [program.name for program in inventory.programs_of(host)]
@@ -88,6 +91,7 @@ class Site:
             Stage(self.software, gather_again=True, step="system packages"),
             Stage(lambda facts: disk_image.mounted(facts, inventory, host), gather_again=True),
             Stage(self.base, step="ports and users"),
+            *([raft_files.stage(inventory, host)] if self.copies_raft else []),
             Stage(self.files, step="Python environment"),
             Stage(
                 lambda facts: disk_image.moved(facts, inventory, host, self._save_redis()),
@@ -363,6 +367,8 @@ class Site:
     def _values(self, facts: Facts, environment: str) -> dict[str, object]:
         """Return the template context."""
         needs_password = self.is_raft and self.has_redis
+        raft_paths = server_commands.raft_paths(self.inventory, self.host)
+        server = raft_paths[raft.SERVER] if self.copies_raft else facts.server
         return {
             **vars(self),
             **vars(self.inventory.redis),
@@ -371,7 +377,8 @@ class Site:
             "host": self.host.name,
             "address": self.host.address,
             "environment": environment,
-            "redis_server": shlex.quote(facts.server).replace("%", "%%"),
+            "redis_server": shlex.quote(server).replace("%", "%%"),
+            "raft_module": raft_paths[raft.MODULE],
             "is_root": facts.is_root,
             "peer_password": self.secrets["peer"].read().decode() if needs_password else "",
             "max_memory": self._max_memory(facts),

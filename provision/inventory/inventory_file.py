@@ -245,13 +245,6 @@ def _check_raft(redis: Values, hosts: list[Values]) -> Iterator[str]:
             f" Raft needs a majority, so a cluster of {len(hosts)} tolerates no more failures than"
             f" a cluster of {len(hosts) - 1}."
         )
-    for key, file in (("raft_server", "Redis 7.2 server"), ("raft_module", "RedisRaft module")):
-        if redis.get(key) == "":
-            yield (
-                f'[redis] {key} is required with replication = "raft". Set it to the path of the'
-                f" {file} on the hosts. There is no Debian package for it"
-                " (see docs/explanation/replication.md)."
-            )
     if redis.get("durability"):
         yield (
             f'[redis] durability = "{redis["durability"]}" cannot be used with replication ='

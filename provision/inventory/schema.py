@@ -100,9 +100,9 @@ class RedisSettings:
     tls: Annotated[bool, boolean()] = False
     #: The Redis or Valkey server that the hosts run. By default, faultline looks for one.
     server: Annotated[str, absolute_path()] = ""
-    #: The Redis 7.2 server to run with `replication = "raft"`, which requires this setting.
+    #: A Redis 7.2 server on the hosts, to use in place of the one from `fab install-raft`.
     raft_server: Annotated[str, absolute_path()] = ""
-    #: The RedisRaft module to load with `replication = "raft"`, which requires this setting.
+    #: A RedisRaft module on the hosts, to use in place of the one from `fab install-raft`.
     raft_module: Annotated[str, absolute_path()] = ""
     #: What Redis keeps on disk: periodic snapshots (`"checkpoint"`, the default), a log of all
     #: writes (`"aof"`), or only the snapshots that you request (`"none"`). `wait` mode always uses

@@ -1,29 +1,52 @@
 """A provisioned Raft cluster. These tests need Redis and RedisRaft, both built with TLS."""
 
-import os
+from pathlib import Path
 
 import pytest
 
+import faultline
+from provision.build.cache import cache
 from tests.end_to_end import tls
-from tests.netns import netns_cluster
-from tests.wc.support.raft_cluster import MODULE, SERVER
+from tests.large import large
+from tests.netns import netns_cluster, ssh_cluster
+from tests.wc.support.raft_cluster import raft_settings, require_raft
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.skipif(
-        not {SERVER, MODULE} <= os.environ.keys(),
-        reason=f"needs RedisRaft (set {SERVER} and {MODULE})",
-    ),
-]
+pytestmark = [pytest.mark.cluster, large]
 
 
 @pytest.fixture
 def raft():
-    return {
-        "replication": "raft",
-        "raft_server": os.environ[SERVER],
-        "raft_module": os.environ[MODULE],
-    }
+    require_raft()
+    return raft_settings()
+
+
+@pytest.mark.needs("openssh-client", "openssh-server")
+def test_installed_files_reach_ssh_hosts_before_any_server_is_stopped(
+    tmp_path, folder, monkeypatch
+):
+    server, module = require_raft()
+    (own_cache := tmp_path / "cache/faultline").mkdir(parents=True)
+    for name in ("wheels", "kernel"):
+        (cache() / name).mkdir(parents=True, exist_ok=True)
+        (own_cache / name).symlink_to(cache() / name)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(own_cache.parent))
+    with ssh_cluster(tmp_path, workers={"per_host": 1}) as cluster:
+        cluster.fab("provision")
+        tls.count_once(cluster, folder, "earlier")
+        programs = cluster.programs("h1")
+        cluster.edit(lambda document: document.update(redis={"replication": "raft"}))
+        assert "fab install-raft" in cluster.fab("provision", code=2).stderr
+
+        install = faultline.Cluster(cluster.path).install_raft
+        Path(install(module=module, server=server)["module"]).write_text("for another machine")
+        assert "No server was stopped" in cluster.fab("provision", code=2).stderr
+        assert cluster.programs("h1") == programs
+
+        install(module=module)
+        cluster.fab("provision")
+        assert cluster.fab("provision").stdout.count("changed=0 ") == 3
+        assert "all 3 nodes connected" in cluster.fab("status").stdout
+        assert cluster.json("top", "--job", "earlier")["words"] == tls.COUNTS
 
 
 def test_a_raft_cluster_survives_a_killed_leader_and_a_wiped_node(tmp_path, bible, raft):

@@ -8,7 +8,6 @@ fail halfway through one.
 from __future__ import annotations
 
 import json
-import os
 import secrets
 import sys
 import time
@@ -27,7 +26,7 @@ from faultline_common.waiting import wait_until
 from tests.end_to_end.old_versions import old_version
 from tests.netns import TestCluster, netns_cluster
 from tests.soak.options import options
-from tests.wc.support.raft_cluster import MODULE, SERVER
+from tests.wc.support.raft_cluster import raft_files, raft_settings
 
 #: The number of random actions in a sequence.
 ACTIONS = 12
@@ -99,7 +98,7 @@ class Operator:
     def mode(self, name: str, durability: str = "") -> None:
         redis = {"replication": name} | ({"durability": durability} if durability else {})
         if name == "raft":
-            redis |= {"raft_server": os.environ[SERVER], "raft_module": os.environ[MODULE]}
+            redis |= raft_settings()
         self.provision(redis=redis)
 
     def add(self, number: str) -> None:
@@ -143,7 +142,7 @@ class Operator:
         host, server = rng.choice(self.hosts), rng.choice(inventory.redis_hosts).name
         modes = ["crdt", "single"]
         if len(self.hosts) % 2:
-            modes += ["wait", "raft"] if {SERVER, MODULE} <= os.environ.keys() else ["wait"]
+            modes += ["wait", "raft"] if raft_files() else ["wait"]
         step = 2 if mode in ("wait", "raft") else 1  # they need an odd number of hosts
         actions = [
             ("count", rng.choice(["auto", "manual"]) if mode == "crdt" else "auto"),

@@ -6,10 +6,12 @@ import time
 from functools import partial
 from typing import Any
 
+from faultline.experiments.experiment_result import Result
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, ratio
 from faultline_common.wording import plural
+from provision.build import raft
 from provision.named_inventory import open_inventory
 
 #: Settings for a single Redis server that relies on checkpoints for durability.
@@ -21,14 +23,27 @@ KILL = "kill-redis"
 def majority() -> dict[str, Any]:
     """Return [redis] settings that require two of the three servers to store each commit.
 
-    Use Raft if the default inventory specifies the Raft server and module (see
-    docs/explanation/replication.md). Otherwise, use the "wait" replication mode.
+    Use Raft if its files are installed or named in the default inventory, and Sentinel otherwise.
     """
     redis = open_inventory(None, reaches_hosts=False).redis
-    if not (redis.raft_server and redis.raft_module):
-        return {"replication": "wait"}
     files = {"raft_server": redis.raft_server, "raft_module": redis.raft_module}
-    return {"replication": "raft", **files}
+    named = {key: path for key, path in files.items() if path}
+    if named == files or all(raft.path(name).exists() for name in (raft.SERVER, raft.MODULE)):
+        return {"replication": "raft", **named}
+    return {"replication": "wait"}
+
+
+def predates_raft(result: Result) -> bool:
+    """Return True if a stored result used Sentinel in place of Raft, which is now available."""
+    used_sentinel = result.lab == "Lab 4" and "[redis] replication = wait" in result.conditions
+    return used_sentinel and majority()["replication"] == "raft"
+
+
+def _system(redis: dict[str, Any]) -> str:
+    """Return a sentence that tells the reader whether the experiment answers for Raft."""
+    if redis["replication"] == "raft":
+        return "The three servers run RedisRaft."
+    return "The three servers use Sentinel, not Raft, until you run `fab install-raft`."
 
 
 @experiment("Lab 4", yes="right")
@@ -162,7 +177,7 @@ def synchronous(lab: LabCluster) -> Arms:
     lab.explain(
         "Each commit is stored by three servers that share this machine's cores, and the worker "
         "waits for two of them to acknowledge it. Small files need more commits for the same "
-        "amount of text, so the workers wait more often.",
+        f"amount of text, so the workers wait more often. {_system(three)}",
         {f"large files, {of_three}": ratio(1, None), f"small files, {of_three}": HIGHER},
     )
     return [
@@ -176,15 +191,15 @@ def servers_killed(lab: LabCluster) -> Arms:
     """Does a job finish if one or two of its three Redis servers are killed, or a random one is
     killed every few seconds?
     """
-    text = lab.long_text()
+    text, three = lab.long_text(), majority()
     lab.explain(
-        "Two of the three servers form a majority and can elect a new primary, but if only one "
-        "is left, commits wait for another server to restart. If any commits are lost in the "
-        "process, their splits are recounted."
+        "Two of the three servers form a majority and can elect a new leader, but if only one "
+        "is left, commits wait for another server to restart. Any commit that was not stored is "
+        f"repeated. {_system(three)}"
     )
 
     def count(*faults: str) -> float:
-        lab.cluster(slow=True, redis=majority())
+        lab.cluster(slow=True, redis=three)
         return lab.seconds(text, faults=faults, heal=f"{KILL} --off")
 
     return {

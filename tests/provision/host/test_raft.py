@@ -9,13 +9,16 @@ from pathlib import Path
 
 import pytest
 
+from provision.build import raft
 from provision.host import server_commands
 from provision.host.facts import Facts, lines
 from provision.host.operations import PreconditionError
 from provision.host.site import software
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
+from tests.large import large
 from tests.machine import needs_root
+from tests.wc.support.raft_cluster import require_raft
 
 SERVER = "/usr/bin/redis-server"
 
@@ -86,17 +89,11 @@ def test_a_failed_trial_run_prints_the_error_from_redis(inventory: Inventory):
         os.killpg(shell.pid, 0)
 
 
-@pytest.mark.skipif(
-    not {"FAULTLINE_RAFT_SERVER", "FAULTLINE_RAFT_MODULE"} <= os.environ.keys(),
-    reason="FAULTLINE_RAFT_SERVER and FAULTLINE_RAFT_MODULE are not set",
-)
-def test_a_trial_run_succeeds_only_if_the_server_supports_the_module(
-    inventory: Inventory,
-) -> None:
-    server, module = os.environ["FAULTLINE_RAFT_SERVER"], os.environ["FAULTLINE_RAFT_MODULE"]
-    both = with_redis(inventory, raft_server=server, raft_module=module)
-    assert run(server_commands.trial(both)) == (0, "", "")
+@large
+def test_a_trial_run_succeeds_only_if_the_server_supports_the_module() -> None:
+    server, module = require_raft()
+    assert run(raft.trial(server, module)) == (0, "", "")
     # Debian's Redis is too old for the module.
-    code, _, output = run(server_commands.trial(with_redis(both, raft_server=SERVER)))
+    code, _, output = run(raft.trial(SERVER, module))
     assert code == 1
-    assert "RedisRaft requires Redis build from 'unstable' branch" in output
+    assert "RedisRaft needs Redis 7.2" in output

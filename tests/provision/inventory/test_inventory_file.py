@@ -71,10 +71,6 @@ REFUSED = {
         {"redis": {**RAFT, "raft_module": ""}, "hosts": HOSTS[:1]},
         "[redis] raft_module ... got ''",
     ),
-    "raft without a server": (
-        {"redis": {"replication": "raft", "raft_module": "/m.so"}, "hosts": HOSTS[:1]},
-        '[redis] raft_server is required ... replication = "raft" ... path',
-    ),
     "raft with checkpoints": (
         {"redis": {**RAFT, "durability": "checkpoint"}, "hosts": HOSTS[:1]},
         'durability = "checkpoint" ... cannot be used ... replication = "raft"',

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.large import large
 from tests.wc.support.cluster import SECONDS, Node, eventually
 from tests.wc.support.raft_cluster import RaftCluster
 from wc.cli import raft_admin
@@ -15,7 +16,7 @@ from wc.errors import Unavailable
 from wc.host import config
 from wc.jobs.job_folder import JobFolder
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, large]
 
 FILES, LINES, SPLIT_BYTES = 12, 8000, 20_000
 Words = tuple[str, dict[str, int]]

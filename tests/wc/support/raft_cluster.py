@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-import pytest
-
+from provision.build import raft
+from tests.machine import skip_deliberately
 from tests.wc.support.cluster import SECONDS, Cluster, Node, rules
 from wc.backends.raft.nodes import timed
 from wc.backends.raft.raft_replica import RaftReplica
@@ -18,6 +18,25 @@ from wc.cli import raft_admin
 from wc.host import config
 
 SERVER, MODULE = "FAULTLINE_RAFT_SERVER", "FAULTLINE_RAFT_MODULE"
+
+
+def raft_files() -> tuple[str, str] | None:
+    """Return the server and module from the variables or from `fab install-raft`, if both exist."""
+    server = os.environ.get(SERVER) or str(raft.path(raft.SERVER))
+    module = os.environ.get(MODULE) or str(raft.path(raft.MODULE))
+    is_named = SERVER in os.environ or MODULE in os.environ  # a wrong path must fail the tests
+    return (server, module) if is_named or all(map(os.path.exists, (server, module))) else None
+
+
+def raft_settings() -> dict[str, str]:
+    """Return the [redis] table for a Raft cluster that uses the same files as `raft_files`."""
+    named = {"raft_server": os.environ.get(SERVER), "raft_module": os.environ.get(MODULE)}
+    return {"replication": "raft"} | {key: path for key, path in named.items() if path}
+
+
+def require_raft() -> tuple[str, str]:
+    """Return the server and module. Skip the test without them, since we cannot ship RedisRaft."""
+    return raft_files() or skip_deliberately("needs RedisRaft (see `fab help install-raft`)")
 
 
 class SortedSets(Cluster):
@@ -79,18 +98,17 @@ class PlainRaft(Cluster):
 
 
 class RaftCluster(PlainRaft):
-    """Three RedisRaft nodes. A test is skipped unless the FAULTLINE_RAFT_* variables are set."""
+    """Three RedisRaft nodes. A test is skipped unless RedisRaft is installed."""
 
     def __init__(self, folder: Path, nodes: int = 3, **options: Any) -> None:
-        if not {SERVER, MODULE} <= os.environ.keys():
-            pytest.skip(f"needs RedisRaft: set {SERVER} and {MODULE}")
+        self.server, self.module = require_raft()
         self.password = os.urandom(12).hex()
         super().__init__(folder, nodes, **options)
         for node in self.nodes:
-            node.program = os.environ[SERVER]
+            node.program = self.server
 
     def rules(self, user: str) -> str:
-        return rules(user, "raft", os.environ[SERVER])
+        return rules(user, "raft", self.server)
 
     def redis_conf(self, node: Node) -> str:
         acl = node.folder / "users.acl"
@@ -99,7 +117,7 @@ class RaftCluster(PlainRaft):
                 acl.read_text() + f"user peer on >{self.password} {self.rules('peer')}\n"
             )
         return super().redis_conf(node) + (
-            f"databases 1\ndbfilename raft.rdb\nloadmodule {os.environ[MODULE]}\n"
+            f"databases 1\ndbfilename raft.rdb\nloadmodule {self.module}\n"
             f"raft.addr 127.0.0.1:{node.port}\nraft.log-filename raftlog.db\nraft.log-fsync yes\n"
             "raft.election-timeout 500\nraft.request-timeout 100\nraft.periodic-interval 50\n"
             f"raft.cluster-user peer\nraft.cluster-password {self.password}\n"

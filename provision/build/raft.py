@@ -1,0 +1,60 @@
+"""The controller's copies of the RedisRaft module and of a Redis server that can load it.
+
+`fab install-raft` stores them in the cache (raft_install.py), and `fab provision` copies them to
+the hosts (provision/host/raft_files.py).
+"""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+from provision.build.cache import cache
+
+SERVER, MODULE = "redis-server", "redisraft.so"
+INSTALL = "fab install-raft --module PATH"
+#: How long to wait for a node to start, in tenths of a second.
+START_POLLS = 100
+
+
+def path(name: str) -> Path:
+    """Return the path of SERVER or MODULE in the cache. The file may not exist."""
+    return cache() / "raft" / name
+
+
+def has_tls(file: Path) -> bool:
+    """Return True if a server or module was built with TLS, judging by its use of OpenSSL."""
+    return b"SSL_CTX_new" in file.read_bytes()
+
+
+def trial(server: str, module: str, nobody: str = "") -> str:
+    """Return a script that starts and stops a standalone Raft node as a test.
+
+    `nobody` is the command prefix that drops privileges. If the node does not start, the script
+    prints the server's errors and fails.
+    """
+    config = (
+        r'port 0\nunixsocket socket\nsave ""\nappendonly no\ndatabases 1\n'
+        r'loadmodule "%s"\nraft.addr 127.0.0.1:1\n'
+    )
+    return f"""
+folder=$(mktemp -d) && cd "$folder" && {"chown 65534:65534 ." if nobody else ":"} || exit 1
+trap 'kill $node 2>/dev/null; wait; rm -rf "$folder"' EXIT
+: >log
+printf {shlex.quote(config)} {shlex.quote(module)} |
+    LC_ALL=C exec {nobody} {shlex.quote(server)} - >log 2>&1 &
+node=$!
+n=0
+until grep -qi 'ready to accept connections' log; do
+    if [ $n -ge {START_POLLS} ] || ! kill -0 $node 2>/dev/null; then
+        # The module asks for Redis's unstable branch, which no longer works.
+        errors=$(sed -n -e 's/^.*unstable. branch.*/RedisRaft needs Redis 7.2/p' \\
+            -e 's/^.* # //p' -e 's/^.*<raft> //p' log | grep -v overcommit)
+        [ -n "$errors" ] || errors=$(cat log)
+        echo "${{errors:-It did not start.}}" | tail -n 3 | paste -sd';' | sed 's/;/; /g' >&2
+        exit 1
+    fi
+    sleep 0.1
+    n=$((n + 1))
+done
+"""
