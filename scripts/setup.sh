@@ -101,10 +101,16 @@ install_packages() {
     done
 }
 
-# find_raft: Set the array `raft` to the variables that tell the tests where RedisRaft is. sudo would
-# drop them.
+# find_raft FOLDER: Set the array `raft` to the variables that root needs to find RedisRaft, because
+# sudo drops ours and has a different cache. Files from our cache are copied to the temporary FOLDER,
+# since the hosts' users may be unable to enter a home directory.
 find_raft() {
+    local cached=${XDG_CACHE_HOME:-$HOME/.cache}/faultline/raft
     mapfile -t raft < <(env | grep '^FAULTLINE_RAFT_')
+    [ "${#raft[@]}" = 0 ] && [ "$(id -u)" != 0 ] && [ -e "$cached/redisraft.so" ] || return 0
+    chmod 711 "$1"
+    install -m 755 "$cached/redis-server" "$cached/redisraft.so" "$1"
+    raft=("FAULTLINE_RAFT_SERVER=$1/redis-server" "FAULTLINE_RAFT_MODULE=$1/redisraft.so")
 }
 
 # find_python: Print the path to `python3` if it is version 3.11 or later and the cluster's users

@@ -81,3 +81,20 @@ def test_setup_stops_before_installing_anything_if_the_user_cannot_use_sudo() ->
     done = bash(f"{user}; require_debian; echo installs", "setup.sh")
     assert (done.returncode, done.stdout) == (2, "")
     assert "sudo denied" in done.stderr
+
+
+def test_root_is_told_where_the_calling_users_redisraft_is(tmp_path: Path) -> None:
+    (cached := tmp_path / "faultline/raft").mkdir(parents=True)
+    for name in ("redis-server", "redisraft.so"):
+        (cached / name).write_text(f"{name}\n")
+    done = bash(
+        f"""id() {{ echo 1000; }}
+        unset FAULTLINE_RAFT_SERVER FAULTLINE_RAFT_MODULE
+        XDG_CACHE_HOME={tmp_path} find_raft {tmp_path}
+        cat "${{raft[@]#*=}}"
+        XDG_CACHE_HOME={tmp_path} FAULTLINE_RAFT_SERVER=/mine find_raft {tmp_path}
+        echo "${{raft[@]}}"
+        """,
+        "setup.sh",
+    )
+    assert done.stdout.split() == ["redis-server", "redisraft.so", "FAULTLINE_RAFT_SERVER=/mine"]
