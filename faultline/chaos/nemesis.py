@@ -14,6 +14,7 @@ from faultline.chaos.scenario import Step
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import HOST, Firing, Kind
+from faultline.faults.kinds.wipe import WIPE_REDIS
 from faultline.faults.registry import KINDS
 from faultline.history.inconclusive import describe_vanished
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
@@ -136,10 +137,12 @@ class Nemesis:
         hits = targets_hit(answer)
         operation.result = OK
         # With "wait" replication, any future primary may be missing writes.
-        if self.inventory.redis.replication != "wait":
+        if (mode := self.inventory.redis.replication) != "wait":
             loses_data, is_whole = kind and kind.loses_data, kind and kind.program == HOST
             with_redis = (hit for hit in hits if is_whole or hit["target"] == "redis")
             forgets = {hit["host"] for hit in with_redis if loses_data}
+            if mode == "raft":  # its hosts form one replica, which can only lose data to a wipe
+                forgets = set(everyone if kind is WIPE_REDIS else ())
             lasts = max((float(hit.get("seconds_left", 0)) for hit in hits), default=0.0)
             until = round(self.history.now() + lasts, 3)
             operation.value = {"forgets": sorted(forgets), "until": until}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+from types import SimpleNamespace
 
 import pytest
 
@@ -96,6 +97,17 @@ def test_a_failed_step_is_listed_with_its_error(cluster, nemesis):
     assert (result["verdict"], result["faults"]) == ("unknown", {})
     assert "worker-1 is not running" in result["failed"][0]
     assert "kill-worker --host h2 --worker 1" in "\n".join(lines(result))
+
+
+@pytest.mark.parametrize(("mode", "excused"), [("crdt", ["h1"]), ("raft", [])])
+def test_killing_redis_excuses_lost_splits_except_with_raft(mode, excused):
+    killed = {"killed": [{"host": "h1", "target": "redis"}]}
+    cluster = SimpleNamespace(run=lambda *_, **__: killed)
+    inventory = SimpleNamespace(hosts=(), redis=SimpleNamespace(replication=mode))
+    history = History()
+    history.begin()
+    nemesis = Nemesis(cluster, inventory, history, threading.Event(), lambda _: None)
+    assert nemesis.take(scenario.Step(0, "kill-redis --host h1")).value["forgets"] == excused
 
 
 def test_a_step_is_recorded_as_failed_if_the_run_ends_before_it_is_due():
