@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.end_to_end.support import admin, count_of, holding, host_names, write_texts
+from tests.large import large
 from tests.netns import netns_cluster
 from tests.soak.operate import Operator
 from wc.protocol import holdings
@@ -69,6 +70,7 @@ def test_redis_restarts_on_one_host_at_a_time(cluster):
     assert all(map(cluster.all_run, host_names(cluster)))
 
 
+@large
 def test_the_serial_option_sets_the_batch_size(cluster):
     set_redis(cluster, max_memory="600MB")
     found = steps(cluster.fab("provision", "--serial", "2", "--verbose").stdout)
@@ -144,6 +146,7 @@ def test_the_last_copy_of_a_result_is_only_removed_by_force(cluster, folder):
     assert count_of(cluster.call("top", "--job", "kept")) == COUNTS
 
 
+@large
 def test_verified_jobs_survive_a_sequence_of_operator_actions(tmp_path, folder):
     """This is a fixed sample of what `scripts/soak --operate` does at random."""
     with netns_cluster(tmp_path, workers={"per_host": 1}) as cluster:

@@ -21,6 +21,7 @@ from provision.host.secrets.secret_files import Key
 from provision.host.site import Site
 from tests.disks import give_disks
 from tests.end_to_end.support import admin
+from tests.large import large
 from tests.netns import netns_cluster, poll, write_inventory
 
 #: The [redis] settings to test. With durability = "none", `checkpoint_seconds` must be ignored.
@@ -132,6 +133,7 @@ def test_a_crash_loses_only_the_writes_that_the_durability_setting_allows(
     assert admin(cluster, "h1").smembers(key) == kept
 
 
+@large
 @pytest.mark.cluster
 def test_durability_can_change_while_the_host_is_shut_down(cluster):
     configure(cluster, AOF)

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.test_upgrade import tree_of
+from tests.large import large
 from tests.machine import require_disks, require_root
 from tests.netns import CHECKOUT, unique_name
 from tests.testing.user_pytest import PYTEST_COMMAND
@@ -77,6 +78,7 @@ def add_released_test(released: Path, folder: Path) -> None:
     shutil.copy(released / f"test_{example}.py", folder / "test_released.py")
 
 
+@large
 @pytest.mark.xdist_group("examples-with-released-versions")
 def test_etcd_is_linearizable_in_the_current_and_released_examples(released_examples, tmp_path):
     add_released_test(released_examples / "etcd", tmp_path)
@@ -102,10 +104,12 @@ def test_the_current_and_released_kv_examples_both_lose_writes(released_examples
     assert re.search(r" s  client_2 +write 'h3' \d+\n.* s  MainThread +read 'h3': None\n", report)
 
 
+@large
 def test_a_sentinel_failover_loses_writes(tmp_path):
     assert "\ninvalid: 's' lost" in run_example("sentinel", tmp_path)
 
 
+@large
 @pytest.mark.xdist_group("examples-with-variants")
 @pytest.mark.parametrize(
     ("example", "unsafe_test", "finding"),
@@ -122,6 +126,7 @@ def test_only_the_unsafe_variant_of_an_example_fails(example, unsafe_test, findi
     assert "= 1 failed, 1 passed" in output
 
 
+@large
 @pytest.mark.needs("postgresql")
 def test_the_shop_charges_twice_only_without_an_idempotency_key(tmp_path):
     output = run_example("shop", tmp_path)

@@ -19,6 +19,7 @@ from tests.end_to_end.support import (
     wait_for_job,
     write_texts,
 )
+from tests.large import large
 from wc.stream.worker_scale import TOKEN
 
 pytestmark = [pytest.mark.cluster, shares_one_host]
@@ -138,6 +139,7 @@ def test_the_scaler_does_not_restart_a_worker_during_a_stop_or_kill_fault(one_ho
         assert len(one_host.call("start", "--worker", "1")["healed"]) == 1
 
 
+@large
 def test_provisioning_reconfigures_extra_workers_without_restarting_redis(one_host):
     before = one_host.programs("h1")
     with requesting(one_host, 2):

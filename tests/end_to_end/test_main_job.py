@@ -9,6 +9,7 @@ import pytest
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from tests.end_to_end.support import holding, host_names, job_files, wait_for_fork_servers
+from tests.large import large
 from tests.machine import skip
 from tests.netns import poll, unique_name, write_inventory
 
@@ -16,21 +17,25 @@ pytestmark = [pytest.mark.cluster, pytest.mark.main]
 
 #: An upper bound on the number of delayed commits that can arrive after the partition heals.
 LATE_COMMITS = 6
+#: The kind of cluster that "auto" selects on this machine.
+DEFAULT = placement.LOOPBACK if placement.namespace_problem() else placement.NETNS
 
 
 @pytest.fixture(
-    params=[pytest.param(kind, marks=pytest.mark.xdist_group(kind)) for kind in placement.KINDS]
+    params=[
+        pytest.param(kind, marks=[pytest.mark.xdist_group(kind)] + [large] * (kind != DEFAULT))
+        for kind in placement.KINDS
+    ]
 )
 def lab(request, tmp_path):
     """An unprovisioned cluster of each kind (netns and loopback).
 
-    The kind that "auto" selects on this machine has three hosts, as in the README. The other kind
-    has two, to save time.
+    The default kind has three hosts, as in the README. The other kind has two, to save time.
     """
     problem = placement.namespace_problem()
     if problem and request.param == placement.NETNS:
         skip(f"needs network namespaces: {problem}")
-    is_default = bool(problem) or request.param == placement.NETNS
+    is_default = request.param == DEFAULT
     settings = {"connection": "auto"} if is_default else {"connection": request.param, "hosts": 2}
     document = {
         "cluster": {"name": unique_name(), **settings},

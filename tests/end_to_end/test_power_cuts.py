@@ -11,6 +11,7 @@ from redis import RedisError
 from tests import forked
 from tests.disks import give_disks
 from tests.end_to_end.support import JOB_SECONDS, admin, count_of, job_files, same
+from tests.large import large
 from tests.netns import CHECKOUT, netns_cluster, poll
 from wc.counts.delta import pack
 from wc.crdt.delta_archive import Archive
@@ -90,6 +91,7 @@ def assert_exact(cluster, job, files):
     assert same(count_of(cluster.json("top", "--job", job, "--limit", "0")), words_of(files))
 
 
+@large
 def test_counts_are_exact_after_a_power_cut_in_each_phase(cluster, files):
     """Two jobs run side by side, so that each power cut interrupts two different phases.
 

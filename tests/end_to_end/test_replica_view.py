@@ -13,6 +13,7 @@ from tests.end_to_end.support import (
     write_texts,
 )
 from tests.end_to_end.test_partitions import has_undelivered_requests
+from tests.large import large
 from wc.backends.redis.keys import JobKeys
 from wc.counts import delta
 
@@ -49,6 +50,7 @@ def contents(cluster, word):
     }
 
 
+@large
 def test_the_holes_and_counts_match_the_replicas_before_and_after_repair(
     cluster,
     folder,

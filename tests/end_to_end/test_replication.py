@@ -12,6 +12,7 @@ from redis.retry import Retry
 
 from tests.end_to_end import tls
 from tests.end_to_end.support import start
+from tests.large import large
 from tests.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
@@ -150,6 +151,7 @@ def interrupt_the_switch_to_tls(cluster, replica):
         path.unlink()
 
 
+@large
 @pytest.mark.needs("tcpdump")
 def test_an_interrupted_switch_to_tls_can_be_completed(cluster, folder):
     """Once the switch is complete, all traffic must be encrypted, even during a failover."""

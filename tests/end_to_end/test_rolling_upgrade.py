@@ -7,9 +7,10 @@ import pytest
 
 from tests.end_to_end.old_versions import old_version
 from tests.end_to_end.support import count_of, until, write_texts
+from tests.large import large
 from tests.netns import ssh_cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("openssh-server")]
+pytestmark = [large, pytest.mark.cluster, pytest.mark.needs("openssh-server")]
 
 #: The last release that restarted all hosts at once.
 OLD_RELEASE = "3b824797"

@@ -8,6 +8,7 @@ from faultline.observe import cluster_status
 from tests.end_to_end.old_versions import old_version
 from tests.faults.network.wires import all_rules
 from tests.faults.worker import Worker, records
+from tests.large import large
 from tests.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
@@ -25,6 +26,7 @@ UNTIL_HEALED = ("--for", "3600")
 EXPIRING = ("--for", "20")
 
 
+@large
 def test_old_faults_can_be_healed_before_and_after_the_upgrade(tmp_path):
     with netns_cluster(tmp_path, 2, **TABLES) as new, old_version(new, RELEASE, tmp_path) as old:
         old.fab("provision")

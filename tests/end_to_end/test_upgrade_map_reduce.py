@@ -7,6 +7,7 @@ import pytest
 
 from tests.end_to_end.old_versions import old_version
 from tests.end_to_end.support import admin, applied, ended, job_files, start
+from tests.large import large
 from tests.netns import netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
@@ -51,6 +52,7 @@ def parts(output):
     return {path.name: path.read_bytes() for path in output.iterdir()}
 
 
+@large
 def test_half_finished_jobs_survive_an_upgrade(folder, tmp_path):
     (folder / "app.py").write_text(APP)
     (folder / "0.txt").write_text("10\n0.5\n")

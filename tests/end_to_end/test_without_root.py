@@ -17,6 +17,7 @@ from faultline.grader.course_environment import prepare, with_greenlet
 from faultline_common.reporting.result import Listener
 from provision.build.cache import cache
 from tests.docs.blocks import shell_blocks
+from tests.large import large
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll, unique_name
 
@@ -201,23 +202,26 @@ def test_a_separate_worker_user_requires_root(student):
 
 
 @pytest.mark.needs("bubblewrap")
-def test_a_student_can_grade_their_own_work(student):
+@pytest.mark.parametrize(
+    ("arguments", "code"),
+    [
+        ("labs/lab5/reference --faults partition", 0),
+        pytest.param("labs/reference --faults crash", 0, marks=large),
+        pytest.param("labs/lab5/reference --faults search --schedules 1", 0, marks=large),
+        pytest.param("labs/lab5/starter --faults healthy", 1, marks=large),
+    ],
+)
+def test_a_student_can_grade_their_own_work(student, arguments, code):
     # Copy the course's packages, which are slow to install.
     packages = student.home / "packages"
-    subprocess.run(["cp", "-a", Path(prepare().python).parents[1], packages], check=True)
+    subprocess.run(["cp", "-aTu", Path(prepare().python).parents[1], packages], check=True)
     (site,) = packages.glob("lib/*/site-packages")
     subprocess.run(["cp", "-aT", with_greenlet(prepare(), Listener()).greenlet, site], check=True)
     grade = f".venv/bin/fab grade --python {packages}/bin/python --runs 1 --output ~/grades"
-    for arguments in (
-        "labs/reference --faults crash",
-        "labs/lab5/reference --faults partition",
-        "labs/lab5/reference --faults search --schedules 1",
-    ):
-        printed = student.run(f"{grade} {arguments}")
-        assert "1 of 1 run correct" in printed
-        assert printed.count("cannot run a submission as a separate user") == 1
-    printed = student.run(f"{grade} labs/lab5/starter --faults healthy", code=1)
-    assert "NotImplementedError: Write AvailableRedis.write()" in printed
+    printed = student.run(f"{grade} {arguments}", code)
+    expected = "NotImplementedError: Write AvailableRedis.write()" if code else "1 of 1 run correct"
+    assert expected in printed
+    assert printed.count("cannot run a submission as a separate user") == 1
     poll(lambda: not student.has_processes())
 
 
@@ -259,6 +263,7 @@ def test_hosts_run_as_plain_processes_if_namespaces_are_blocked(student):
     assert not list(student.home.glob(".local/share/faultline/*/hosts"))
 
 
+@large
 def test_plain_processes_keep_their_data_in_a_directory_with_any_name(student):
     data = student.home / ("José O'Neil " * 10)
     inventory = SMALL_CLUSTER.replace("hosts = 2", 'hosts = 1\nconnection = "loopback"')
@@ -277,6 +282,7 @@ def test_plain_processes_keep_their_data_in_a_directory_with_any_name(student):
     assert not list(data.glob("faultline/*/*"))
 
 
+@large
 @pytest.mark.needs("postgresql")
 def test_the_postgres_example_finds_stale_reads_without_root(student):
     """This is a hard case: the client uses a C library, and PostgreSQL refuses to run as root."""

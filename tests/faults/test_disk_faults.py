@@ -28,6 +28,7 @@ from tests.disks import devices, give_disks, killed_in_copy
 from tests.environments import preinstall
 from tests.faults.commands import active_faults, errors_of, run
 from tests.faults.worker import records
+from tests.large import large
 from tests.machine import require_disks
 from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 
@@ -253,6 +254,7 @@ def test_filling_a_fragmented_disk_leaves_no_free_block(tmp_path):
         disk.remove()
 
 
+@large
 def test_disk_faults_work_over_ssh(tmp_path):
     with provisioned(ssh_cluster(tmp_path, 1)) as cluster:
         cut_power_with_unsynced_data(cluster, "h1")
@@ -298,6 +300,7 @@ def test_a_chaos_run_on_user_programs_reports_that_no_history_was_checked(cluste
     assert "no history was checked" in cluster.fab("runs").stdout
 
 
+@large
 @pytest.mark.needs("chromium", "chromium-driver")
 def test_dashboard_buttons_inject_and_heal_faults(cluster, browser, tmp_path):  # noqa: F811
     def text_of(element):

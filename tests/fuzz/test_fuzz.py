@@ -20,7 +20,7 @@ from tests.fuzz.build import (
 )
 from tests.fuzz.run import run
 from tests.fuzz.seeds import write_seeds
-from tests.large import each
+from tests.large import all_but
 from tests.machine import skip
 
 pytestmark = pytest.mark.needs("clang", "libclang-rt-dev")
@@ -58,7 +58,7 @@ def test_a_short_run_finds_no_bugs(target: str, tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("name", each(4, list(BUGS)))
+@pytest.mark.parametrize("name", all_but(BUGS, "utf-8", "growth"))
 def test_deliberate_bugs_are_found(name: str, tmp_path: Path) -> None:
     bug = BUGS[name]
     write_seeds(bug.target, tmp_path / "seeds")

@@ -16,6 +16,7 @@ from faultline.grader.judge import BaselineChecker
 from faultline.grader.sandbox.sandbox_messages import LAB_5, Outcome
 from faultline_common.reporting.exit_codes import UsageError
 from tests.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits, grade
+from tests.large import all_but, large
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
@@ -203,7 +204,9 @@ def details(graded):
 
 
 @pytest.mark.parametrize("fault", LAB_5)
-@pytest.mark.parametrize("design", [None, "totals", "pairs"], ids=["reference", "totals", "pairs"])
+@pytest.mark.parametrize(
+    "design", all_but([None, "totals", "pairs"], None), ids=["reference", "totals", "pairs"]
+)
 def test_each_correct_design_passes(run, design, fault):
     graded = run(fault, design)
     assert (graded.verdict.result, graded.words.result) == ("correct", "correct"), details(graded)
@@ -237,7 +240,9 @@ INDIRECT_REPAIRS = {
 
 
 # Eight copies are missing. A worker also has to fetch the two that it passes between other hosts.
-@pytest.mark.parametrize(("copier", "transfers"), [("servers", 8), ("workers", 10)])
+@pytest.mark.parametrize(
+    ("copier", "transfers"), [("servers", 8), pytest.param("workers", 10, marks=large)]
+)
 def test_the_traffic_of_a_repair_counts_each_transfer_once_whoever_makes_it(run, copier, transfers):
     size = 500_000  # large enough to make the commands and packet headers negligible
     padding = ("json.dumps(counts)", f"json.dumps(counts).ljust({size})")
@@ -248,7 +253,17 @@ def test_the_traffic_of_a_repair_counts_each_transfer_once_whoever_makes_it(run,
     assert round(measured["idle_repair_bytes"] / size) == round(measured["read_bytes"] / size) == 0
 
 
-@pytest.mark.parametrize("name", MISTAKES)
+#: One mistake for each kind of test.
+COMMON_MISTAKES = (
+    "no-deduplication",
+    "no-deduplication-after-a-rollback",
+    "maximum-of-each-word",
+    "one-counter-per-server",
+    "repair-checks-and-then-adds",
+)
+
+
+@pytest.mark.parametrize("name", all_but(MISTAKES, *COMMON_MISTAKES))
 def test_each_mistake_is_found_and_explained(run, name):
     design, edits, fault, cause = MISTAKES[name]
     graded = run(fault, design, edits, IMPATIENT + IMPATIENT_WHEN_CUT_OFF * ("requires" in name))
@@ -256,6 +271,7 @@ def test_each_mistake_is_found_and_explained(run, name):
     assert re.search(cause, graded.verdict.cause), details(graded)
 
 
+@large
 def test_a_design_that_also_repairs_in_the_background_passes(run):
     idle = ("worker.py", "time.sleep(0.05)", "rds.repair()")
     graded = run("repairs", edits=[idle])

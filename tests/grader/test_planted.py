@@ -29,6 +29,7 @@ from tests.grader.planted import (
     plant,
     seconds_per_file,
 )
+from tests.large import each
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 #: A marker for tests that spend most of their time waiting for Redis. They run in parallel with the
@@ -66,7 +67,7 @@ def assert_verdict(environment, all_files, ten_files, tmp_path, monkeypatch):
     return assert_verdict
 
 
-@pytest.mark.parametrize("name", WITHOUT_FAULTS)
+@pytest.mark.parametrize("name", each(3, WITHOUT_FAULTS))
 def test_each_variant_gets_its_expected_verdict_without_faults(assert_verdict, name):
     run = assert_verdict(WITHOUT_FAULTS[name])
     assert not run.outcome.at_work
@@ -74,7 +75,7 @@ def test_each_variant_gets_its_expected_verdict_without_faults(assert_verdict, n
         assert 'File "/home/student/worker.py"' in run.outcome.traceback
 
 
-@pytest.mark.parametrize("name", UNDER_WORKER_FAULTS)
+@pytest.mark.parametrize("name", each(2, UNDER_WORKER_FAULTS))
 def test_each_variant_gets_its_expected_verdict_when_workers_crash_or_straggle(
     assert_verdict, name
 ):
@@ -86,7 +87,7 @@ def test_each_variant_gets_its_expected_verdict_when_workers_crash_or_straggle(
 
 
 @redis_group
-@pytest.mark.parametrize("name", UNDER_REDIS_FAULTS)
+@pytest.mark.parametrize("name", each(2, UNDER_REDIS_FAULTS))
 def test_each_variant_gets_its_expected_verdict_when_redis_is_killed(assert_verdict, name):
     assert_verdict(UNDER_REDIS_FAULTS[name])
 

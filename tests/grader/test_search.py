@@ -24,6 +24,7 @@ from tests.grader.planted import (
     grade,
     plant,
 )
+from tests.large import all_but, large
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
@@ -157,14 +158,14 @@ def details(graded):
     return f"{graded.verdict}\n{story(graded)}\n{graded.outcome.output}"
 
 
-@pytest.mark.parametrize("name", STYLES)
+@pytest.mark.parametrize("name", all_but(STYLES, "globals-fork-and-bare-except"))
 def test_a_correct_solution_passes_in_any_style(search, name):
     graded = search(STYLES[name])
     assert graded.verdict.result == "correct", details(graded)
     assert re.match(r"Tried \d+ schedules: 3 .* and 20 at random", graded.outcome.search["covered"])
 
 
-@pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.parametrize("name", all_but(MISTAKES, "base-name", "always-acknowledges"))
 def test_each_mistake_is_found_and_explained(search, name):
     edits, conclusion, line = MISTAKES[name]
     graded = search(edits)
@@ -201,11 +202,19 @@ def test_a_failure_is_minimal_and_replays_exactly(search):
     ("code", "reason"),
     [
         ("rds.local.pubsub().subscribe('x')", "uses SUBSCRIBE in worker.py:"),
-        ("__import__('asyncio').new_event_loop()", "opens a socket without redis-py's"),
-        ("__import__('multiprocessing').Lock()", "shares a lock between processes"),
-        ("global words; words = lambda path: ['other']", "Fix the words test first"),
+        pytest.param(
+            "__import__('asyncio').new_event_loop()",
+            "opens a socket without redis-py's",
+            marks=large,
+        ),
+        pytest.param(
+            "__import__('multiprocessing').Lock()", "shares a lock between processes", marks=large
+        ),
+        pytest.param(
+            "global words; words = lambda path: ['other']", "Fix the words test first", marks=large
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_solution_that_cannot_be_searched_is_not_failed(search, code, reason):
     graded = search([first_in_run(code)])
     assert graded.verdict.result == "unknown", details(graded)
@@ -233,6 +242,7 @@ def test_the_page_steps_through_the_story_and_keeps_the_solutions_text_as_text(
     assert not browser.get_log("browser")
 
 
+@large
 def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path):
 
     edit = ("search/processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
@@ -247,11 +257,16 @@ def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path
 @pytest.mark.parametrize(
     ("edits", "deleted", "conclusion"),
     [
-        ((), (), ""),
-        ((), OLDER_LAYOUT, ""),
+        pytest.param((), (), "", marks=large),
+        pytest.param((), OLDER_LAYOUT, "", marks=large),
         ((NOT_ATOMIC,), (), "h1 ends with .*, but the files contain"),
-        ((("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do"),), (), "was added twice"),
-        ((NO_TAKEOVER,), (), "made no progress for 90 s"),
+        pytest.param(
+            (("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do"),),
+            (),
+            "was added twice",
+            marks=large,
+        ),
+        pytest.param((NO_TAKEOVER,), (), "made no progress for 90 s", marks=large),
     ],
     ids=["reference", "older-layout", "not-atomic", "no-deduplication", "no-takeover"],
 )

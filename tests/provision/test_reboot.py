@@ -18,6 +18,7 @@ from provision.exclusive import exclusive_hosts
 from provision.host import config_files, namespaces
 from provision.inventory.schema import Inventory
 from tests.disks import devices, give_disks
+from tests.large import large
 from tests.machine import skip_deliberately
 from tests.netns import SECONDS, TestCluster, poll, ssh_cluster, start_sshd
 from tests.provision.support import MINIMAL, provision
@@ -106,6 +107,7 @@ def test_provisioning_restores_a_rebooted_host_that_has_no_systemd(host: TestClu
     assert data.read_text() == "kept"
 
 
+@large
 def test_a_job_completes_after_a_reboot_clears_all_faults(host: TestCluster) -> None:
     """The faults are set to last an hour. `fab start-job` keeps running during the reboot."""
     host.fab("slow-worker", "--cpu", "50", "--for", "1h")

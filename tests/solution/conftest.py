@@ -8,6 +8,9 @@ import pytest
 from faultline.solution.tweets import make_data
 from tests.netns import CHECKOUT, netns_cluster
 
+#: The inventories of the clusters whose hosts may still run an edited solution.
+PROVISIONED_WITH_EDITS: set[Path] = set()
+
 
 @contextmanager
 def solution_cluster(folder, source, lab):
@@ -25,6 +28,7 @@ def edited(cluster, name, old, new, code=0):
     original = path.read_text()
     assert original.count(old) == 1
     path.write_text(original.replace(old, new))
+    PROVISIONED_WITH_EDITS.add(cluster.path)
     try:
         done = cluster.fab("provision", code=code)
         yield done.stdout + done.stderr

@@ -5,8 +5,9 @@ import pytest
 import faultline
 from provision.agent.solution import AskDriver
 from provision.connect.hosts import Hosts
+from tests.large import large
 from tests.netns import poll
-from tests.solution.conftest import edited, solution_cluster
+from tests.solution.conftest import PROVISIONED_WITH_EDITS, edited, solution_cluster
 
 pytestmark = pytest.mark.cluster
 
@@ -24,7 +25,9 @@ def hosts(tmp_path_factory):
 
 @pytest.fixture
 def reference(hosts):
-    hosts.fab("provision")  # undoes the edits of earlier tests
+    if hosts.path in PROVISIONED_WITH_EDITS:
+        hosts.fab("provision")
+        PROVISIONED_WITH_EDITS.remove(hosts.path)
     return hosts
 
 
@@ -72,8 +75,13 @@ def test_files_that_were_counted_twice_are_shown_although_the_replicas_agree(hos
     ("mistake", "lost", "reason"),
     [
         ("counts = {}", 9, "h1, h2 and h3 did not count 000.csv"),
-        ("counts.pop('nan', 0)", 0, "skips tweets that have no text"),
-        ("counts = {w: n for w, n in counts.items() if w == 'the'}", 9, "drop or change"),
+        pytest.param("counts.pop('nan', 0)", 0, "skips tweets that have no text", marks=large),
+        pytest.param(
+            "counts = {w: n for w, n in counts.items() if w == 'the'}",
+            9,
+            "drop or change",
+            marks=large,
+        ),
     ],
 )
 def test_a_job_with_wrong_counts_is_never_complete(hosts, tweets, mistake, lost, reason):
@@ -84,6 +92,7 @@ def test_a_job_with_wrong_counts_is_never_complete(hosts, tweets, mistake, lost,
         assert reason in hosts.call("verify", code=1)["reason"]
 
 
+@large
 def test_wrong_counts_are_shown_while_the_job_is_still_running(hosts):
     """Every file is present exactly once here, as it is after a repair that takes the maximum."""
     with edited(hosts, "mrds.py", WRITE, f"        counts['the'] += 1\n{WRITE}"):
@@ -92,6 +101,7 @@ def test_wrong_counts_are_shown_while_the_job_is_still_running(hosts):
         assert "The counts on h1, h2 and h3 differ from a serial count" in printed
 
 
+@large
 def test_a_file_that_is_counted_before_add_file_returns_is_not_a_miscount(hosts):
     add = "        self.local.xadd(IN, {FNAME: path})\n"
     with edited(hosts, "stream.py", add, add + HANG):
@@ -114,12 +124,14 @@ def test_an_exception_is_shown_with_its_line_and_an_edit_lets_the_job_continue(h
     assert "The counts are right" in hosts.call("verify", code=2)["reason"]
 
 
+@large
 def test_code_gets_no_credit_for_a_job_that_another_version_counted(reference, tweets):
     reference.call("start-job", "--input", tweets)
     with edited(reference, "mrds.py", WRITE, f"        counts = {{}}\n{WRITE}"):
         assert "different version" in reference.call("verify", code=2)["reason"]
 
 
+@large
 def test_a_stuck_worker_is_shown_with_its_line(hosts, tweets):
     place = f"mrds.py, line {line_of(hosts, WRITE)}, in write"
     with edited(hosts, "mrds.py", WRITE, HANG + WRITE):
@@ -127,6 +139,7 @@ def test_a_stuck_worker_is_shown_with_its_line(hosts, tweets):
         poll(lambda: place in str(hosts.call("status", code=(0, 1))["problems"]))
 
 
+@large
 def test_a_call_that_hangs_is_shown_with_its_line(hosts):
     place, inventory = f"mrds.py, line {line_of(hosts, READ)}, in get_counts", hosts.inventory
     request = AskDriver(user=inventory.worker_user, call="counts", values={}, seconds=3)

@@ -12,6 +12,7 @@ from faultline.experiments.questions.solution import before_reading
 from faultline.experiments.solution_lab import SolutionLab
 from faultline.solution.drivers import Drivers
 from faultline_common.reporting.result import Listener
+from tests.large import large
 from tests.netns import CHECKOUT, FAB, poll
 from tests.solution.conftest import edited, solution_cluster
 
@@ -62,6 +63,7 @@ def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_faul
     assert {json.loads(line)["kind"] for line in events} == {"pause-worker"}
 
 
+@large
 def test_checkpoints_start_after_the_workers_as_they_do_in_the_course(hosts, tweets):
     """This create_checkpoints() would never return if it were called before the workers start."""
     start = "    threading.Thread("
@@ -72,7 +74,9 @@ def test_checkpoints_start_after_the_workers_as_they_do_in_the_course(hosts, twe
             assert drivers.require("checkpoint")["h1"]["saved"]
 
 
-@pytest.mark.parametrize(("increment", "code"), [("count", 0), ("2 * count", 1)])
+@pytest.mark.parametrize(
+    ("increment", "code"), [("count", 0), pytest.param("2 * count", 1, marks=large)]
+)
 def test_a_job_waits_for_workers_that_acknowledge_before_counting(hosts, public, increment, code):
     write = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
     write_later = f"""rds.write(entry, {{}})
@@ -110,6 +114,7 @@ def test_an_error_in_the_lua_library_names_its_line(hosts):
         assert "line 2" in printed
 
 
+@large
 def test_a_result_that_was_never_saved_does_not_survive_a_crash(hosts, tweets):
     """Restarted workers could count the files again, which would hide the loss."""
     with (

@@ -17,6 +17,7 @@ from provision.build.wheels import Platform
 from provision.inventory.schema import SolutionSettings
 from tests.docs.blocks import matches, tutorial_steps
 from tests.end_to_end.test_without_root import student  # noqa: F401
+from tests.large import large
 from tests.netns import CHECKOUT, poll
 from tests.provision.build.test_packaging import wheel  # noqa: F401
 
@@ -55,6 +56,7 @@ def install(user, package):
     subprocess.run(["chown", "-Rh", f"{user.name}:", user.home], check=True)
 
 
+@large
 def test_a_student_watches_a_first_attempt_count_files_twice(student, wheel):  # noqa: F811
     install(student, wheel)
     setup, *steps = tutorial_steps(PAGE, (CHECKOUT / PAGE).read_text())

@@ -19,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from tests.large import large
 from tests.netns import poll
 from tests.wc.mapreduce import shipped_app, word_counts, workers
 from tests.wc.mapreduce.workers import run_app
@@ -137,6 +138,7 @@ def address(shared_java: Java) -> str:
     return address
 
 
+@large
 def test_a_word_count_is_exact_even_if_an_executor_is_killed(
     java: Java, address: str, tmp_path: Path
 ) -> None:
@@ -150,6 +152,7 @@ def test_a_word_count_is_exact_even_if_an_executor_is_killed(
     poll(lambda: workers.has_exited(workers.first_task(tmp_path)))
 
 
+@large
 def test_a_job_on_a_spark_cluster_finishes_even_if_a_python_worker_is_killed(
     java: Java, address: str, tmp_path: Path
 ) -> None:

@@ -34,7 +34,7 @@ with stepped_cluster() as cluster:
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=large)])
 def test_counts_are_exact_under_random_schedules(stepped, seed):
     simulate(lambda: Schedules(stepped), runs=6, seed=seed)
 

@@ -243,6 +243,7 @@ PROCESSES = (
         "wc.driver.convergence:Convergence.check",
         "return settled and digests",
         "return digests",
+        is_elusive=True,
     ),
     PythonBug(
         "a driver does not notice that Redis has lost a finished job",
@@ -256,6 +257,7 @@ PROCESSES = (
         "wc.crdt.merged_view:RunningSum._catch_up",
         "self.tally.subtract(delta)",
         "pass",
+        is_elusive=True,
     ),
     PythonBug(
         "a driver keeps the counts that it published for an earlier revision",
