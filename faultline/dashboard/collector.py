@@ -8,6 +8,7 @@ from collections import deque
 from contextlib import closing, suppress
 from typing import Any
 
+from faultline.dashboard.elections import Elections
 from faultline.jobs.progress.job_state import facts_of
 from faultline.jobs.progress.top_words import read_top_words
 from faultline.jobs.progress.workers import Batch
@@ -27,6 +28,8 @@ SECONDS = 1.0
 #: How long a host can be silent before it is considered unreachable, and how long to wait before
 #: reconnecting to it.
 SILENCE_SECONDS, RETRY_SECONDS = 5.0, 2.0
+#: The limit on silence with Raft, where a host looks for a leader before it sends its snapshot.
+RAFT_SILENCE_SECONDS = 30.0
 #: How long a host can take to send its first snapshot before it is considered unreachable.
 FIRST_SECONDS = 30.0
 #: How many chart points and log lines to keep.
@@ -53,6 +56,8 @@ class Collector:
         self._log: deque[str] = deque(maxlen=LINES)
         #: The chart points for the last few minutes.
         self.points: deque[dict[str, Any]] = deque(maxlen=POINTS)
+        self._is_raft = bool(inventory.replicas) and inventory.redis.replication == "raft"
+        self._elections = Elections()
         self._started, self._closed = time.monotonic(), threading.Event()
         self._cluster = JobHosts(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job's name and replica digests
@@ -103,6 +108,8 @@ class Collector:
         self._log.extend(f"{host} {line}" for line in answer["log"])
         if job := answer["state"]["job"]:
             self._jobs[host].append((now, job))
+        if raft := (answer["state"]["redis"] or {}).get("raft"):
+            self._elections.observe(host, raft["leader"], raft["term"])
         self._latest[host] = now, answer
 
     def _follow_words(self) -> None:
@@ -134,6 +141,7 @@ class Collector:
         - "explanation", "latest_repair": sentences about the replicas.
         - "lanes": each worker's recent activity.
         - "bands": recent faults.
+        - "raft": the leader and the elections (see `Elections.summary`), or None without Raft.
         """
         now = time.monotonic()
         answers: dict[str, Any] = {}
@@ -141,7 +149,7 @@ class Collector:
         for host in self.inventory.hosts:
             pending = HostError(host.name, "Waiting for the first response.")
             last, answer = latest.get(host.name, (now, pending))
-            if now - last > SILENCE_SECONDS:
+            if now - last > (RAFT_SILENCE_SECONDS if self._is_raft else SILENCE_SECONDS):
                 answer = HostError(host.name, "The host is not responding.")
             elif isinstance(answer, dict) and answer["state"]["job"]:
                 oldest = min(oldest, last)
@@ -158,6 +166,7 @@ class Collector:
         status["at"] = time.time()
         status["figures"] = self._figures(status, rows)
         status["log"] = list(self._log)
+        status["raft"] = self._elections.summary() if self._is_raft else None
         job = status["figures"]["job"] or ""
         self._counts = job, "".join(replica["digest"] for replica in status["replicas"].values())
         hosts = {name: answer for name, answer in answers.items() if isinstance(answer, dict)}
@@ -209,7 +218,8 @@ class Collector:
         counted = job.get("applied", 0)
         previous = self.points[-1] if self.points else None
         rate = None
-        if previous and previous["job"] == job.get("name") and applied:
+        is_current = any(status["ages"][name] <= SILENCE_SECONDS for name in applied)
+        if previous and previous["job"] == job.get("name") and is_current:
             increase = counted - previous["counted"]
             rate = max(0.0, increase / max(0.1, status["at"] - previous["at"]))
         figures = {

@@ -169,6 +169,28 @@ def test_no_label_in_the_network_picture_touches_a_line(page, hosts):
     assert page.texts("#slow-links")[0].startswith("✕ cut")
 
 
+def test_the_raft_leader_is_shown_only_while_it_answers(page):
+    elections = [{"at": NOW, "term": 2, "leader": "h3", "unseen": 0}]
+    elections.append({"at": NOW, "term": 5, "leader": "<b>", "unseen": 2})
+    raft = {"leader": "h2", "term": 5, "age": 1, "elections": elections}
+    page.show(healthy() | {"raft": raft})
+    assert page.texts("#leader, text.leader") == ["Raft leader: h2, term 5", "h2"]
+    assert [text.split(" ", 1)[1] for text in page.texts("#elections li")] == [
+        "<b> won term 5 (no leader seen in terms 3 to 4)",
+        "h3 won term 2",
+    ]
+    page.show(healthy(1) | {"raft": raft, "ages": {"h1": 20}})
+    assert page.texts("#state.bad") == ["some replicas could not be read"]
+    page.show(healthy() | {"raft": raft | {"age": 7}})
+    assert page.texts("#state.bad") == ["no Raft leader is answering"]
+    assert "7 s (last: h2, term 5)" in page.find("#leader.bad").text
+    assert not page.texts(".leader")
+    page.show(with_h3() | {"raft": raft})
+    assert not page.texts("#picture .warning")  # an unreachable replica may just lack a majority
+    page.show(healthy())
+    assert not page.texts("[data-raft]")
+
+
 def behind(repair="manual"):
     status = healthy() | {"converged": False, "in_step": False}
     status["job"] |= {"repair": repair, "missing": {"h1": 0, "h2": 0, "h3": 2}}

@@ -170,6 +170,26 @@ def test_the_dashboard_shows_a_log_line_every_time_that_a_program_prints_it(monk
         assert collector.snapshot()["log"] == ["h1 node: retrying"] * 2
 
 
+def test_the_dashboard_lists_only_the_elections_that_a_host_has_seen(monkeypatch):
+    monkeypatch.setattr(Collector, "_follow", lambda *_: None)
+    inventory = replace(WITHOUT_ROOT, redis=replace(INVENTORY.redis, replication="raft"))
+
+    def report(host, leader, term):
+        answer = snapshot(1)
+        answer["state"]["redis"] = {"uptime": 9, "raft": {"leader": leader, "term": term}}
+        collector.receive(host, answer)
+        raft = collector.snapshot()["raft"]
+        won = [(one["leader"], one["term"], one["unseen"]) for one in raft["elections"]]
+        return raft["leader"], won
+
+    with closing(Collector(inventory)) as collector:
+        assert report("h1", "h1", 3) == ("h1", [])
+        assert report("h2", "h3", 6) == ("h3", [("h3", 6, 2)])
+        assert report("h1", "h1", 3) == ("h3", [("h3", 6, 2)])  # a late snapshot
+        assert report("h2", "h1", 1) == ("h1", [("h3", 6, 2)])  # the cluster was recreated
+        assert report("h1", "h2", 2) == ("h2", [("h3", 6, 2), ("h2", 2, 0)])
+
+
 def test_word_counts_are_marked_incomplete_if_the_replica_has_just_lost_splits():
     words = {"job": "books", "host": "h1", "complete": False, "applied": 5, "total": 9, "words": []}
     counts = with_job_state(words, job_state("books", {"h1": answer()}))

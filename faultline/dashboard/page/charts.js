@@ -61,6 +61,13 @@ function showCharts(allPoints, status) {
       font: {size: 10},
     },
   }));
+  for (const {at, term, leader} of (status.raft?.elections ?? []).filter((one) => one.at >= points[0].at)) {
+    shapes.push({
+      type: "line", x0: date(at), x1: date(at), yref: "paper", y0: 0, y1: 0.86,
+      line: {color: "gray", width: 1.5, dash: "dot"},
+      label: {text: `${leader}, term ${term}`, textangle: -90, xanchor: "left", yanchor: "middle", font: {size: 10}},
+    });
+  }
   const line = (name, value) => ({name, x, y: points.map((one) => value(one) ?? null)});
   const replicas = Object.keys(status.replicas);
   draw("missing", replicas.map((name) => line(name, (one) => one.missing[name])), shapes);

@@ -207,7 +207,10 @@ function showLinks(status) {
   };
   const links = element("links");
   // Links are tested by connecting to Redis, so a server that is down says nothing about its links.
-  const isRedisDown = (name) => status.replicas[name]?.reachable === false && !status.hosts[name].error;
+  // Raft's one replica spans all hosts, so its state does not tell which servers are down.
+  const isRedisDown = (name) => (status.raft
+    ? status.hosts[name].processes.some((one) => one.name === "redis" && one.state !== "RUNNING")
+    : status.replicas[name]?.reachable === false && !status.hosts[name].error);
   const pairs = names.flatMap((from, first) => names.slice(first + 1).map((to) => [from, to]));
   const ends = pairs.map((pair) => pair.map((name) => place(names.indexOf(name))));
   pairs.forEach(([from, to], index) => {
@@ -231,8 +234,9 @@ function showLinks(status) {
   });
   names.forEach((name, index) => {
     const [cx, cy] = place(index);
-    draw("circle", {cx, cy, r: 19, class: status.hosts[name].error ? "away" : ""});
-    draw("text", {x: cx, y: cy}, name);
+    const role = name === leaderOf(status) ? "leader" : "";
+    draw("circle", {cx, cy, r: 19, class: status.hosts[name].error ? "away" : role});
+    draw("text", {x: cx, y: cy, class: status.hosts[name].error ? "" : role}, name);
     const trouble = status.hosts[name].error ? "no response" : isRedisDown(name) && "no Redis";
     if (trouble) draw("text", {x: cx + (cx - 120) / 20, y: cy + (cy > centre + 1 ? 30 : -30), class: "warning"}, trouble);
   });
@@ -250,6 +254,24 @@ function showFaults({faults, vanished}) {
     rows.push(message("li", `${one.host}: ${one.text}, ended early because ${one.reason}`));
   }
   element("faults").replaceChildren(...(rows.length ? rows : [make("li", "none", "weak")]));
+}
+
+// Return the Raft leader, or null if no host has heard from one in the last few seconds.
+const leaderOf = ({raft}) => (raft?.age <= FRESH_SECONDS ? raft.leader : null);
+
+function showRaft(status) {
+  const {raft} = status;
+  document.querySelectorAll("[data-raft]").forEach((node) => { node.hidden = !raft; });
+  if (!raft) return;
+  const last = raft.leader ? `for ${Math.round(raft.age)} s (last: ${raft.leader}, term ${raft.term})` : "yet";
+  element("leader").textContent =
+    leaderOf(status) ? `Raft leader: ${raft.leader}, term ${raft.term}` : `No Raft leader has answered ${last}`;
+  element("leader").className = leaderOf(status) ? "" : "bad";
+  const rows = raft.elections.toReversed().map(({at, term, leader, unseen}) => {
+    const gap = unseen ? ` (no leader seen in ${unseen === 1 ? "term" : `terms ${term - unseen} to`} ${term - 1})` : "";
+    return make("li", `${date(at).toLocaleTimeString("en-GB")} ${leader} won term ${term}${gap}`);
+  });
+  update("elections", rows.length ? rows : [make("li", "none seen yet", "weak")]);
 }
 
 function hostCard(name) {
@@ -354,7 +376,9 @@ function showState(status) {
   const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
   const differ = status.in_step ? `the replicas are keeping up with new ${unit}s` : "the replicas differ";
   const unequal = isSilent ? "some replicas are unreachable" : differ;
-  const isUnread = !isSilent && !Object.values(status.replicas).every(isRead);
+  // A host that cannot find the Raft leader keeps its last figures while it searches.
+  const isLate = status.raft && Object.keys(status.replicas).some((name) => age(status, name));
+  const isUnread = !isSilent && (isLate || !Object.values(status.replicas).every(isRead));
   const same = isUnread ? "some replicas could not be read" : status.converged ? "all replicas are identical" : unequal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
@@ -363,9 +387,12 @@ function showState(status) {
     .map(([name, replica]) => `${name} counted ${plural(replica.twice, unit)} twice`);
   const isWrong = status.job?.miscounted?.length || status.job?.lost;
   const mistakes = twice.length || !isWrong ? twice : ["the counts are wrong"];
-  const good = hasReplicas(status) ? (status.converged || status.in_step) && !mistakes.length && !isUnread : runs;
+  const isLeaderless = status.raft && !leaderOf(status);
+  const agree = (status.converged || status.in_step) && !isUnread && !isLeaderless;
+  const good = hasReplicas(status) ? agree && !mistakes.length : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
-  element("state").textContent = hasReplicas(status) ? [...mistakes, same].join("; ") : own;
+  const verdict = isLeaderless ? "no Raft leader is answering" : same;
+  element("state").textContent = hasReplicas(status) ? [...mistakes, verdict].join("; ") : own;
   element("state").className = good ? "good" : "bad";
   showNextStep(nextStep(status, good && !status.problems?.length));
 }
@@ -385,6 +412,7 @@ function show(status) {
   showWorkers(status);
   showLinks(status);
   showFaults(status);
+  showRaft(status);
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
   if (points.length > 300) points.shift();
