@@ -1,5 +1,6 @@
 """Build the C extensions and copy the data files. All other settings are in pyproject.toml."""
 
+import os
 import sysconfig
 from glob import glob
 from pathlib import Path
@@ -52,7 +53,8 @@ def extension(name: str, source: str, **options: list[str]) -> Extension:
         py_limited_api=True,
         define_macros=[("Py_LIMITED_API", "0x030B0000")],
         extra_compile_args=["-std=c11", "-O3", "-fvisibility=hidden"],
-        optional=True,
+        # Hosts can count in Python instead, but a wheel from scripts/build must be complete.
+        optional=os.environ.get("FAULTLINE_REQUIRE_C") != "1",
         **options,
     )
 
