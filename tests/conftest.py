@@ -114,7 +114,8 @@ class FailureReporter:
         crash = getattr(report.longrepr, "reprcrash", None)
         lines = str(crash.message if crash else report.longrepr).strip().splitlines()
         reason = lines[0][:300] if lines else "no reason given"
-        self._terminal.write_line(f"\n{report.nodeid} ({report.when}): {reason}")
+        place = f" at {crash.path}:{crash.lineno}" if crash else ""
+        self._terminal.write_line(f"\n{report.nodeid} ({report.when}){place}: {reason}")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
