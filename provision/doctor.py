@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import secrets
 import shlex
 import subprocess
@@ -28,7 +29,7 @@ from faultline_common.reporting.result import Result, reasons
 from provision import own_namespaces
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, killed_by
-from provision.build import extension
+from provision.build import cache, extension, raft
 from provision.connect import agent, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
 from provision.connect.factory import capabilities
@@ -82,7 +83,7 @@ class Findings(TypedDict):
 
     #: The result of each check. Each has a `level` (`ok`, `warning` or `problem`), the `subject`
     #: that was checked, a `text` that says what was found, and a suggested `fix`, which may be
-    #: empty.
+    #: empty. The subjects `version` and `HOST version` have the version of faultline.
     findings: list[dict[str, str]]
 
 
@@ -105,6 +106,7 @@ def run(inventory: Inventory) -> Result[Findings]:
 
 def examine(inventory: Inventory) -> Iterator[Finding]:
     """Check this machine and any remote hosts, and yield the findings."""
+    yield Finding(OK, "version", cache.version())
     yield from _python(sys.version_info[:3])
     yield from _compiled_kernel()
     sees_faults = not capabilities(inventory).has_namespace or os.geteuid() == 0
@@ -127,8 +129,10 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     yield from _root() if has_namespace else _plain_processes(inventory)
     yield from _any_machine(inventory, inventory.cluster.linked_data or data, _run_here)
     yield from _cgroups()
-    for host in inventory.hosts if inventory.redis.tls else ():
-        for finding in _certificates(inventory.folder(host), _run_here):
+    for host in inventory.hosts:
+        folder = inventory.folder(host)
+        certificates = _certificates(folder, _run_here) if inventory.redis.tls else ()
+        for finding in (_host_version(folder, _run_here), *certificates):
             yield replace(finding, subject=f"{host.name} {finding.subject}")
     yield from (Finding(WARNING, "logout", *risk) for risk in _local_logout_risks(inventory))
     if has_namespace and os.geteuid() == 0:
@@ -148,6 +152,7 @@ def _ssh_host(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
         return done.exit_code, done.stdout if done.exit_code == 0 else done.stderr
 
     yield Finding(OK, "ssh", "reachable, with root access")
+    yield _host_version(inventory.folder(host), run)
     if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
         yield from _python(python)
     yield from _any_machine(inventory, host.data, run)
@@ -170,7 +175,8 @@ def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
             return list(_ssh_host(inventory, hosts.connector(host)))
         except ConnectorError as error:
             text = str(error).removeprefix(f"{host.name} ").removeprefix(f"{host.name}: ")
-            return [Finding(PROBLEM, "ssh", text, TRY_AGAIN)]
+            unknown = Finding(WARNING, "version", "unknown", "Fix the SSH connection first.")
+            return [Finding(PROBLEM, "ssh", text, TRY_AGAIN), unknown]
 
     with Hosts(inventory) as hosts:
         results = results_or_raise(hosts.each(check))
@@ -237,7 +243,8 @@ def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:
     """Check that the required system programs are installed."""
     gathered = {fact.name: fact.parse(run(fact.command)[1]) for fact in machine_facts(inventory)}
     facts = Facts(**gathered)
-    if inventory.cluster.counting or facts.server_problems:
+    is_copied = raft.SERVER in server_commands.copied_raft_files(inventory)
+    if (inventory.cluster.counting and not is_copied) or facts.server_problems:
         yield from _redis(facts)
     for name in needed_programs(inventory):
         if name in facts.missing and facts.may_install:
@@ -257,6 +264,16 @@ def _redis(facts: Facts) -> Iterator[Finding]:
         text = dotted(facts.redis)
         old = f"{facts.server} is {text}, but 7.0 or later is required"
         yield _finding(facts.redis >= REDIS_AT_LEAST, "redis-server", text, old, CONDA_REDIS)
+
+
+def _host_version(folder: str, run: Run) -> Finding:
+    """Report the version of faultline that is installed in a host's data directory."""
+    # Unlike wc.json, the package's metadata is readable without root.
+    listing = run(f"echo {folder}/env/lib/python3*/site-packages/faultline-*.dist-info")[1]
+    if not (found := re.search(r"faultline-([^/*]+)\.dist-info", listing)):
+        return Finding(OK, "version", "not provisioned")
+    fix = f"Run `fab provision` to install the controller's version, {cache.version()}."
+    return _finding(found[1] == cache.version(), "version", found[1], found[1], fix, WARNING)
 
 
 def _python(python: tuple[int, ...]) -> Iterator[Finding]:
@@ -464,7 +481,11 @@ def _ssh_logout_risks(inventory: Inventory, connector: Connector) -> Iterator[Fi
 
 
 def summary(findings: Sequence[Finding]) -> Iterator[str]:
-    """Yield the lines to print: problems first, then warnings, then passed checks."""
+    """Yield the lines to print: versions, problems, warnings and then passed checks."""
+    versions = [finding for finding in findings if finding.subject.split()[-1] == "version"]
+    if versions:
+        names = (f"{f.subject.removesuffix('version') or 'controller '}{f.text}" for f in versions)
+        yield f"{'version':8} {', '.join(names)}"
     for level in (PROBLEM, WARNING):
         found = [finding for finding in findings if finding.level == level]
         for subject in dict.fromkeys(finding.subject for finding in found):
@@ -475,7 +496,7 @@ def summary(findings: Sequence[Finding]) -> Iterator[str]:
                 yield f"{'':8}   -> {finding.fix}"
             if more := len(of_subject) - len(shown):
                 yield f"{'':8} and {more} more (see `fab doctor --json`)"
-    good = [finding for finding in findings if finding.level == OK]
+    good = [finding for finding in findings if finding.level == OK and finding not in versions]
     names = (_label(f.subject) + ("" if f.text == "works" else f" ({f.text})") for f in good)
     yield f"{OK:8} {', '.join(names)}"
 

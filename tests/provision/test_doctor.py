@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from provision.build.cache import version
 from provision.doctor import Finding, examine, summary
 from provision.host import namespaces
 from tests.machine import require_root
@@ -48,6 +49,24 @@ def test_doctor_reports_the_namespaces_of_other_clusters(tmp_path: Path) -> None
     # `fab doctor` removes its temporary namespaces. Poll, in case another test is running the
     # same command.
     poll(lambda: not any("fl-doctor-" in name for name in namespaces.existing()))
+
+
+def test_doctor_shows_the_version_of_the_controller_and_of_each_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = {"name": unique_name(), "connection": "loopback", "hosts": 3}
+    inventory = write_inventory(tmp_path / "inventory.toml", {"cluster": cluster}).inventory
+    monkeypatch.setattr(type(inventory), "folder", lambda _, host: str(tmp_path / host.name))
+    for host, installed in zip(inventory.hosts, (version(), "0.1.0"), strict=False):
+        site = Path(inventory.folder(host), "env/lib/python3.11/site-packages")
+        (site / f"faultline-{installed}.dist-info").mkdir(parents=True)
+
+    findings = [finding for finding in examine(inventory) if "version" in finding.subject]
+    first, warning, fix, *_ = summary(findings)
+    assert first == f"version  controller {version()}, h1 {version()}, h2 0.1.0, h3 not provisioned"
+    assert [finding.level for finding in findings] == ["ok", "ok", "warning", "ok"]
+    assert "h2" in warning
+    assert "fab provision" in fix
 
 
 def test_fab_doctor_prints_problems_before_warnings() -> None:
@@ -92,6 +111,8 @@ def test_doctor_examines_each_ssh_host(over_ssh: TestCluster) -> None:
     assert any(f["subject"] == "h1 leftover" and str(leftover) in f["text"] for f in findings)
     assert str(unrelated) not in str(findings)
 
+    texts = {f["subject"]: f["text"] for f in findings}
+    assert (texts["h1 version"], texts["h2 version"]) == ("not provisioned", "unknown")
     (problem,) = [f for f in findings if f["subject"] == "h2 ssh"]
     assert "port 1" in problem["text"]
     (faults,) = [f for f in findings if f["subject"] == "faults"]
