@@ -65,7 +65,7 @@ function showCharts(allPoints, status) {
     shapes.push({
       type: "line", x0: date(at), x1: date(at), yref: "paper", y0: 0, y1: 0.86,
       line: {color: "gray", width: 1.5, dash: "dot"},
-      label: {text: `${leader}, term ${term}`, textangle: -90, xanchor: "left", yanchor: "middle", font: {size: 10}},
+      label: {text: `${leader}, term ${term}`, textangle: -90, font: {size: 10}},
     });
   }
   const line = (name, value) => ({name, x, y: points.map((one) => value(one) ?? null)});
