@@ -14,13 +14,14 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 from cgroups import dispositions
 from faultline.grader.course_environment import Environment
 from faultline.grader.sandbox.sandbox_messages import ON_HOSTS, Outcome, Task
 from faultline_common.reporting.exit_codes import CommandError
-from provision.build.cache import PACKAGES
+from provision.build.cache import DATA, PACKAGES
 from provision.own_namespaces import is_only_user
 
 #: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
@@ -129,6 +130,8 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
         for parent in [*Path(target).parents][-2::-1]:
             command += ["--perms", "0755", "--dir", str(parent)]  # the default mode is root-only
         command += ["--ro-bind", source, target]
+        for folder in _solutions(source, target):
+            command += ["--tmpfs", folder, "--remount-ro", folder]
     programs = [Path(program).parent for program in (environment.python, environment.server)]
     variables = {
         "HOME": "/home/student",
@@ -144,6 +147,18 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
     for name, value in variables.items():
         command += ["--setenv", name, value]
     return command
+
+
+def _solutions(source: str, target: str) -> Iterator[str]:
+    """Yield the paths at which mounting ``source`` would reveal the labs' reference solutions.
+
+    An installed faultline keeps them in its Python environment, and a checkout may be under /usr.
+    """
+    mounted = Path(source).resolve()
+    for prefix in {"", sys.pycache_prefix or ""}:  # bytecode can be imported too
+        labs = Path(f"{prefix}{DATA}/labs").resolve()
+        if labs.is_dir() and mounted in labs.parents:
+            yield str(target / labs.relative_to(mounted))
 
 
 def _bytecode() -> dict[str, str]:

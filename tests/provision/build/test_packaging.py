@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
 import subprocess
 import sys
@@ -14,6 +16,8 @@ import pytest
 
 from provision.build.cache import PACKAGES, version
 from tests.environments import preinstall
+from tests.large import large
+from tests.machine import require_root
 from tests.netns import netns_cluster
 from tests.provision.support import MINIMAL, wait_for_programs
 
@@ -28,6 +32,15 @@ for package in map(importlib.import_module, sys.argv[1:]):
     for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
+"""
+#: A script that runs the client.py in the current directory in the grader's sandbox.
+IN_SANDBOX = f"""
+from pathlib import Path
+from faultline.grader import bubblewrap, course_environment
+from faultline.grader.sandbox.sandbox_messages import Task
+task = Task("none", "/data/*", 60, user=60578, keep_client=True)
+environment = course_environment.prepare({sys.executable!r})
+print(bubblewrap.run(Path.cwd(), Path.cwd() / "data", task, environment).output)
 """
 
 
@@ -90,6 +103,15 @@ def test_the_wheel_builds_without_warnings_from_setuptools(wheel: Path) -> None:
     assert not [line for line in lines if "Warning:" in line]
 
 
+@pytest.mark.parametrize(("required", "code"), [("", 0), ("1", 1)])
+def test_a_build_without_a_compiler_fails_only_if_the_extensions_are_required(
+    tmp_path: Path, required: str, code: int
+) -> None:
+    command = [sys.executable, "setup.py", "build_ext", "-b", tmp_path, "-t", tmp_path]
+    variables = os.environ | {"CC": "false", "FAULTLINE_REQUIRE_C": required}
+    assert subprocess.run(command, cwd=PACKAGES, env=variables, check=False).returncode == code
+
+
 def test_templates_are_found_if_faultline_is_imported_from_another_environment(
     site: Path, tmp_path: Path
 ) -> None:
@@ -108,8 +130,26 @@ def test_every_installed_module_can_be_imported(site: Path, tmp_path: Path) -> N
     run(site.parents[2] / "bin/python", "-c", IMPORT_ALL, *FOLDERS, cwd=tmp_path)
 
 
-def test_the_installed_package_can_run_a_job_with_the_c_kernel(site: Path, tmp_path: Path):
-    program = (str(site.parents[2] / "bin/faultline"),)
+@pytest.mark.needs("bubblewrap")
+def test_a_submission_cannot_read_the_installed_reference_solutions(site: Path, tmp_path: Path):
+    require_root()
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/a.txt").write_text("one")
+    paths = [str(site / DATA / name) for name in ("fabfile.py", "labs/reference/worker.py")]
+    assert all(map(os.path.exists, paths))
+    (tmp_path / "client.py").write_text(f"import os; print([*map(os.path.exists, {paths})])")
+    assert "[True, False]" in run(site.parents[2] / "bin/python", "-c", IN_SANDBOX, cwd=tmp_path)
+
+
+def without_compiler(site: Path, folder: Path) -> tuple[str, ...]:
+    """Return a command that runs the installed `faultline`, with a C compiler that always fails."""
+    (folder / "cc").symlink_to("/bin/false")
+    path = f"PATH={folder}:{os.environ['PATH']}"
+    return ("env", path, "CC=false", str(site.parents[2] / "bin/faultline"))
+
+
+def test_the_installed_package_uses_the_c_kernel_without_a_compiler(site: Path, tmp_path: Path):
+    program = without_compiler(site, tmp_path)
     with netns_cluster(tmp_path, hosts=1, redis={"replication": "single"}, **MINIMAL) as cluster:
         installed = replace(cluster, checkout=tmp_path, program=program)
         preinstall(installed.inventory)
@@ -118,3 +158,14 @@ def test_the_installed_package_can_run_a_job_with_the_c_kernel(site: Path, tmp_p
         assert result["complete"]
         wait_for_programs(cluster)
         assert cluster.json("status")["hosts"]["h1"]["kernel"] == "c"
+
+
+@large
+def test_the_installed_package_runs_the_six_commands_in_the_readme(site: Path, tmp_path: Path):
+    commands = re.findall(r"^    fab (.+?) +#", (PACKAGES / "README.md").read_text(), re.MULTILINE)
+    (empty := tmp_path / "empty").mkdir()
+    with netns_cluster(tmp_path) as cluster:
+        installed = replace(cluster, checkout=empty, program=without_compiler(site, tmp_path))
+        printed = [installed.fab(*command.split()).stdout for command in commands[:6]]
+    assert commands[5] == "read-repair"
+    assert "after" in printed[5]
