@@ -30,7 +30,7 @@ def test_installed_files_reach_ssh_hosts_before_any_server_is_stopped(
         (cache() / name).mkdir(parents=True, exist_ok=True)
         (own_cache / name).symlink_to(cache() / name)
     monkeypatch.setenv("XDG_CACHE_HOME", str(own_cache.parent))
-    with ssh_cluster(tmp_path, workers={"per_host": 1}) as cluster:
+    with ssh_cluster(tmp_path, workers={"per_host": 1}, job={"shared_files": True}) as cluster:
         cluster.fab("provision")
         tls.count_once(cluster, folder, "earlier")
         programs = cluster.programs("h1")

@@ -156,3 +156,46 @@ def test_a_node_rejoins_the_cluster_after_losing_its_disk(raft: RaftCluster, wor
     raft.submit("again", words[0], SPLIT_BYTES)
     assert_exact_counts(raft, "again", words)
     assert raft_admin.load(config.load(node.config_path), SECONDS)["changed"] is False
+
+
+def test_a_deposed_leader_is_not_reported_as_the_leader(raft: RaftCluster) -> None:
+    first = leader(raft)
+    replica = raft.replica("admin")
+    replica.server()
+    read = replica.nodes.leader.exists
+
+    def read_and_step_down(*names: str) -> None:
+        read(*names)
+        raft.client(first.name).execute_command("RAFT.TRANSFER_LEADER")
+
+    replica.nodes.leader.exists = read_and_step_down
+    assert replica.server()["raft"]["leader"] != first.name
+    replica.close()
+
+
+def test_nodes_recover_from_a_snapshot_after_the_log_is_compacted(
+    raft: RaftCluster, words: Words
+) -> None:
+    first = leader(raft)
+    behind, other = (node for node in raft.nodes if node is not first)
+    behind.kill_redis()
+    raft.submit("compacted", words[0], SPLIT_BYTES)
+    assert_exact_counts(raft, "compacted", words)
+    for node in (first, other):
+        raft.client(node.name).execute_command("RAFT.DEBUG", "COMPACT")
+
+    # The entries that this node missed are gone, so it needs the leader's snapshot.
+    behind.start_redis()
+    eventually((behind.folder / "raft.rdb").exists, "the snapshot has arrived")
+    wait_until_healthy(raft)
+    for node in raft.nodes:
+        node.kill_redis()
+    for node in raft.nodes:
+        node.start_redis()
+    wait_until_healthy(raft)
+    for node in raft.nodes:
+        libraries = raft.client(node.name).execute_command("RAFT.DEBUG", "EXEC", "FUNCTION", "LIST")
+        assert b"wc" in libraries[0]
+    assert raft.counts("compacted")[0] == words[1]
+    raft.submit("afterwards", words[0], SPLIT_BYTES)
+    assert_exact_counts(raft, "afterwards", words)

@@ -126,10 +126,16 @@ class RaftReplica(Replica):
 
     def server(self) -> dict[str, Any]:
         """Return the leader's INFO output, with the result of ``Nodes.cluster`` under "raft"."""
-        # Find the leader first, because followers also respond to INFO.
-        self.client.exists(keys.REGISTRY)
-        raft: Any = self.client.info("raft")
-        return super().server() | {"role": "leader", "raft": self.nodes.cluster(raft)}
+        cluster = self._guard(self._describe_cluster)
+        return super().server() | {"role": "leader", "raft": cluster}
+
+    def _describe_cluster(self) -> dict[str, Any]:
+        # Every node responds to INFO, but only a leader with a majority can serve a read.
+        self.nodes.leader.exists(keys.REGISTRY)
+        info: Any = self.nodes.leader.info("raft")
+        if info["raft_role"] != "leader":  # it has just been deposed
+            raise redis.ResponseError("NOTLEADER")
+        return self.nodes.cluster(info)
 
     def close(self) -> None:
         super().close()
