@@ -62,9 +62,7 @@ def check_ports(
         failures[(link.target if link.target.name in tallies else link.source).name][link] = error
     for name, errors in failures.items():
         text, earlier = _message(errors), tallies[name].error
-        reporter.step(name, "firewall")
         reporter.fail(name, text)
-        reporter.step(name, "")
         # This comes first because it may explain an earlier error, such as a replica's timeout.
         tallies[name].error = f"{text}\n{earlier}".strip()
     if survey.untested and not any(tally.failed for tally in tallies.values()):

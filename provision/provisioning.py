@@ -142,7 +142,6 @@ def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
             plan.report_change(host, "create the namespace")
         else:
             plan.reporter.counts[host.name].ok += 1
-        plan.reporter.step(host.name, "")
 
 
 def _update_hosts(plan: Plan, selected: list[Host]) -> None:
@@ -302,8 +301,6 @@ def _await_programs(plan: Plan, updated: list[Host]) -> None:
             reporter.event(host.name, "begin", texts[host])
         else:
             tally.ok += 1
-            reporter.step(host.name, "your programs" if programs else "")
-            reporter.step(host.name, "")
     hosts = [] if plan.options.check else texts
     starting = {host: [one.name for one in inventory.programs_of(host)] for host in hosts}
     errors = start_order.release(plan.cluster, starting, reporter.note)
@@ -321,7 +318,6 @@ def _await_programs(plan: Plan, updated: list[Host]) -> None:
             reporter.fail(host.name, f"Could not {text}: {failure}")
         else:
             plan.report_change(host, text)
-        reporter.step(host.name, "")
 
 
 def _note_missing_isolation(plan: Plan, hosts: list[Host]) -> None:

@@ -117,7 +117,6 @@ def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
         }
         faulty = {one["target"] for one in plan.facts[host.name].faults if not one["keeps_down"]}
         deadline = time.monotonic() + inventory.cluster.ready_seconds
-        reporter.step(host.name, "workers")
         reporter.event(host.name, "begin", "starting the workers")
         while True:
             found = cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
@@ -136,5 +135,3 @@ def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
 
     changed = [h for h in hosts if inventory.cluster.counting and reporter.counts[h.name].changed]
     reporter.successes(cluster.each(wait, changed))
-    for host in changed:
-        reporter.step(host.name, "")

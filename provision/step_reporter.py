@@ -111,7 +111,7 @@ class Reporter:
         )
 
     def step(self, host: str, name: str) -> None:
-        """Record that a host has started the step `name`. Pass "" if no step is in progress."""
+        """Record that a host has started the step `name`."""
         self.steps[host] = name
 
     def event(

@@ -221,7 +221,6 @@ class Results:
         awaited = servers if must_succeed else new
 
         def catch_up(host: Host) -> None:
-            self._reporter.step(host.name, "results")
             if problem := self._catch_up(host, host in new, host in awaited):
                 text = f"has not caught up. {problem} Fix the cause, and run `fab provision` again."
                 if host in awaited:
@@ -230,8 +229,6 @@ class Results:
 
         behind = [host for host in servers if host in awaited or self._lacking(host)]
         self._reporter.successes(self._cluster.each(catch_up, behind))
-        for host in behind:
-            self._reporter.step(host.name, "")
 
     def await_publication(self) -> None:
         """Wait until the hosts that have caught up have published the results."""

@@ -57,7 +57,7 @@ class NoOp:
 
 @dataclass(frozen=True)
 class StepHeading(NoOp):
-    """The start of a new step. All actions in a step share one row of the progress table."""
+    """The start of a new step. A summary of changes names the step instead of its actions."""
 
 
 @dataclass(frozen=True)

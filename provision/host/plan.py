@@ -115,7 +115,6 @@ class Plan:
                 facts = self.gather(host)
             elif todo:
                 facts = replace(facts, pending=facts.pending | restarts, stale=True)
-        self.reporter.step(host.name, "")
 
     def _perform(self, host: Host, action: Command | WriteFile) -> None:
         connector = self.cluster.connector(host)
