@@ -176,7 +176,10 @@ def impossible_counts(history: Sequence[Operation]) -> Check:
 def wrong_results(history: Sequence[Operation]) -> Check:
     check = Check()
     answers = {operation.of: operation.value for operation in _succeeded(history, "verify")}
-    for job in dict.fromkeys(start.of for start in _tried(history, "start")):
+    # A job that was refused has no results, unless a client has seen some.
+    refused = {one.of for one in _succeeded(history, "refused")}
+    refused -= {read.of for read in _succeeded(history, "read")}
+    for job in dict.fromkeys(one.of for one in _tried(history, "start") if one.of not in refused):
         answer = answers.get(job, {"verdict": UNKNOWN})
         reason = answer.get("reason") or answer.get("error", {}).get("message")
         if answer["verdict"] == UNKNOWN:

@@ -177,6 +177,7 @@ class ChaosRun:
                 fault.result()
             self._heal()
             nemesis.finish()
+            work.drop_refused()
             for number, job in enumerate(work.jobs, 1):
                 self._show(f"verifying job {number} of {len(work.jobs)}")
                 work.prove(job)

@@ -197,6 +197,19 @@ class Work:
         with self._history.operation("work", NONE, ""):
             time.sleep(seconds)
 
+    def drop_refused(self) -> None:
+        """Record and forget the jobs that a fault kept from starting, since they have no results.
+
+        A command that failed may still have started its job, so this asks the healed cluster.
+        """
+        if not self._not_begun or self._workload == "map-reduce":  # it can also fail halfway
+            return
+        with suppress(Error):  # an unreachable host may have the job
+            existing = {job["name"] for job in self._cluster.jobs()["jobs"]}
+            for job in sorted(self._not_begun.keys() - existing):
+                with self._history.operation("work", "refused", job, self._not_begun[job]):
+                    self.jobs.remove(job)
+
     def prove(self, job: str) -> None:
         """Wait for a job to finish if it is still running, then verify every count."""
         with self._history.operation("work", "end", job) as outcome:

@@ -83,6 +83,16 @@ def test_losing_splits_is_not_a_violation_if_redis_was_killed() -> None:
     assert judge(run(*READS, KILLED, snapshot(4, "h1", "80"), FINAL))["verdict"] == "valid"
 
 
+def test_a_refused_job_needs_no_results_unless_a_client_saw_some() -> None:
+    refused = [
+        Operation("work", "start", "other", 2, 3, UNKNOWN, "no leader"),
+        Operation("work", "refused", "other", 7, 7, OK, "no leader"),
+    ]
+    assert judge(run(*READS, *refused, FINAL))["verdict"] == "valid"
+    seen = snapshot(4, "h1", "80", job="other")
+    assert judge(run(*READS, *refused, seen, FINAL))["verdict"] == "unknown"
+
+
 def test_counts_may_shrink_after_a_retraction() -> None:
     retracted = Operation("work", "revise", "j", 2, 3, OK, SHRINKS)
     assert not violations(run(snapshot(1, "h1", "80", the=6), retracted, FINAL))
