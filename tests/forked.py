@@ -70,10 +70,13 @@ def run(command: Sequence[str], folder: Path, seconds: float) -> subprocess.Comp
         work = (list(command), str(folder), dict(os.environ), str(out), str(err))
         process = _context.Process(target=_fab, args=work)
         process.start()
-        process.join(seconds)
-        if process.exitcode is None:
+        try:
+            process.join(seconds)
+            is_late = process.exitcode is None
+        finally:  # if the test times out, the command must not keep holding its cluster's lock
             process.kill()
             process.join()
+        if is_late:
             raise subprocess.TimeoutExpired(command, seconds, out.read_text(), err.read_text())
         return subprocess.CompletedProcess(
             command, process.exitcode, out.read_text(), err.read_text()

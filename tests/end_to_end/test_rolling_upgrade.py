@@ -23,6 +23,7 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.timeout(1500)
 def test_a_stream_keeps_counting_and_stays_exact_during_an_upgrade(cluster, folder, tmp_path):
     files = write_texts(folder, a="all a", b="all b", c="all c")
 
