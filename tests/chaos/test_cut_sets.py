@@ -20,9 +20,11 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline_common.reporting.printer import code_of
 from tests import forked
+from tests.end_to_end.support import holding, host_names
+from tests.faults.network.test_partition_job import has_recorded_progress_since_a_partition
 from tests.large import large
 from tests.machine import require_root
-from tests.netns import CHECKOUT, poll, unique_name
+from tests.netns import CHECKOUT, TestCluster, poll, unique_name
 
 SECONDS = 300
 
@@ -53,6 +55,14 @@ def test_a_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) ->
     name, page = unique_name(), tmp_path / "cuts.md"
     links = "h1:h2,h1:h3,h2:h1,h3:h1"
     process = start("--links", links, "--name", name, "--json", "--report", str(page))
+    poll(lambda: leftovers(name))
+    inventories = Path("/var/tmp").glob("faultline-*/inventory.toml")
+    cluster = TestCluster(next(path for path in inventories if name in path.read_text()))
+    poll(lambda: all((cluster.folder(host) / "jobs").exists() for host in host_names(cluster)))
+    # Let each worker commit only one batch, so that the job cannot finish before the partition.
+    with holding(cluster, "after-commit") as holds:
+        poll(lambda: holds[0].pids, SECONDS)
+        poll(lambda: has_recorded_progress_since_a_partition(cluster, after=0))
     out, err = process.communicate(timeout=SECONDS)
     assert process.returncode == 0, err
     answer = json.loads(out)

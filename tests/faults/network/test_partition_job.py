@@ -101,23 +101,24 @@ def test_a_job_keeps_counting_correctly_during_every_kind_of_partition(cluster, 
     assert (again["missing"], again["copied"]) == (0, 0)
 
 
+def has_recorded_progress_since_a_partition(cluster, after):
+    faults = run(cluster, "faults --last 1h")["faults"]
+    cuts = [f["began"] for f in faults if f["fault"] == "partition" and f["began"] > after]
+    files = cluster.folder("h1").glob("jobs/chaos-*/samples.jsonl")
+    return cuts and any(file.stat().st_mtime > max(cuts) + 1 for file in files)
+
+
 def test_the_cut_sets_script_runs_a_trial_on_an_existing_cluster(cluster, tmp_path):
     options = ["--links", "h2:h3", "--inventory", cluster.path, "--report", tmp_path / "cuts.md"]
     command = [sys.executable, "scripts/cut_sets", *options, "--json"]
     began = time.time()
-
-    def has_recorded_progress_since_the_partition():
-        faults = run(cluster, "faults --last 1h")["faults"]
-        cuts = [f["began"] for f in faults if f["fault"] == "partition" and f["began"] > began]
-        files = cluster.folder("h1").glob("jobs/chaos-*/samples.jsonl")
-        return cuts and any(file.stat().st_mtime > max(cuts) + 1 for file in files)
 
     # Let each worker commit only one batch, so that the job cannot finish before the partition.
     with ThreadPoolExecutor(1) as background, holding(cluster, "after-commit"):
         script = background.submit(
             subprocess.run, command, cwd=CHECKOUT, capture_output=True, text=True, check=False
         )
-        poll(lambda: script.done() or has_recorded_progress_since_the_partition())
+        poll(lambda: script.done() or has_recorded_progress_since_a_partition(cluster, began))
     done = script.result()
     assert done.returncode == 0, done.stderr
     answer = json.loads(done.stdout)
