@@ -89,6 +89,9 @@ def run(
                 if stop is not None and stop.is_set():
                     raise CannotFuzz(f"{fuzzer.name} was stopped.")
                 if deadline is not None and now > deadline:
+                    # libFuzzer ignores its time limit until it has tried every saved input.
+                    if b"INITED" not in log.read_bytes():
+                        return _outcome(log, None)
                     raise CannotFuzz(f"{fuzzer.name} timed out: {_tail(log)}")
         finally:
             process.kill()

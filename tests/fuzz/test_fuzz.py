@@ -87,3 +87,12 @@ def test_a_fuzzer_ignores_the_findings_of_other_fuzzers_in_a_shared_folder(tmp_p
     fuzzer.chmod(0o755)
     outcome = run(fuzzer, [tmp_path / "corpus"], tmp_path / "findings", log=tmp_path / "log")
     assert outcome.finding is None
+
+
+def test_running_out_of_time_during_the_saved_inputs_is_not_an_error(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("tests.fuzz.run.GRACE_SECONDS", 0)
+    fuzzer = tmp_path / "slow"
+    fuzzer.write_text("#!/bin/sh\nexec sleep 600\n")
+    fuzzer.chmod(0o755)
+    outcome = run(fuzzer, [tmp_path / "in"], tmp_path / "findings", log=tmp_path / "log", seconds=1)
+    assert outcome.finding is None
