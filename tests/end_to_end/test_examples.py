@@ -135,6 +135,7 @@ def test_the_shop_charges_twice_only_without_an_idempotency_key(tmp_path):
     assert "= 1 failed, 2 passed" in output
 
 
+@large
 def test_only_a_power_cut_reveals_a_missing_fsync(tmp_path):
     require_disks()
     output = run_example("fsync", tmp_path, timeline=True)

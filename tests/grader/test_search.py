@@ -158,7 +158,8 @@ def details(graded):
     return f"{graded.verdict}\n{story(graded)}\n{graded.outcome.output}"
 
 
-@pytest.mark.parametrize("name", all_but(STYLES, "globals-fork-and-bare-except"))
+@large
+@pytest.mark.parametrize("name", STYLES)
 def test_a_correct_solution_passes_in_any_style(search, name):
     graded = search(STYLES[name])
     assert graded.verdict.result == "correct", details(graded)

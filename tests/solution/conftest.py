@@ -1,4 +1,3 @@
-import shutil
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -6,6 +5,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from faultline.solution.tweets import make_data
+from tests.grader.planted import copy_with_edits
 from tests.netns import CHECKOUT, netns_cluster
 
 #: The inventories of the clusters whose hosts may still run an edited solution.
@@ -13,10 +13,10 @@ PROVISIONED_WITH_EDITS: set[Path] = set()
 
 
 @contextmanager
-def solution_cluster(folder, source, lab):
+def solution_cluster(folder, source, edits=(), **settings):
     """Yield a provisioned cluster that runs a copy of one of the solutions in labs/."""
-    shutil.copytree(CHECKOUT / "labs" / source, folder, dirs_exist_ok=True)
-    with netns_cluster(folder, solution={"lab": lab}, workers={"per_host": 1}) as cluster:
+    folder = copy_with_edits(CHECKOUT / "labs" / source, folder / "solution", edits)
+    with netns_cluster(folder, solution=settings, workers={"per_host": 1}) as cluster:
         cluster.fab("provision")
         yield cluster
 

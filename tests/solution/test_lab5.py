@@ -5,6 +5,7 @@ import pytest
 import faultline
 from provision.agent.solution import AskDriver
 from provision.connect.hosts import Hosts
+from tests.grader.planted import NO_PANDAS
 from tests.large import large
 from tests.netns import poll
 from tests.solution.conftest import PROVISIONED_WITH_EDITS, edited, solution_cluster
@@ -19,7 +20,9 @@ READ = "        total = Counter()\n"
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory):
-    with solution_cluster(tmp_path_factory.mktemp("lab5"), "lab5/reference", 5) as cluster:
+    """These tests restart the solution many times, so it avoids the slow import of pandas."""
+    folder, pip = tmp_path_factory.mktemp("lab5"), ["redis==4.6.0"]
+    with solution_cluster(folder, "lab5/reference", NO_PANDAS, lab=5, pip=pip) as cluster:
         yield cluster
 
 
@@ -71,17 +74,13 @@ def test_files_that_were_counted_twice_are_shown_although_the_replicas_agree(hos
         assert "h1 and h2 counted 002.csv, 005.csv" in hosts.call("verify", code=1)["reason"]
 
 
+@large
 @pytest.mark.parametrize(
     ("mistake", "lost", "reason"),
     [
         ("counts = {}", 9, "h1, h2 and h3 did not count 000.csv"),
-        pytest.param("counts.pop('nan', 0)", 0, "skips tweets that have no text", marks=large),
-        pytest.param(
-            "counts = {w: n for w, n in counts.items() if w == 'the'}",
-            9,
-            "drop or change",
-            marks=large,
-        ),
+        ("counts.pop('nan', 0)", 0, "skips tweets that have no text"),
+        ("counts = {w: n for w, n in counts.items() if w == 'the'}", 9, "drop or change"),
     ],
 )
 def test_a_job_with_wrong_counts_is_never_complete(hosts, tweets, mistake, lost, reason):
@@ -154,6 +153,7 @@ def test_provision_reports_code_that_cannot_be_imported(hosts):
         assert "restart" not in printed
 
 
+@large
 def test_the_sample_job_survives_kills_and_can_be_verified_while_it_runs(reference):
     reference.call("start-job")
     reference.call("kill-redis", "--host", "h3")
@@ -167,6 +167,7 @@ def test_the_sample_job_survives_kills_and_can_be_verified_while_it_runs(referen
         assert "paused" in reference.error("stream", "--rate", "1", "--duration", "1")
 
 
+@large
 def test_identical_files_are_verified_and_changed_files_are_not(reference, public):
     for name, text in (("a", "the ant"), ("b", "the ant"), ("c", "the cat")):
         (public / f"{name}.txt").write_text(text)

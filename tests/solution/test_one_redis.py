@@ -21,7 +21,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory):
-    with solution_cluster(tmp_path_factory.mktemp("labs"), "reference", 1) as cluster:
+    with solution_cluster(tmp_path_factory.mktemp("labs"), "reference", lab=1) as cluster:
         yield cluster
 
 
@@ -128,6 +128,7 @@ def test_a_result_that_was_never_saved_does_not_survive_a_crash(hosts, tweets):
     assert "saved in a checkpoint" in " ".join(lab.wrong)
 
 
+@large
 def test_an_experiment_names_the_code_and_answers_that_it_miscounts(hosts):
     worker = hosts.path.with_name("worker.py")
     worker.write_text(worker.read_text().replace('split(" ")', "lower().split()"))

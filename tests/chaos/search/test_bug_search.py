@@ -15,6 +15,7 @@ import pytest
 import redis
 
 import faultline
+from tests.large import large
 from tests.netns import CHECKOUT, netns_cluster, poll
 from tests.testing.user_pytest import PYTEST_COMMAND
 
@@ -215,6 +216,7 @@ def test_a_program_that_exits_is_a_finding_that_is_not_called_reproducible(proje
         project.cluster.check(run=verdict.run)
 
 
+@large
 def test_a_client_that_is_slow_to_reconnect_violates_availability(project):
     def client(history, host):
         store = connect(host)
