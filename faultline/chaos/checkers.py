@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from operator import attrgetter
@@ -83,17 +83,17 @@ def _faults(history: Sequence[Operation]) -> list[Operation]:
     return [one for one in history if one.process == "nemesis" and one.kind != "heal"]
 
 
-def _dots(value: dict[str, Any]) -> set[tuple[str, int]]:
-    """Return the splits that a client saw in one read, as (host, split number) pairs.
+def _missing(earlier: Operation, later: Operation) -> Iterator[tuple[str, int]]:
+    """Yield the splits that one read saw and another did not, as (host, split number) pairs.
 
-    ``value`` stores each host's split numbers as a hexadecimal bitmap.
+    A read stores each host's split numbers as a hexadecimal bitmap. These are compared as integers,
+    because a long stream has thousands of reads with many thousands of splits each.
     """
-    return {
-        (origin, number)
-        for origin, packed in value["dots"].items()
-        for number, bit in enumerate(f"{int(packed or '0', 16):0{4 * len(packed)}b}")
-        if bit == "1"
-    }
+    for origin, packed in earlier.value["dots"].items():
+        kept = later.value["dots"].get(origin, "")[: len(packed)].ljust(len(packed), "0")
+        if lost := int(packed or "0", 16) & ~int(kept or "0", 16):
+            bits = f"{lost:0{4 * len(packed)}b}"
+            yield from ((origin, number) for number, bit in enumerate(bits) if bit == "1")
 
 
 def lost_splits(history: Sequence[Operation]) -> Check:
@@ -109,13 +109,13 @@ def lost_splits(history: Sequence[Operation]) -> Check:
         if operation.result != OK
     ]
     for job in sorted(compared):
-        seen: dict[tuple[str, int], Operation] = {}
-        for read in (read for read in reads if read.of == job):
-            for dot in _dots(read.value):
-                seen.setdefault(dot, read)
         for final in (final for final in finals if final.of == job):
-            for origin, seq in sorted(seen.keys() - _dots(final.value)):
-                read = seen[origin, seq]
+            lost: dict[tuple[str, int], Operation] = {}
+            for read in (read for read in reads if read.of == job):
+                for dot in _missing(read, final):
+                    lost.setdefault(dot, read)
+            for origin, seq in sorted(lost):
+                read = lost[origin, seq]
                 check.add(
                     f"{job}: split {origin}/{seq} was counted at {read.ended:.1f} s on"
                     f" {read.process}, but is missing from the final result on {final.process}",
@@ -140,7 +140,7 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
             ):
                 continue
             check.seen += 1
-            if vanished := _dots(earlier.value) - _dots(read.value):
+            if vanished := list(_missing(earlier, read)):
                 origin, seq = min(vanished)
                 check.add(
                     f"{job}: {replica} had split {origin}/{seq} at {earlier.ended:.1f} s but"

@@ -83,6 +83,12 @@ def test_losing_splits_is_not_a_violation_if_redis_was_killed() -> None:
     assert judge(run(*READS, KILLED, snapshot(4, "h1", "80"), FINAL))["verdict"] == "valid"
 
 
+@pytest.mark.parametrize(("final", "lost"), [("c0", [8]), ("c080ff", []), ("", [0, 1, 8])])
+def test_reads_can_have_bitmaps_of_different_lengths(final: str, lost: list[int]) -> None:
+    history = run(snapshot(1, "h1", "c080"), snapshot(8, "h1", final, "final"))
+    assert re.findall(r"h1/(\d+)", " ".join(violations(history))) == list(map(str, lost))
+
+
 def test_a_refused_job_needs_no_results_unless_a_client_saw_some() -> None:
     refused = [
         Operation("work", "start", "other", 2, 3, UNKNOWN, "no leader"),
