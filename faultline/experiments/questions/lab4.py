@@ -39,11 +39,11 @@ def predates_raft(result: Result) -> bool:
     return used_sentinel and majority()["replication"] == "raft"
 
 
-def _system(redis: dict[str, Any]) -> str:
-    """Return a sentence that tells the reader whether the experiment answers for Raft."""
+def _servers(redis: dict[str, Any]) -> str:
+    """Describe the servers, so that the reader knows whether the answer is about Raft."""
     if redis["replication"] == "raft":
-        return "The three servers run RedisRaft."
-    return "The three servers use Sentinel, not Raft, until you run `fab install-raft`."
+        return "RedisRaft servers"
+    return "servers (with Sentinel instead of Raft, until you run `fab install-raft`)"
 
 
 @experiment("Lab 4", yes="right")
@@ -175,9 +175,9 @@ def synchronous(lab: LabCluster) -> Arms:
     servers = {"one server": {"replication": "single"}, f"three ({three['replication']})": three}
     _, of_three = servers
     lab.explain(
-        "Each commit is stored by three servers that share this machine's cores, and the worker "
-        "waits for two of them to acknowledge it. Small files need more commits for the same "
-        f"amount of text, so the workers wait more often. {_system(three)}",
+        f"Each commit is stored by three {_servers(three)} that share this machine's cores, and "
+        "the worker waits for two of them to acknowledge it. Small files need more commits for the "
+        "same amount of text, so the workers wait more often.",
         {f"large files, {of_three}": ratio(1, None), f"small files, {of_three}": HIGHER},
     )
     return [
@@ -193,9 +193,9 @@ def servers_killed(lab: LabCluster) -> Arms:
     """
     text, three = lab.long_text(), majority()
     lab.explain(
-        "Two of the three servers form a majority and can elect a new leader, but if only one "
-        "is left, commits wait for another server to restart. Any commit that was not stored is "
-        f"repeated. {_system(three)}"
+        f"Two of the three {_servers(three)} form a majority and can elect a new leader, but if "
+        "only one is left, commits wait for another server to restart. Any commit that was not "
+        "stored is repeated."
     )
 
     def count(*faults: str) -> float:
