@@ -34,7 +34,8 @@ def test_a_command_accepts_the_defaults_of_all_its_options(
         task.body(None, **given)
     assert ended.value.code == 2
     out, err = capsys.readouterr()
-    reasons = ("none.toml does not exist", "Specify --host", "--app is missing", "--runs")
+    required = ("Specify --host", "--app is missing", "--module is required")
+    reasons = ("none.toml does not exist", "--runs", *required)
     assert any(reason in err for reason in reasons)
     assert json.loads(out)["error"]["kind"] in ("inventory", "usage")
 
