@@ -28,13 +28,15 @@ def test_random_scenarios_find_a_bug_planted_in_the_retraction_code(tmp_path: Pa
     bug = next(bug for bug in mutants.LUA if bug.name.startswith("retracting a compacted"))
     workers = {"per_host": 1, "lease_seconds": 2}
     # Use only faults that do not restart Redis, because a restart would remove the planted bug.
-    options = ["--faults", "pause,kill-worker", "--duration", "4", "--interval", "1.5"]
+    options = ["--faults", "pause,kill-worker", "--interval", "1.5", "--no-shrink", "--json"]
     with netns_cluster(tmp_path, workers=workers, redis={"compact_after": 1}) as cluster:
         cluster.fab("provision")
         for host in host_names(cluster):
             admin(cluster, host).function_load(bug.source(), replace=True)
         for seed in range(1, MAX_RUNS + 1):
-            command = cluster.command("chaos", *options, "--no-shrink", f"--seed={seed}", "--json")
+            # The bug shows only if a job finishes, is compacted and is then updated. How long that
+            # takes depends on the machine, so each run is longer than the last.
+            command = cluster.command("chaos", *options, f"--seed={seed}", f"--duration={5 * seed}")
             done = subprocess.run(command, cwd=cluster.checkout, capture_output=True, check=False)
             findings = json.loads(done.stdout)["runs"][0]["findings"]
             if any(texts for checker, texts in findings.items() if checker != LEFTOVERS):
