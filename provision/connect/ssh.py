@@ -54,6 +54,11 @@ OPTIONS = {
 #: How many log lines to keep, and the prefixes of lines to omit from error messages.
 LOG_LINES = 200
 NOISE = ("debug", "OpenSSH_", "@")
+#: A directory that can hold a connection's files. ssh expands ControlPath, and passes the path of
+#: its configuration to a shell, unquoted, when it uses a jump host. A socket's path is limited to
+#: 103 bytes on macOS, of which our names take 30, and ssh's temporary suffix takes 17.
+USABLE_FOLDER = re.compile(r"[A-Za-z0-9_./+-]{1,56}")
+FALLBACK_FOLDERS = ("/tmp", "/var/tmp")  # noqa: S108 - we create a private directory in them
 
 # FIRST runs on the master connection. It prints the OS name if the host is unsupported (GUARD needs
 # bash, and our wheels need glibc), and then echoes its input.
@@ -93,7 +98,7 @@ GUARDED = ["setsid", "-w", "bash", "-c", GUARD]
 
 
 class SshConnector(Connector):
-    def __init__(self, host: Host, known_hosts: Path) -> None:
+    def __init__(self, host: Host, known_hosts: Path | None) -> None:
         super().__init__(host)
         self._known_hosts = known_hosts
         self._connection: _Connection | None = None
@@ -165,14 +170,20 @@ class SshConnector(Connector):
         )
 
     def _host_key(self, message: str, fingerprint: str) -> str:
-        path = self._known_hosts
-        accept = f"{ssh_config.login_command(self.host, path)} true"
-        if " host key is known for " in message:
+        files = ssh_config.key_files(self.host, self._known_hosts)
+        login = ssh_config.login_command(
+            self.host, self._known_hosts, "-oStrictHostKeyChecking=ask"
+        )
+        accept = f"{login} true"
+        if "is marked as revoked" in message:
+            revoking = [str(path) for path in files.all if ssh_config.revoked_keys([path])]
+            source = " or ".join(revoking) or "the output of KnownHostsCommand"
             return (
-                f"The host key {fingerprint} is not in {path}. Verify the fingerprint by running"
-                " `ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub` on the host's console, then"
-                f" accept it with `{accept}`."
+                f"The host key {fingerprint} is marked as revoked in {source}. Give the host a new"
+                " key, and verify its fingerprint before you accept it."
             )
+        if " host key is known for " in message:
+            return _explain_unknown_key(fingerprint, files, accept)
         other = re.search(r"Offending .* in (.*)", message)
         remove = re.search(r"ssh-keygen .* -R .*", message)
         if other and remove:
@@ -261,6 +272,23 @@ class SshConnector(Connector):
             connection.close()
 
 
+def _explain_unknown_key(fingerprint: str, files: ssh_config.KeyFiles, accept: str) -> str:
+    verify = (
+        "Verify the fingerprint by running `ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub` on the"
+        " host's console"
+    )
+    if not files.user or files.user[0] == Path(os.devnull):
+        return (
+            f"The host key {fingerprint} is unknown, and UserKnownHostsFile in ssh_config discards"
+            f" new keys. {verify}, then save the key with `ssh-keyscan ADDRESS >> FILE` and set"
+            ' known_hosts = "FILE" under [cluster].'
+        )
+    paths = " or ".join(map(str, files.user))
+    return (
+        f"The host key {fingerprint} is not in {paths}. {verify}, then accept it with `{accept}`."
+    )
+
+
 class _Connection:
     """A background SSH master connection, shared by all commands on one host.
 
@@ -268,14 +296,12 @@ class _Connection:
     interrupt it.
     """
 
-    def __init__(self, host: Host, known_hosts: Path) -> None:
-        self._folder = tempfile.TemporaryDirectory(prefix="faultline-ssh-")
+    def __init__(self, host: Host, known_hosts: Path | None) -> None:
+        self._folder = _private_folder()
         folder = Path(self._folder.name)
         (folder / "config").write_bytes(os.fsencode(ssh_config.config()))
-        (folder / "revoked").write_text(ssh_config.revoked_keys(known_hosts), "utf-8")
-        files = " ".join(map(ssh_config.file_option, (known_hosts, folder / "revoked")))
         socket = f"-oControlPath={folder}/socket"
-        settings = OPTIONS | {"UserKnownHostsFile": files, "ControlMaster": "yes"}
+        settings = OPTIONS | _host_key_options(host, known_hosts, folder) | {"ControlMaster": "yes"}
         words = ssh_config.options(host)
         words += [*(f"-o{key}={value}" for key, value in settings.items()), socket]
         first = f"sh -c {shlex.quote(FIRST)}"
@@ -326,6 +352,36 @@ class _Connection:
     def close(self) -> None:
         kill(self._process)
         self._folder.cleanup()
+
+
+def _private_folder() -> tempfile.TemporaryDirectory[str]:
+    """Create a directory for a connection's files, in TMPDIR if ssh can use that path."""
+    for parent in (tempfile.gettempdir(), *FALLBACK_FOLDERS):
+        if USABLE_FOLDER.fullmatch(parent):
+            with suppress(OSError):
+                return tempfile.TemporaryDirectory(prefix="faultline-ssh-", dir=parent)
+    raise ConnectionFailed(
+        f"Cannot create a socket for ssh in {tempfile.gettempdir()} or /tmp. Set TMPDIR to a"
+        " writable directory with a short path that has no spaces or special characters."
+    )
+
+
+def _host_key_options(host: Host, known_hosts: Path | None, folder: Path) -> dict[str, str]:
+    """Return the options that override ssh_config's known_hosts files. Usually, there are none.
+
+    ssh rejects a revoked key only for the host names and ports that are listed with it, so this
+    adds a file in `folder` that revokes the same keys for every host.
+    """
+    options = {}
+    if known_hosts:
+        options["UserKnownHostsFile"] = ssh_config.file_option(known_hosts)
+    files = ssh_config.key_files(host, known_hosts)
+    if keys := ssh_config.revoked_keys(files.all):
+        revoked = folder / "revoked"
+        revoked.write_text("".join(f"@revoked * {key}\n" for key in keys), "utf-8")
+        paths = [ssh_config.quoted(str(path)) for path in (*files.system, revoked)]
+        options["GlobalKnownHostsFile"] = " ".join(paths)
+    return options
 
 
 @contextmanager

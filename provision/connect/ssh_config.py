@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import pwd
+import re
 import shlex
 import subprocess
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
@@ -13,13 +17,35 @@ from pathlib import Path
 from provision.inventory.schema import Host
 
 SECONDS = 30
-GLOBAL_KNOWN_HOSTS = (Path("/etc/ssh/ssh_known_hosts"), Path("/etc/ssh/ssh_known_hosts2"))
 
 
 def config() -> str:
     """Return an ssh_config that includes the standard files and makes root the default user."""
-    home = Path.home()
-    return f'Include "{home}/.ssh/config"\nInclude /etc/ssh/ssh_config\nMatch all\nUser root\n'
+    lines = [
+        f"Include {_include_pattern(Path.home() / '.ssh/config')}",
+        "Include /etc/ssh/ssh_config",
+        "Match all",
+        "User root",
+    ]
+    if _is_home_overridden():
+        in_home = file_option(Path.home() / ".ssh/known_hosts")
+        lines.append(f"UserKnownHostsFile {in_home} ~/.ssh/known_hosts ~/.ssh/known_hosts2")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _is_home_overridden() -> bool:
+    """Return True if $HOME, which faultline follows, is not where ssh looks for its files."""
+    try:
+        return Path.home() != Path(pwd.getpwuid(os.getuid()).pw_dir)
+    except KeyError:  # ssh refuses to run for an unknown user, and says so
+        return False
+
+
+def _include_pattern(path: Path) -> str:
+    """Return an argument for Include that matches only `path`."""
+    pattern = glob.escape(str(path)).replace("\\", "\\\\")
+    # Only newer versions of OpenSSH expand % and ${ here. These patterns work with all versions.
+    return quoted(pattern.replace("%", "[%%]").replace("$", "[$]"))
 
 
 def options(host: Host) -> list[str]:
@@ -34,39 +60,75 @@ def options(host: Host) -> list[str]:
     return [f"-o{key}={value}" for key, value in settings.items() if value]
 
 
+def quoted(word: str) -> str:
+    """Quote one argument of an SSH option, if ssh would otherwise split or unescape it."""
+    if not re.search(r"""[\s'"\\]""", word):
+        return word
+    escaped = word.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'
+
+
 def file_option(path: str | Path) -> str:
     """Format a path for an option that ssh splits at spaces and searches for % tokens."""
-    text = str(Path(path).absolute()).replace("%", "%%")
-    return f'"{text}"' if " " in text or "'" in text else text
+    return quoted(str(Path(path).absolute()).replace("%", "%%"))
 
 
-def login_command(host: Host, known_hosts: Path, *flags: str) -> str:
+def login_command(host: Host, known_hosts: Path | None, *flags: str) -> str:
     """Return an `ssh` command that a user can type in any directory to log in as faultline does.
 
     Raises ValueError if OpenSSH rejects the host's settings.
     """
     words = ["ssh", *flags]
-    # ssh finds its configuration through the user database, whereas `config` follows $HOME.
-    own = Path.home() / ".ssh/config"
-    if own.is_file() and Path.home() != Path(pwd.getpwuid(os.getuid()).pw_dir):
-        words += ["-F", str(own)]
+    user_config = Path.home() / ".ssh/config"
+    if _is_home_overridden() and user_config.is_file():
+        words += ["-F", str(user_config)]
     words += options(replace(host, user=target(host).user))
-    words += [f"-oUserKnownHostsFile={file_option(known_hosts)}", "-oRemoteCommand=none"]
-    return shlex.join([*words, host.ssh_address])
+    if known_hosts or _is_home_overridden():
+        files = " ".join(map(file_option, key_files(host, known_hosts).user))
+        words.append(f"-oUserKnownHostsFile={files or 'none'}")
+    return shlex.join([*words, "-oRemoteCommand=none", host.ssh_address])
 
 
-def revoked_keys(known_hosts: Path) -> str:
-    """Return the @revoked entries from known_hosts, rewritten to match every host and port.
+@dataclass(frozen=True)
+class KeyFiles:
+    """The files in which ssh looks up a host's key. They need not exist."""
 
-    Otherwise, ssh would reject a revoked key only for the host names and ports listed with it.
+    #: The user's files. ssh adds the keys that the user accepts to the first one.
+    user: tuple[Path, ...]
+    system: tuple[Path, ...]
+
+    @property
+    def all(self) -> tuple[Path, ...]:
+        return self.user + self.system
+
+
+def key_files(host: Host, known_hosts: Path | None) -> KeyFiles:
+    """Return a host's known_hosts files. The inventory's file replaces the user's files.
+
+    Raises ValueError if OpenSSH rejects the host's settings.
     """
-    lines = [
-        line.split(maxsplit=2)
-        for path in (known_hosts, *GLOBAL_KNOWN_HOSTS)
-        if path.is_file()
-        for line in path.read_text("utf-8", errors="replace").splitlines()
-    ]
-    return "".join(f"@revoked * {words[2]}\n" for words in lines if words[0:1] == ["@revoked"])
+    settings = resolve(host)
+    system = _paths(settings["globalknownhostsfile"])
+    if known_hosts:
+        return KeyFiles((known_hosts,), system)
+    return KeyFiles(_paths(settings["userknownhostsfile"]), system)
+
+
+def _paths(setting: str) -> tuple[Path, ...]:
+    """Split a list of files from `ssh -G`, which does not quote paths that contain spaces."""
+    if setting == "none":
+        return ()
+    return tuple(Path(os.path.expanduser(path)) for path in re.split(r" (?=[/~])", setting))
+
+
+def revoked_keys(files: Iterable[Path]) -> list[str]:
+    """Return the keys that are marked as @revoked in known_hosts files, for whichever host."""
+    lines: list[str] = []
+    for path in files:
+        with suppress(OSError):  # ssh also skips the files that it cannot read
+            lines += path.read_text("utf-8", errors="replace").splitlines()
+    entries = (re.match(r"\s*@revoked\s+\S+\s+(.+)", line) for line in lines)
+    return [entry[1] for entry in entries if entry]
 
 
 @dataclass(frozen=True)
@@ -78,9 +140,15 @@ class Target:
     user: str
 
 
-@lru_cache(maxsize=256)
 def target(host: Host) -> Target:
-    """Resolve a host's SSH settings. Raises ValueError if OpenSSH rejects them."""
+    """Return where and as whom to log in. Raises ValueError if OpenSSH rejects the settings."""
+    settings = resolve(host)
+    return Target(settings["hostname"], int(settings["port"]), settings["user"])
+
+
+@lru_cache(maxsize=256)
+def resolve(host: Host) -> dict[str, str]:
+    """Return a host's SSH settings by lowercase name. Raises ValueError if OpenSSH rejects them."""
     # ForkAfterAuthentication requires a command, even though -G never runs it.
     words = [*options(host), "-oRemoteCommand=none", "--", host.ssh_address, "true"]
     done = subprocess.run(
@@ -94,5 +162,4 @@ def target(host: Host) -> Target:
     )
     if done.returncode != 0:
         raise ValueError(f"`ssh -G {host.ssh_address}` failed: {done.stderr.strip()}")
-    resolved = dict(line.split(" ", 1) for line in done.stdout.splitlines() if " " in line)
-    return Target(resolved["hostname"], int(resolved["port"]), resolved["user"])
+    return dict(line.split(" ", 1) for line in done.stdout.splitlines() if " " in line)

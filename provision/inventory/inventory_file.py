@@ -324,7 +324,8 @@ def _apply_computed_defaults(tables: dict[str, Values], hosts: list[Values], bas
     majority = len(hosts) // 2 + 1 if redis["replication"] == "wait" else 1
     workers["write_quorum"] = workers["write_quorum"] or majority
     workers["max_per_host"] = workers["max_per_host"] or workers["per_host"]
-    cluster["known_hosts"] = _resolve(cluster["known_hosts"], base)
+    if cluster["known_hosts"]:
+        cluster["known_hosts"] = _resolve(cluster["known_hosts"], base)
     if job["shared_files"] is None:
         job["shared_files"] = cluster["connection"] in LOCAL
     if job["credentials"]:

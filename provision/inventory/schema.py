@@ -69,8 +69,9 @@ class ClusterSettings:
     python: Annotated[str, absolute_path()] = ""
     #: The network that contains the hosts' addresses.
     subnet: Annotated[IPv4Network, fields.network()] = IPv4Network("198.18.0.0/24")  # noqa: RUF009
-    #: The file with the public keys of SSH hosts. Unknown or changed keys are rejected.
-    known_hosts: Annotated[Path, text(r".+", "a path")] = Path("~/.ssh/known_hosts")
+    #: The file with the public keys of SSH hosts. The default comes from `ssh_config`, and is
+    #: otherwise `~/.ssh/known_hosts`. Unknown, changed or revoked keys are rejected.
+    known_hosts: Annotated[Path | None, text(r".+", "a path")] = None
     #: The number of local hosts, named h1, h2 and so on. Use it instead of `[[hosts]]` tables. If
     #: the inventory has neither, you get three hosts.
     hosts: Annotated[int | None, number(1, 253)] = None

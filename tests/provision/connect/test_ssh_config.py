@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +13,7 @@ import pytest
 
 from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
-from provision.connect.ssh_config import Target, login_command, target
+from provision.connect.ssh_config import Target, login_command, resolve, target
 from provision.inventory.schema import Host
 from tests.machine import needs_program
 from tests.netns import TestCluster, poll
@@ -34,9 +35,9 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     (tmp_path / ".ssh/parts").mkdir(parents=True)
     (tmp_path / ".ssh/config").write_text(CONFIG.replace("parts", f"{tmp_path}/.ssh/parts"))
     (tmp_path / ".ssh/parts/all").write_text(PART)
-    target.cache_clear()
+    resolve.cache_clear()
     yield tmp_path
-    target.cache_clear()
+    resolve.cache_clear()
 
 
 def test_ssh_config_supplies_the_settings_that_the_inventory_omits(home: Path) -> None:
@@ -152,3 +153,92 @@ def test_settings_for_persistent_connections_and_tunnels_are_overridden(
         assert process.exists()
     poll(lambda: not process.exists())
     lines.close()
+
+
+@pytest.fixture
+def host_key(over_ssh: TestCluster) -> str:
+    return over_ssh.path.with_name("host_h1.pub").read_text()
+
+
+def log_in(cluster: TestCluster, home: Path, settings: str) -> None:
+    """Run a command on h1 with the given ssh_config, and no known_hosts in the inventory."""
+    (home / ".ssh/config").write_text(settings.replace("HOME", str(home)))
+    resolve.cache_clear()
+    with SshConnector(cluster.inventory.host("h1"), None) as connector:
+        connector.run("true")
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    ("settings", "file", "name"),
+    [
+        ("", ".ssh/known_hosts", "198.18.0.1"),
+        ('UserKnownHostsFile HOME/missing "HOME/my keys"', "my keys", "198.18.0.1"),
+        ("UserKnownHostsFile HOME/%h-%p", "198.18.0.1-22", "198.18.0.1"),
+        ("UserKnownHostsFile HOME/keys\nHostKeyAlias box", "keys", "box"),
+        ('UserKnownHostsFile none\nGlobalKnownHostsFile "HOME/1% keys"', "1% keys", "198.18.0.1"),
+    ],
+    ids=["default", "several", "tokens", "alias", "global"],
+)
+def test_ssh_config_chooses_the_files_that_accept_and_revoke_host_keys(
+    over_ssh: TestCluster, home: Path, host_key: str, settings: str, file: str, name: str
+) -> None:
+    other_key = over_ssh.path.with_name("login.pub").read_text()
+    (home / file).write_text(f"{name} {host_key}@revoked * {other_key}")
+    log_in(over_ssh, home, settings)
+
+    (home / file).write_text(f"{name} {host_key}@revoked another-name {host_key}")
+    with pytest.raises(ConnectionFailed, match=f"revoked in {home / file}"):
+        log_in(over_ssh, home, settings)
+
+
+@pytest.mark.cluster
+def test_a_known_hosts_command_can_supply_the_host_key(
+    over_ssh: TestCluster, home: Path, host_key: str
+) -> None:
+    (home / "keys").write_text(f"198.18.0.1 {host_key}")
+    log_in(over_ssh, home, "UserKnownHostsFile /dev/null\nKnownHostsCommand /bin/cat HOME/keys")
+
+
+@pytest.mark.cluster
+def test_errors_about_host_keys_name_the_file_from_ssh_config(
+    over_ssh: TestCluster, home: Path
+) -> None:
+    settings = 'UserKnownHostsFile "HOME/my keys"\nStrictHostKeyChecking no'
+    with pytest.raises(ConnectionFailed, match=f"is not in {home}/my keys"):
+        log_in(over_ssh, home, settings)
+
+    other_key = over_ssh.path.with_name("login.pub").read_text()
+    (home / "my keys").write_text(f"198.18.0.1 {other_key}")
+    with pytest.raises(ConnectionFailed, match=f"CHANGED.*{home}/my keys:1"):
+        log_in(over_ssh, home, settings)
+
+
+@pytest.mark.cluster
+def test_an_unknown_key_is_refused_even_if_ssh_config_turns_off_the_check(
+    over_ssh: TestCluster, home: Path
+) -> None:
+    with pytest.raises(ConnectionFailed, match=r"is unknown.*set known_hosts"):
+        log_in(over_ssh, home, "UserKnownHostsFile /dev/null\nStrictHostKeyChecking no")
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("name", ["x" * 120, "build 12", "100%", 'it\'s "$é" [a] \\'])
+def test_the_home_and_temporary_directories_can_have_any_name(
+    over_ssh: TestCluster, home: Path, host_key: str, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    host = over_ssh.inventory.host("h1")
+    # The path of `home` is already too long for a socket, which would hide the other problems.
+    with tempfile.TemporaryDirectory(dir="/tmp") as short:
+        folder = Path(short, name)
+        (folder / ".ssh").mkdir(parents=True)
+        (folder / ".ssh/config").write_text(f"Host box\nHostName {host.address}\n")
+        (folder / ".ssh/known_hosts").write_text(f"{host.address} {host_key}")
+        monkeypatch.setenv("HOME", str(folder))
+        monkeypatch.setattr(tempfile, "tempdir", str(folder))
+        host = replace(host, ssh_address="box")
+
+        with SshConnector(host, None) as connector:
+            assert connector.run("id -un").stdout == "root\n"
+        command = f"{login_command(host, None, '-oBatchMode=yes')} id -un"
+        assert subprocess.check_output(["sh", "-c", command], text=True) == "root\n"

@@ -304,6 +304,12 @@ def test_an_ssh_cluster_has_one_replica_in_single_server_mode(tmp_path: Path) ->
     assert inventory.cluster.known_hosts == tmp_path / "known"
 
 
+def test_known_hosts_is_left_to_ssh_config_by_default(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))  # which has no .ssh/known_hosts
+    inventory = load(write(tmp_path, {"cluster": {"name": "lab", "connection": "ssh"}}))
+    assert inventory.cluster.known_hosts is None
+
+
 def test_all_redis_servers_form_one_replica_in_sentinel_mode(tmp_path: Path) -> None:
     document = {"redis": {"replication": "wait"}, "hosts": THREE}
     inventory = load(write(tmp_path, document))
@@ -319,8 +325,6 @@ def test_the_default_and_documented_inventories_are_valid(tmp_path, monkeypatch)
     root = Path(__file__).parents[3]
     assert len(load(root / "inventory.toml").hosts) == 3
     monkeypatch.setenv("HOME", str(tmp_path))
-    (tmp_path / ".ssh").mkdir()
-    (tmp_path / ".ssh/known_hosts").touch()
     manual = "".join(page.read_text() for page in root.glob("docs/*/*.md"))
     connections = set()
     for example in re.findall(r"```toml\n(\[cluster]\nname = .*?)```", manual, re.DOTALL):
