@@ -1,25 +1,33 @@
 """Locks that prevent concurrent runs of `fab provision` and `fab destroy`.
 
 The controller holds one lock per cluster. Each SSH host is locked as well, to keep out controllers
-on other machines. A lock is released when its process exits, even after a crash.
+on other machines. A lock is released when its process exits, even after a crash. A lock on a host
+also expires if its owner falls silent (see provision/connect/leases.py).
 """
 
 from __future__ import annotations
 
 import errno
 import getpass
+import re
 import shlex
 import socket
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager, suppress
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.waiting import wait_until
 from provision import own_namespaces, system_programs
-from provision.connect.contract import ConnectionFailed, ConnectorError
+from provision.connect.contract import COMMAND_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
+from provision.connect.leases import Holder, Lease
 from provision.inventory.schema import Host
+
+if TYPE_CHECKING:
+    from psutil import Process
 
 #: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0
@@ -28,69 +36,55 @@ POLL_SECONDS = 0.1
 #: because it provisions and destroys the cluster while it holds that lock.
 PROVISIONING, PYTEST = "lock", "pytest.lock"
 HOLDERS = {PROVISIONING: "provision or destroy command", PYTEST: "pytest process"}
-
-# The holder deletes the file when it is done, so a lock is valid only if the path still refers to
-# the locked file. If it does not, the script retries with the new file.
-LOCK = """
-while :; do
-    exec 9>>{file}
-    flock -w {seconds:g} 9 || {{ echo "held by $(cat {file})"; exit 0; }}
-    [ "$(stat -c %i {file} 2>/dev/null)" != "$(stat -L -c %i /proc/$$/fd/9)" ] || break
-done
-echo {holder}", process $$ on this host, since $(date '+%F %T')" >{file}
-echo locked
-exec sleep infinity
-"""
+#: How older versions name the `sleep infinity` that holds their lock.
+OLD_HOLDER = re.compile(r"process (\d+) on this host")
+WAIT = "Wait for it to finish."
+RESUME = "That process is suspended. Resume it with `fg`, or kill it to release the lock."
 
 
 @contextmanager
 def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING) -> Iterator[None]:
-    """Lock the given SSH hosts during the block, skipping any that are unreachable.
+    """Lock the given SSH hosts during the block. Local hosts only need `cluster_lock`.
 
-    Each lock is held by a remote command that exits when the connection closes. Raises
-    ProvisionError if a host is already locked. Local hosts only need `cluster_lock`.
+    If a host is unreachable, or its lock is lost, all of this process's commands for that host
+    raise ConnectionFailed until the block ends. Raises ProvisionError if a host is already locked.
     """
     if capabilities(cluster.inventory).is_local:
         yield
         return
-    label = cluster.inventory.cluster.name
-    holder = shlex.quote(f"{getpass.getuser()} on {socket.gethostname()}")
+    name = cluster.inventory.cluster.name
+    with ExitStack() as stack:
 
-    def path(host: Host) -> str:
-        return f"/run/faultline-{label}-{host.name}.{kind}"
-
-    def lock(host: Host) -> Generator[str, None, None]:
-        script = LOCK.format(file=path(host), seconds=ENDING_SECONDS, holder=holder)
-        lines = cluster.connector(host).stream(script)
-        for line in lines:
-            if line == "locked":
-                return lines
-            if line.startswith("held by "):
+        def lock(host: Host) -> None:
+            lease = Lease(cluster.connector(host), f"/run/faultline-{name}-{host.name}.{kind}")
+            stack.callback(lease.release)
+            if holder := lease.acquire(ENDING_SECONDS):
                 raise ProvisionError(
-                    f"{host.name}: Another {HOLDERS[kind]} is using cluster {label}"
-                    f" (lock {line}). Wait for it to finish."
+                    f"{host.name}: Another {HOLDERS[kind]} is using cluster {name}."
+                    f" {_explain_host_lock(host, holder)}"
                 )
-        raise ProvisionError(
-            f"{host.name}: Cannot lock the host, because `flock` exited unexpectedly."
-        )
 
-    locks, errors = split_results(cluster.each(lock, hosts))
-    try:
+        _, errors = split_results(cluster.each(lock, hosts))
         for error in errors.values():
             if not isinstance(error, ConnectionFailed):
                 raise error
         yield
-    except KeyboardInterrupt:
-        # Closing the connections has released the locks. The next run or a reboot removes the
-        # leftover files.
-        locks.clear()
-        raise
-    finally:
-        for name, lines in locks.items():
-            with suppress(ConnectorError):
-                host = cluster.inventory.host(name)
-                cluster.connector(host).run(f"rm -f {path(host)}")
-            lines.close()
+
+
+def _explain_host_lock(host: Host, holder: Holder) -> str:
+    """Say who holds a host's lock, and how the lock will end."""
+    if not holder.description:
+        return WAIT
+    advice = f"The lock is held by {holder.description}. {WAIT}"
+    if holder.seconds_left is not None:
+        seconds = max(holder.seconds_left, 1)
+        return f"{advice} If that process is gone, the lock will expire in {seconds} s."
+    if old_holder := OLD_HOLDER.search(holder.description):
+        return (
+            f"{advice} It comes from an older version of faultline, whose locks do not expire. If"
+            f" it is no longer running, run `kill {old_holder[1]}` as root on {host.name}."
+        )
+    return advice
 
 
 @contextmanager
@@ -99,27 +93,53 @@ def cluster_lock(cluster: str) -> Iterator[None]:
 
     The lock is an abstract socket, so it is released when the process exits and leaves no file
     behind. A child of a killed run may briefly keep the socket open, so we retry for ENDING_SECONDS
-    before giving up.
+    before giving up. A suspended process keeps the lock, because nothing could stop it from
+    changing local hosts when it resumes.
     """
     if not system_programs.is_linux():  # the hosts must be remote, and have their own locks
         yield
         return
     with socket.socket(socket.AF_UNIX) as unix_socket:
-        name = f"\0faultline/{own_namespaces.owner()}{cluster}"
+        name = f"faultline/{own_namespaces.owner()}{cluster}"
         if not wait_until(lambda: _try_bind(unix_socket, name), ENDING_SECONDS, POLL_SECONDS):
             raise ProvisionError(
-                f"Another provision or destroy command is using cluster {cluster}. Wait for it to"
-                " finish."
+                f"Another provision or destroy command is using cluster {cluster}."
+                f" {_explain_local_lock(name)}"
             )
         yield
 
 
 def _try_bind(unix_socket: socket.socket, name: str) -> bool:
-    """Bind the socket to `name`. Return False if the name is already in use."""
+    """Bind the socket to an abstract `name`. Return False if the name is already in use."""
     try:
-        unix_socket.bind(name)
+        unix_socket.bind(f"\0{name}")
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             raise
         return False
     return True
+
+
+def _explain_local_lock(name: str) -> str:
+    """Say which process has bound the abstract socket `name`, and how the lock will end."""
+    import psutil  # noqa: PLC0415 - slow to import
+
+    with suppress(psutil.Error, OSError):  # the process has just exited, or we may not inspect it
+        for connection in psutil.net_connections("unix"):
+            if connection.pid and str(connection.laddr) == f"@{name}":
+                process = psutil.Process(connection.pid)
+                advice = RESUME if process.status() == psutil.STATUS_STOPPED else WAIT
+                return f"The lock is held by {_describe(process)}. {advice}"
+    return WAIT
+
+
+def _describe(process: Process) -> str:
+    user = process.username()
+    identity = f"process {process.pid}"
+    if own_namespaces.is_only_user():
+        # Every process appears to be root's here, and its ID means nothing to the user's `kill`.
+        user = getpass.getuser()
+        identity = "in rootless mode"
+    command = shlex.join(process.cmdline()).partition("\n")[0][:COMMAND_CHARACTERS]
+    started = time.strftime("%F %T %Z", time.localtime(process.create_time()))
+    return f"{user} on {socket.gethostname()}, {identity} (`{command}`), running since {started}"

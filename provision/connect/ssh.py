@@ -1,7 +1,8 @@
 """The connector for SSH hosts. It uses the OpenSSH client, so ssh_config applies.
 
 All commands share one multiplexed connection. They run as root, through `sudo -n` if the login user
-is not root. If the connection is lost, running commands fail and the next command reconnects.
+is not root. If the connection is lost, running commands fail and the next command reconnects,
+unless a lock was lost with it (see leases.py).
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ import subprocess
 import tempfile
 from collections import deque
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Lock, Thread
 
 from faultline_common.wording import sentence
 from provision import system_programs
-from provision.connect import ssh_config
+from provision.connect import leases, ssh_config
 from provision.connect.contract import (
     OUTPUT_CHARACTERS,
     ConnectionFailed,
@@ -103,7 +104,6 @@ class SshConnector(Connector):
         self._known_hosts = known_hosts
         self._connection: _Connection | None = None
         self._opening = Lock()
-        self._streams: set[str] = set()
 
     def _target(self) -> ssh_config.Target:
         try:
@@ -119,13 +119,12 @@ class SshConnector(Connector):
         return f"{self.host.name} ({target.user}@{target.address} port {target.port})"
 
     def command_line(self, words: list[str]) -> list[str]:
+        leases.require_held(self.host)
         with self._opening:
             connection = self._connection
             if connection is not None and connection.is_lost():
-                # An unfinished stream may stand for a lock (provision/exclusive.py). The host has
-                # released that lock, so the caller must not carry on as if it still held it.
-                if self._streams:
-                    raise ConnectionFailed(f"{self._where()}: The connection was lost. Try again.")
+                if leases.holds_lock(self):
+                    raise leases.lost_lock(self.host)
                 self.close()
                 connection = None
             if connection is None:
@@ -218,9 +217,7 @@ class SshConnector(Connector):
     def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
         mark = secrets.token_hex(16)
         frame = _frame(mark, f"exec 2>&1\n{script}", stdin, None)
-        with _run_with_input(self.command_line(GUARDED), frame) as process, ExitStack() as stack:
-            self._streams.add(mark)
-            stack.callback(self._streams.discard, mark)
+        with _run_with_input(self.command_line(GUARDED), frame) as process:
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
             lines = (line.decode("utf-8", "replace").rstrip("\n") for line in process.stdout)

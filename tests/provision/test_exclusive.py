@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
+import subprocess
 import time
 
 import pytest
@@ -16,9 +19,26 @@ from tests.netns import unique_name
 def test_a_cluster_cannot_be_locked_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
     name = unique_name()
-    refused = pytest.raises(ProvisionError, match=f"Another provision .* cluster {name}")
+    holder = rf"on {socket.gethostname()}, (process {os.getpid()}|in rootless mode) .* since \d+-"
+    refused = pytest.raises(ProvisionError, match=f"Another provision .* cluster {name}.*{holder}")
     with cluster_lock(name), refused, cluster_lock(name):
         pass
+
+
+def test_the_error_says_if_the_holder_is_suspended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
+    name = unique_name()
+    with socket.socket(socket.AF_UNIX) as lock:
+        lock.bind(f"\0faultline/{own_namespaces.owner()}{name}")
+        holder = subprocess.Popen(["sleep", "600"], pass_fds=[lock.fileno()])
+    try:
+        holder.send_signal(signal.SIGSTOP)
+        os.waitpid(holder.pid, os.WUNTRACED)
+        with pytest.raises(ProvisionError, match=r"`sleep 600`.* suspended"), cluster_lock(name):
+            pass
+    finally:
+        holder.kill()
+        holder.wait()
 
 
 def test_a_lock_does_not_block_other_clusters_or_later_commands() -> None:

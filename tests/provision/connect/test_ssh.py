@@ -8,6 +8,7 @@ import secrets
 import signal
 import socket
 import subprocess
+import sys
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -16,11 +17,12 @@ import pytest
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import exclusive, provisioning
+from provision.connect import leases
 from provision.connect.contract import CommandFailed, CommandTimedOut, ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARD, SshConnector
 from provision.destroy import destroy
-from provision.exclusive import exclusive_hosts
+from provision.exclusive import PYTEST, exclusive_hosts
 from provision.host.plan import Options
 from provision.host.redis_users import USERS
 from provision.step_reporter import Reporter
@@ -205,6 +207,7 @@ def test_a_host_cannot_be_provisioned_or_destroyed_while_another_controller_hold
     inventory, h2 = over_ssh.inventory, [over_ssh.inventory.host("h2")]
     message = (
         rf"^h2: Another provision or destroy .* held by \w+ on {socket.gethostname()}, process"
+        rf" {os.getpid()}, since \d+-.* expire in \d+ s"
     )
     monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
     with Hosts(inventory) as hosts, exclusive_hosts(hosts, h2):
@@ -225,6 +228,128 @@ def test_an_interrupted_controller_releases_its_locks(
     with Hosts(inventory) as hosts, exclusive_hosts(hosts, h2):
         pass
     assert not lock_files(over_ssh)
+
+
+OWNER = """
+import sys
+from pathlib import Path
+from provision.connect.hosts import Hosts
+from provision.exclusive import exclusive_hosts
+from provision.inventory.inventory_file import load
+inventory = load(Path(sys.argv[1]))
+with Hosts(inventory) as hosts, exclusive_hosts(hosts, [inventory.host("h2")]):
+    print("locked", flush=True)
+    sys.stdin.read()
+"""
+
+
+def test_a_killed_controller_releases_its_locks(over_ssh: TestCluster) -> None:
+    command = [sys.executable, "-c", OWNER, str(over_ssh.path)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
+        assert owner.stdout.readline() == b"locked\n"
+        assert lock_files(over_ssh)
+        owner.kill()
+    poll(lambda: not lock_files(over_ssh))
+
+
+def test_a_silent_controller_loses_its_lock_and_its_commands(
+    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The host cannot tell whether the controller is suspended or cut off."""
+    inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
+    monkeypatch.setattr(leases, "RENEW_SECONDS", 3600)
+    monkeypatch.setattr(leases, "LEASE_SECONDS", 0.5)
+    with Hosts(inventory) as hosts:
+        lines = hosts.connector(h2).stream("echo $$; exec sleep 600")
+        command = Path(f"/proc/{next(lines)}/cwd")
+        with exclusive_hosts(hosts, [h2]):
+            poll(lambda: not command.exists() and not lock_files(over_ssh))
+            with pytest.raises(ConnectionFailed):
+                next(lines)
+            for _ in range(2):
+                with pytest.raises(ConnectionFailed):
+                    hosts.connector(h2).run("true")
+
+
+def test_a_lock_is_renewed_while_its_owner_is_idle(
+    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inventory = over_ssh.inventory
+    monkeypatch.setattr(leases, "RENEW_SECONDS", 0.05)
+    with Hosts(inventory) as hosts, exclusive_hosts(hosts, [inventory.host("h2")]):
+        [file] = lock_files(over_ssh)
+
+        def expiry() -> int:
+            return int(file.read_text().splitlines()[1])
+
+        first_expiry = expiry()
+        poll(lambda: expiry() > first_expiry)
+
+
+def test_a_lost_lock_stops_the_commands_on_every_connection_of_its_owner(
+    over_ssh: TestCluster,
+) -> None:
+    """pytest holds its lock on a connection that the tests do not use."""
+    inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
+    with Hosts(inventory) as hosts, over_ssh.connector("h2") as other:
+        with exclusive_hosts(hosts, [h2], PYTEST):
+            other.run("true")
+            hosts.close()
+
+            def error() -> str:
+                try:
+                    return other.run("true").stdout
+                except ConnectionFailed as failure:
+                    return str(failure)
+
+            poll(lambda: "lost its lock" in error())
+        other.run("true")
+    poll(lambda: not lock_files(over_ssh))
+
+
+def test_a_host_that_could_not_be_locked_is_not_used_when_it_comes_back(
+    over_ssh: TestCluster,
+) -> None:
+    inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
+    known = over_ssh.path.with_name("known_hosts")
+    original = known.read_text()
+    known.write_text("")
+    try:
+        with Hosts(inventory) as hosts, exclusive_hosts(hosts, [h2]):
+            known.write_text(original)
+            with pytest.raises(ConnectionFailed, match="is not in"):
+                hosts.connector(h2).run("true")
+    finally:
+        known.write_text(original)
+
+
+def test_the_locks_of_old_and_new_versions_exclude_each_other(
+    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inventory, h2 = over_ssh.inventory, over_ssh.inventory.host("h2")
+    file = f"/run/faultline-{over_ssh.name}-h2.lock"
+    old_lock = f"""
+        exec 9>>{file}
+        flock -n 9 || {{ echo "held by $(cat {file})"; exit 0; }}
+        echo "ann on laptop, process $$ on this host, since 2026-01-01 10:00:00" >{file}
+        echo $$
+        exec sleep infinity
+    """
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
+    with Hosts(inventory) as hosts, over_ssh.connector("h2") as old_controller:
+        with exclusive_hosts(hosts, [h2]):
+            assert f"process {os.getpid()}, since" in old_controller.run(old_lock).stdout
+
+        lines = old_controller.stream(old_lock)
+        pid = next(lines)
+        refused = pytest.raises(ProvisionError, match=f"ann on laptop.*`kill {pid}` as root on h2")
+        with refused, exclusive_hosts(hosts, [h2]):
+            pass
+
+        old_controller.run(f"kill {pid}")
+        monkeypatch.setattr(exclusive, "ENDING_SECONDS", SECONDS)
+        with exclusive_hosts(hosts, [h2]):
+            lines.close()
 
 
 def lock_files(cluster: TestCluster) -> list[Path]:
