@@ -11,26 +11,26 @@ Unless the whole cluster is being removed, the remaining hosts must have a copy 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from shlex import join, quote
 
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
-from provision import rosters, stored_results
+from provision import other_clusters, stored_results
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
-from provision.connect import data_link
+from provision.connect import data_link, rosters
 from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.connect.placement import MARK
+from provision.connect.rosters import ROSTER
 from provision.exclusive import cluster_lock, exclusive_hosts
-from provision.host import disk_image, facts, namespaces, supervision
+from provision.host import disk_image, namespaces, supervision
 from provision.host.facts import OURS
-from provision.host.layout import ROSTER, unit_name, unit_path, user_comment
+from provision.host.layout import unit_name, unit_path, user_comment
 from provision.host.operations import locked
 from provision.host.server_commands import python
 from provision.inventory.schema import Host, Inventory
@@ -45,10 +45,13 @@ GONE = "If the host is gone for good, run `fab destroy --orphans --forget`."
 # These scripts run on each host. Each one prints a line starting with CHANGED for every item it
 # removes. On failure, it prints the reason to stderr and exits with a nonzero code.
 CHANGED = "removed: "
-NOT_OURS = "was not created by faultline (it has no {mark} file), so it was left untouched."
+NOT_OURS = (
+    "was not created by faultline (it has no {mark} file, or another user controls it), so it was"
+    " left untouched."
+)
 REQUIRE_OURS = """
 {ours}
-if [ -e {folder} ] && ! ours {folder}; then echo '{folder} {not_ours}' >&2; exit 1; fi
+if [ -e {folder} ] && ! ours {folder} {base}; then echo '{folder} {not_ours}' >&2; exit 1; fi
 """
 # Heal faults and stop their timers first, because faults can change state outside the data
 # directory. The directory holds the records needed to undo them, so it must be kept until then.
@@ -90,7 +93,7 @@ set -e
 empty() {{ find $1 -mindepth 1 -maxdepth 1 ! -name {mark} -exec rm -rf --one-file-system {{}} +; }}
 remove() {{
     [ -e $1 ] || return 0
-    if ! ours $1; then echo "$1 {not_ours}" >&2; exit 1; fi
+    if ! ours $1 {base}; then echo "$1 {not_ours}" >&2; exit 1; fi
     if ! empty $1 2>/dev/null; then
         # Only root can delete from a read-only directory. Unlock the directories that we own.
         find $1 ! -user $(id -u) -prune -o {unlock} 2>/dev/null || :
@@ -173,50 +176,47 @@ def destroy(
     unreachable orphans from the list of members, instead of failing.
 
     Raises ProvisionError if another `fab provision` or `fab destroy` is running. Unless `force` is
-    true, raises LastCopy if a result would be lost.
+    true, raises LastCopy if a result would be lost. Raises NotRemoved if the cluster only exists
+    under another name or user.
     """
-    with cluster_lock(inventory.cluster.name):
+    with cluster_lock(inventory.cluster.name), Hosts(inventory, may_differ=True) as cluster:
         is_limited = 0 < len(hosts) < len(inventory.hosts)
-        orphans = [] if is_limited else _orphans(inventory)
+        orphans = [] if is_limited else rosters.orphans(inventory, cluster.read_rosters())
         if not (hosts or orphans):
             reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
         _destroy(inventory, [*hosts, *orphans], reporter, force=force, forget=forget)
-        if not hosts:
-            remaining = [host for host in orphans if reporter.counts[host.name].failed]
-            _update_rosters(inventory, rosters.roster_file([*inventory.hosts, *remaining]))
+        if hosts:
+            _report_other_clusters(cluster, reporter)
+        else:
+            removed = [host.name for host in orphans if not reporter.counts[host.name].failed]
+            _remove_from_rosters(cluster, removed)
 
 
-def _orphans(inventory: Inventory) -> list[Host]:
-    """Find hosts that still belong to the cluster but are no longer in the inventory.
+def _report_other_clusters(cluster: Hosts, reporter: Reporter) -> None:
+    """Point out the inventory's clusters that have another name or belong to another user.
 
-    This reads the list of cluster members stored on each reachable host.
+    Raises NotRemoved if there is one, and there was nothing to remove under the inventory's name.
     """
-    with Hosts(inventory) as cluster:
-
-        def read(host: Host) -> str:
-            command = f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER} 2>/dev/null"
-            connector = cluster.connector(host)
-            return connector.run(command, check=False, outside=connector.lacks_network).stdout
-
-        texts = cluster.each(read).values()
-    roster = facts.roster("".join(text for text in texts if isinstance(text, str)))
-    return rosters.orphans(inventory, roster)
+    found_nothing = not any(counts.changed or counts.failed for counts in reporter.counts.values())
+    others = other_clusters.find(cluster)
+    ours = [other.description for other in others if other.is_ours]
+    if ours and found_nothing:
+        raise NotRemoved(" ".join(["Nothing was removed.", *ours]))
+    for other in others:
+        if other.is_ours or found_nothing:
+            reporter.note(other.description)
 
 
-def _update_rosters(inventory: Inventory, names: bytes) -> None:
-    """Update the list of cluster members that is stored on each host.
+def _remove_from_rosters(cluster: Hosts, names: list[str]) -> None:
+    """Remove hosts from the rosters. Unreachable hosts are updated by the next `fab provision`."""
+    inventory = cluster.inventory
 
-    Unreachable hosts are updated by the next `fab provision`.
-    """
-    with Hosts(inventory) as cluster:
+    def write(host: Host) -> None:
+        roster = cluster.rosters[host.name].without(names)
+        cluster.connector(host).put(roster.encode(), f"{inventory.folder(host)}/etc/{ROSTER}")
 
-        def write(host: Host) -> None:
-            path = f"{inventory.folder(host)}/etc/{ROSTER}"
-            connector = cluster.connector(host)
-            if connector.run(f"[ -e {path} ]", check=False).exit_code == 0:
-                connector.put(names, path)
-
-        cluster.each(write)
+    if names:
+        cluster.each(write, [host for host in inventory.hosts if host.name in cluster.rosters])
 
 
 def _destroy(
@@ -224,9 +224,9 @@ def _destroy(
 ) -> None:
     reporter.counts = {host.name: StepCounts() for host in hosts}  # including the orphans
     listed = {host.name for host in inventory.hosts}
-    orphans = [host for host in hosts if host.name not in listed]
-    extended = replace(inventory, hosts=(*inventory.hosts, *orphans))
-    with Hosts(extended) as cluster, exclusive_hosts(cluster, hosts):
+    orphans = rosters.unlisted(inventory, hosts)
+    extended = inventory.with_hosts(orphans)
+    with Hosts(extended, may_differ=True) as cluster, exclusive_hosts(cluster, hosts):
         results: dict[str, Exception | None] = {}
         if hosts and not force:
             results |= _require_other_copies(cluster, inventory, hosts)
@@ -287,8 +287,7 @@ def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:
             )
 
     fill = script_values(inventory, host)
-    users = [inventory.worker_user, inventory.redis_user]
-    end = supervision.terminate(python(inventory), fill["folder"], users, now=True)
+    end = supervision.terminate(python(inventory), fill["folder"], inventory.users, now=True)
     heal, source = with_own_copy(python(inventory), fill["folder"], EndFaults(wait=False))
     step("verify the data directory", REQUIRE_OURS.format(**fill))
     try:
@@ -311,9 +310,8 @@ def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:
 def script_values(inventory: Inventory, host: Host) -> dict[str, str]:
     """Return the values that fill the placeholders in the removal scripts."""
     cluster = inventory.cluster.name
-    users = [inventory.redis_user]
-    if not inventory.workers.user:
-        users.append(inventory.worker_user)
+    # The default user may be left over from before [workers] user was set.
+    users = [inventory.redis_user, inventory.default_worker_user]
     return {
         "cluster": cluster,
         "host": host.name,

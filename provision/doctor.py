@@ -37,13 +37,19 @@ from provision.connect.hosts import Hosts, results_or_raise
 from provision.host import capability_checks, namespaces, server_commands
 from provision.host.facts import (
     REDIS_AT_LEAST,
+    Fact,
     Facts,
     dotted,
+    integrity_facts,
     machine_facts,
+    nearest_existing,
     needed_programs,
+    placement_facts,
     version,
 )
+from provision.host.integrity import DAMAGED
 from provision.host.layout import tls_files, user_comment
+from provision.host.site import placement_problems
 from provision.inventory.schema import DEFAULT_DATA, Host, Inventory
 from provision.system_programs import CONDA_REDIS, is_linux, remedy
 
@@ -128,11 +134,13 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     has_namespace, data = capabilities(inventory).has_namespace, inventory.hosts[0].data
     yield from _root() if has_namespace else _plain_processes(inventory)
     yield from _any_machine(inventory, inventory.cluster.linked_data or data, _run_here)
+    yield from _placement(inventory, inventory.hosts[0], _run_here)
     yield from _cgroups()
     for host in inventory.hosts:
         folder = inventory.folder(host)
         certificates = _certificates(folder, _run_here) if inventory.redis.tls else ()
-        for finding in (_host_version(folder, _run_here), *certificates):
+        drift = _drift(inventory, host, _run_here)
+        for finding in (_host_version(folder, _run_here), *certificates, *drift):
             yield replace(finding, subject=f"{host.name} {finding.subject}")
     yield from (Finding(WARNING, "logout", *risk) for risk in _local_logout_risks(inventory))
     if has_namespace and os.geteuid() == 0:
@@ -156,6 +164,8 @@ def _ssh_host(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
     if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
         yield from _python(python)
     yield from _any_machine(inventory, host.data, run)
+    yield from _placement(inventory, host, run)
+    yield from _drift(inventory, host, run)
     yield from _try((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
     yield from _certificates(inventory.folder(host), run)
     if python >= PYTHON_AT_LEAST:
@@ -178,7 +188,7 @@ def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
             unknown = Finding(WARNING, "version", "unknown", "Fix the SSH connection first.")
             return [Finding(PROBLEM, "ssh", text, TRY_AGAIN), unknown]
 
-    with Hosts(inventory) as hosts:
+    with Hosts(inventory, may_differ=True) as hosts:
         results = results_or_raise(hosts.each(check))
     for name, findings in results.items():
         for finding in findings:
@@ -239,10 +249,40 @@ def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
     yield _finding(not reason, "hosts", text, problem, fix, WARNING)
 
 
+def _gather(facts: Iterable[Fact], run: Run) -> Facts:
+    values = {}
+    for fact in facts:
+        _, output = run(f"{{ {fact.command}\n}} 2>/dev/null; true")
+        values[fact.name] = fact.parse(output)
+    return Facts(**values)
+
+
+def _placement(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
+    """Check that a host can use its data directory and its address."""
+    facts = _gather(placement_facts(inventory, host), run)
+    for problem in placement_problems(facts, inventory, host):
+        yield Finding(PROBLEM, "settings", problem, TRY_AGAIN)
+    if facts.lacks_address and host not in inventory.redis_hosts:
+        text = f"none of this host's interfaces has the address {host.address}"
+        fix = "Programs cannot listen on {address}. Behind NAT, use the host's private address."
+        yield Finding(WARNING, "address", text, fix)
+
+
+def _drift(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
+    """Report damage to a host's Python environments, and files that its programs cannot use."""
+    facts = _gather(integrity_facts(inventory, host), run)
+    fix = "Run `fab provision` to repair it."
+    links = f"{inventory.folder(host)}/env {inventory.folder(host)}/etc/*.env"
+    for path in run(f"readlink {links}; true")[1].split():
+        if facts.environments.get(Path(path).name, DAMAGED) == DAMAGED:
+            yield Finding(PROBLEM, "environment", f"{path} has missing or modified files", fix)
+    for path in sorted(facts.wrong_trees):
+        yield Finding(PROBLEM, "files", f"{path} has files with the wrong owner or mode", fix)
+
+
 def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:
     """Check that the required system programs are installed."""
-    gathered = {fact.name: fact.parse(run(fact.command)[1]) for fact in machine_facts(inventory)}
-    facts = Facts(**gathered)
+    facts = _gather(machine_facts(inventory), run)
     is_copied = raft.SERVER in server_commands.copied_raft_files(inventory)
     if (inventory.cluster.counting and not is_copied) or facts.server_problems:
         yield from _redis(facts)
@@ -292,8 +332,7 @@ def _compiled_kernel() -> Iterator[Finding]:
 
 def _free_space(folder: str, run: Run) -> Iterator[Finding]:
     """Check the free disk space at `folder`, which does not have to exist yet."""
-    nearest_existing = f'p={shlex.quote(folder)}; until [ -e "$p" ]; do p=$(dirname "$p"); done'
-    free = int(run(f'{nearest_existing}; df --output=avail -B1 "$p" | tail -n 1')[1])
+    free = int(run(f'{nearest_existing(folder)}; df --output=avail -B1 "$p" | tail -n 1')[1])
     text = f"{free / (1 << 30):.1f} GiB free in {folder}"
     fix = "Free up some space for Redis checkpoints and logs."
     yield _finding(free >= FREE_BYTES, "disk", text, text, fix, WARNING)
@@ -425,8 +464,11 @@ def _faults(inventory: Inventory) -> Iterator[Finding]:
             return [Finding(WARNING, "faults", text, TRY_AGAIN)]
         return []
 
-    with Hosts(inventory) as hosts:
+    with Hosts(inventory, may_differ=True) as hosts:
         findings = [one for found in results_or_raise(hosts.each(check)).values() for one in found]
+        if mismatch := hosts.mismatch():
+            fix = "Most commands will stop until the inventory and the hosts agree."
+            findings.append(Finding(WARNING, "inventory", mismatch, fix))
     yield from findings or [Finding(OK, "faults", "none active")]
 
 

@@ -145,9 +145,8 @@ def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
 
     def stop(host: Host, found: Facts) -> Iterator[Action]:
         if found.programs is None:  # a killed supervisord leaves its programs running
-            users = [inventory.worker_user, inventory.redis_user]
             python = shlex.quote(found.python_path)
-            yield supervision.terminate(python, inventory.folder(host), users, now=True)
+            yield supervision.terminate(python, inventory.folder(host), inventory.users, now=True)
         elif running(host):
             yield supervision.kill(inventory.folder(host), *running(host))
 

@@ -1,13 +1,15 @@
 """Recognize hosts that an older version of faultline provisioned."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 #: A shell test for whether the directory "$1" is ours, although it was created before provisioning
-#: wrote marker files.
+#: wrote marker files. It also recognizes a directory whose marker has been deleted.
 IS_UNMARKED_FOLDER = (
     "grep -qs 'by .fab provision. for host .* of cluster'"
     ' "$1"/etc/supervisord.conf "$1"/*/etc/supervisord.conf'
     ' || ls "$1"/env/*/.complete >/dev/null 2>&1'
+    ' || [ "$(readlink "$1"/env | xargs -r dirname)" = "${1%/*}/env" ]'
 )
 
 
@@ -18,3 +20,25 @@ def existing_redis_users(users: Iterable[str], acl_files: Iterable[frozenset[str
     """
     known = frozenset().union(*acl_files)
     return [user for user in users if user in known or not known]
+
+
+def upgraded_roster(roster: Mapping[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
+    """Complete an old or missing roster (provision/connect/rosters.py) from the host's wc.json.
+
+    Old rosters do not tell members from orphans. If every member runs Redis, wc.json does.
+    Otherwise, all hosts count as members until the cluster is provisioned again.
+    """
+    servers = config.get("servers") or config.get("replicas") or []
+    replication = config.get("replication", "crdt")
+    hosts = members = roster.get("hosts", [])
+    if servers and replication != "single":
+        members = [{"name": server["host"], "address": server["address"]} for server in servers]
+    settings = {}
+    if servers:
+        settings = {"[redis] replication": replication, "[redis] port": servers[0]["port"]}
+    return {
+        "hosts": hosts or members,
+        "members": [host["name"] for host in members],
+        "settings": settings,
+        "project": None,
+    }

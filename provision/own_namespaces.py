@@ -88,13 +88,27 @@ def hides(name: str) -> bool:
     return is_only_user() and Path("/var/lib", MACHINE, name).exists()
 
 
+def on_machine(path: str) -> str:
+    """Return the location of one of the machine's paths under /var/lib, which we may be hiding."""
+    original = Path("/var/lib", MACHINE)
+    if is_only_user() and original.exists():
+        return str(original / Path(path).relative_to("/var/lib"))
+    return path
+
+
 def folder() -> Path:
     """Return the directory that stores this user's hosts.
 
     The path includes the hostname, because a home directory may be shared between machines.
     """
-    data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share"
-    return Path(data) / "faultline" / gethostname()
+    if data := os.environ.get("XDG_DATA_HOME"):
+        return Path(data) / "faultline" / gethostname()
+    return default_folder(Path.home())
+
+
+def default_folder(home: Path) -> Path:
+    """Return the `folder()` of the user with this home directory, unless XDG_DATA_HOME is set."""
+    return home / ".local/share/faultline" / gethostname()
 
 
 def owner() -> str:

@@ -9,19 +9,19 @@ and skips the steps that already completed.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
-from dataclasses import replace
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.reporting.formats import format_list, format_not_ready
 from faultline_common.reporting.result import Listener, Result, reasons
-from provision import mode_change, rollout, rosters
+from provision import mode_change, ownership, rollout
 from provision.agent.programs.isolation import WARNING
 from provision.build import bytecode
-from provision.connect import data_link, placement
+from provision.connect import data_link, placement, rosters
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
+from provision.connect.rosters import Roster
 from provision.connectivity import check_ports
 from provision.exclusive import cluster_lock, exclusive_hosts
 from provision.host import (
@@ -72,7 +72,7 @@ def provision(
 ) -> None:
     """Provision `hosts`. If a host fails, the error is reported and the other hosts continue.
 
-    Raises ProvisionError, ConnectionFailed or InventoryError if provisioning cannot proceed at all.
+    Raises a CommandError, such as ProvisionError, if provisioning cannot proceed at all.
     """
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
         raise InventoryError("\n".join(problems))
@@ -80,7 +80,15 @@ def provision(
         raise ProvisionError(reason)
     if reason := server_commands.copy_problem(inventory):
         raise ProvisionError(reason)
-    with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
+    with (
+        cluster_lock(inventory.cluster.name),
+        Hosts(inventory, may_differ=True) as cluster,
+        exclusive_hosts(cluster, hosts),
+    ):
+        existing = cluster.read_rosters(hosts)
+        if not options.take_over:
+            ownership.require_ours(inventory, existing)
+        _require_free_addresses(inventory, hosts, existing)
         plan = Plan(cluster, options, reporter)
         notes = placement.note(inventory), placement.data_note(inventory)
         for note in filter(None, (*notes, *unused_settings(inventory))):
@@ -91,13 +99,33 @@ def provision(
             _prepare_machine(plan, hosts[0])
         if capabilities(inventory).has_namespace:
             _create_namespaces(plan, hosts)
-        with exclusive_hosts(cluster, hosts):
-            plan.facts = reporter.successes(cluster.each(plan.gather, hosts))
-            if plan.facts:
-                _update_hosts(plan, hosts)
-            if not options.check:
-                _note_missing_isolation(plan, hosts)
-            check_ports(cluster, plan.facts, reporter, dry_run=options.check)
+        plan.facts = reporter.successes(cluster.each(plan.gather, hosts))
+        if plan.facts:
+            _update_hosts(plan, hosts)
+        if not options.check:
+            _note_missing_isolation(plan, hosts)
+        check_ports(cluster, plan.facts, reporter, dry_run=options.check)
+
+
+def _require_free_addresses(
+    inventory: Inventory, hosts: list[Host], existing: Mapping[str, Roster]
+) -> None:
+    """Raise ProvisionError if one of `hosts` would share its address with a host that stays."""
+    wanted = {host.address: host.name for host in hosts}
+    for name, roster in existing.items():
+        address = next((host.address for host in roster.members if host.name == name), "")
+        if name in wanted.values() or address not in wanted:
+            continue
+        remedy = "Run `fab provision` without --limit."
+        if name not in (host.name for host in inventory.hosts):
+            remedy = (
+                f"Remove {name} first with `fab destroy --orphans`, or choose another address. A"
+                " host cannot be renamed, because its directory and its jobs refer to it by name."
+            )
+        raise ProvisionError(
+            f"{wanted[address]} cannot have the address {address}, because {name} still uses it."
+            f" {remedy}"
+        )
 
 
 def unused_settings(inventory: Inventory) -> Iterator[str]:
@@ -167,7 +195,17 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     known = _known_facts(plan, excluded)
     provisioned = [host for host in known if known[host].config]
     is_new = not provisioned and len(known) == len(inventory.hosts)
-    sites = {h: Site(inventory, h, passwords, orphans, identities.get(h), is_new) for h in known}
+    roster = Roster(
+        members=inventory.hosts,
+        orphans=tuple(orphans),
+        settings=rosters.shared_settings(inventory),
+        project=ownership.project_of(inventory),
+    )
+    sites = {}
+    for host in known:
+        old_roster = cluster.rosters.get(host.name)
+        identity = identities.get(host)
+        sites[host] = Site(inventory, host, passwords, roster, old_roster, identity, is_new)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
     changes_links = any(sites[host].changes_links(known[host]) for host in provisioned)
     _roll_out(plan, known, orphans, changes_links)
@@ -180,8 +218,8 @@ def _roll_out(
     cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
     provisioned = [host for host in known if known[host].config]
     sources = [*provisioned, *orphans] if inventory.cluster.counting else []
-    extended = replace(inventory, hosts=(*inventory.hosts, *orphans))
-    with Hosts(extended) if orphans else nullcontext(cluster) as everyone:
+    extended = inventory.with_hosts(orphans)
+    with Hosts(extended, may_differ=True) if orphans else nullcontext(cluster) as everyone:
         results = Results(everyone, sources, reporter)
         for name in results.errors.keys() & {host.name for host in orphans}:
             reporter.note(f"Cannot check whether {name} has results that the others lack.")
@@ -243,8 +281,7 @@ def _install_raft(plan: Plan) -> None:
 
 def _find_orphans(plan: Plan) -> list[Host]:
     """Return the hosts that have left the inventory but may still be running, with a warning."""
-    roster = {name: entry for fact in plan.facts.values() for name, entry in fact.roster.items()}
-    orphans = rosters.orphans(plan.inventory, roster)
+    orphans = rosters.orphans(plan.inventory, plan.cluster.rosters)
     for host in orphans:
         plan.reporter.note(
             f"{host.name} ({host.ssh_address}) belongs to this cluster but is no longer in the"

@@ -6,6 +6,7 @@ from typing import TypedDict
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener, Result, reasons
+from provision import ownership
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms
 from provision.agent.programs.supervisord import short_name
 from provision.connect.hosts import Hosts, split_results
@@ -79,6 +80,8 @@ def restart(
         cluster.call(host, RestartPrograms(names=own[host], empty=empty, deferrals=deferrals))
 
     with Hosts(inventory) as cluster:
+        if empty:
+            ownership.require_ours(inventory, cluster.read_rosters(own))
         # Kill all nodes first, or a wiped node could copy data from one that is still running.
         if empty and len(own) > 1:
             # Ignore errors here. The restart kills them again and reports any failures.

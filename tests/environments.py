@@ -14,6 +14,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+from provision.build.installer import LIST_FILES
 from provision.build.wheels import Platform, bundle
 from provision.connect.placement import LOOPBACK, MARK
 from provision.host.operations import MACHINE_LOCK
@@ -47,6 +48,9 @@ def preinstall(inventory):
     for path in (copy / "bin").iterdir():  # scripts contain the path of their interpreter
         if not path.is_symlink():
             path.write_bytes(path.read_bytes().replace(bytes(original), bytes(copy)))
+    (copy / ".complete").unlink()
+    listing = subprocess.check_output(LIST_FILES, cwd=copy)
+    (copy / ".complete").write_bytes(listing)
 
 
 @cache

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -49,7 +50,9 @@ def hold(folder: Path, point: str) -> Iterator[Hold]:
     path.parent.mkdir(exist_ok=True)
     with path.open("xb") as file:
         try:
-            path.chmod(0o666)  # the hosts' programs run as another user
+            owner = (folder / "jobs").stat()  # the hosts' programs run as another user
+            for created in (path.parent, path):
+                os.chown(created, owner.st_uid, owner.st_gid)
             fcntl.flock(file, fcntl.LOCK_EX)
             yield Hold(path)
         finally:

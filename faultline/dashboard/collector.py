@@ -21,6 +21,7 @@ from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline.wc_client.split_rows import SplitRows
 from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import ConnectorError
+from provision.connect.rosters import InventoryMismatch
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import JobFacts, Snapshot
 
@@ -87,7 +88,7 @@ class Collector:
                 if self._follow_word(host, self.word):
                     continue
                 reason = "The monitoring process exited."
-            except ConnectorError as error:
+            except (ConnectorError, InventoryMismatch) as error:
                 reason = str(error)
             self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
             self._closed.wait(RETRY_SECONDS)
@@ -119,7 +120,7 @@ class Collector:
             (job, _), begun = (wanted := self._counts), time.monotonic()
             is_viewed = begun - self.viewed_at < SILENCE_SECONDS
             if job and wanted != asked and is_viewed and self.inventory.replicas:
-                with suppress(HostError):
+                with suppress(HostError, InventoryMismatch):
                     top, asked = read_top_words(self._cluster, job, WORDS), wanted
                     self._top = {**top, "at": time.time()}
                     if (words := dict(top["words"])) and self._frequent_word not in words:

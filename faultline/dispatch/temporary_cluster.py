@@ -96,7 +96,7 @@ def is_absent(inventory: Inventory) -> bool:
             return False
         hosts = CoreCluster(inventory.path).run("status", codes=(0, 1, 2)).get("hosts", {})
         return not any(host["processes"] for host in hosts.values())
-    with Hosts(inventory) as cluster:
+    with Hosts(inventory, may_differ=True) as cluster:
 
         def is_bare(host: Host) -> bool:
             # The users give away a cluster of this name that has a different `data` directory.

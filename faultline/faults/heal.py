@@ -38,8 +38,9 @@ def heal(
         raise UsageError("--only and --all cannot be used together.")
     report = FaultReport(listener, Healed(healed=[]))
     request = EndFaults(ids=ids or None, kinds=None if ids or every else list(CUTS))
-    with report.connect(inventory):
-        by_host = report.end_faults(inventory.hosts, request)
+    with report.connect(inventory, may_differ=True):
+        by_host = report.end_faults_everywhere(request)
+        inventory = report.hosts.inventory
         report_vanished(report, by_host)
         ended = [(host, fault) for host, ending in by_host.items() for fault in ending["ended"]]
         for host, fault in ended:

@@ -17,6 +17,7 @@ from faultline_common.wording import sentence
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.agent.protocol import Request
+from provision.connect import rosters
 from provision.connect.agent import AgentError, ignore_unprovisioned
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import Hosts, split_results
@@ -44,10 +45,11 @@ class FaultReport(Generic[A]):
         self.listener, self.say, self.answer = listener, listener.say, answer
         self.errors: list[answers.Failure] = []
         self.sent: list[str] = []  # the IDs of the faults that may be active
+        self.mismatch = ""  # how the inventory differed from the hosts when faults were healed
         self._is_unknown = False
 
-    def connect(self, inventory: Inventory) -> Self:
-        self.hosts = Hosts(inventory)
+    def connect(self, inventory: Inventory, *, may_differ: bool = False) -> Self:
+        self.hosts = Hosts(inventory, may_differ=may_differ)
         return self
 
     def __enter__(self) -> Self:
@@ -98,6 +100,25 @@ class FaultReport(Generic[A]):
 
     def end_faults(self, hosts: Iterable[Host], request: EndFaults) -> dict[str, Ending]:
         return self.ask(hosts, request, Ending(ended=[], left=[]))
+
+    def end_faults_everywhere(self, request: EndFaults) -> dict[str, Ending]:
+        """End faults on all of the cluster's hosts, including any that the inventory lacks.
+
+        It must always be possible to heal a fault, so a difference only causes a warning. Connect
+        with `may_differ` first. Afterward, `hosts` includes the additional hosts.
+        """
+        inventory = self.hosts.inventory
+        endings = self.end_faults(inventory.hosts, request)
+        self.mismatch = self.hosts.mismatch()
+        if self.mismatch:
+            self.listener.warn(f"warning: {self.mismatch}")
+        host_rosters = rosters.current(inventory, self.hosts.rosters).values()
+        members = (host for roster in host_rosters for host in roster.members)
+        if unlisted := rosters.unlisted(inventory, members):
+            self.hosts.close()
+            self.connect(inventory.with_hosts(unlisted), may_differ=True)
+            endings |= self.end_faults(unlisted, request)
+        return endings
 
     def result(self) -> Result[A]:
         reason = " ".join(f"{e['target']}: {sentence(e['error'])}" for e in self.errors)
@@ -251,8 +272,11 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[answers.Ended]:
         report.say(f"Would heal {kind.name} faults on {where}.")
         return report.result()
     ending = EndFaults(kinds=[name for one in (kind, *others) for name in one.names], targets=names)
-    with report.connect(request.inventory):
-        by_host = report.end_faults(affected, ending)
+    with report.connect(request.inventory, may_differ=True):
+        if request.host is None:
+            by_host = report.end_faults_everywhere(ending)
+        else:
+            by_host = report.end_faults(affected, ending)
     report_vanished(report, by_host)
     for host, result in by_host.items():
         for fault in result["ended"]:

@@ -4,7 +4,7 @@ import heapq
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from queue import Queue
 from shlex import quote
@@ -53,11 +53,21 @@ def hosts_of(inventory: Inventory, program: str) -> list[Host]:
     ] or list(inventory.hosts)
 
 
+@contextmanager
+def _connect(inventory: Inventory, hosts: Sequence[Host], listener: Listener) -> Iterator[Hosts]:
+    """Connect even if the inventory differs, as it does after a change of hosts has failed."""
+    with Hosts(inventory, may_differ=True) as cluster:
+        cluster.read_rosters(hosts)
+        if mismatch := cluster.mismatch():
+            listener.warn(f"warning: {mismatch}")
+        yield cluster
+
+
 def of_program(
     inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
 ) -> Result[Log]:
     """Return the last ``count`` lines of a program's log on each host, merged by time."""
-    with Hosts(inventory) as cluster:
+    with _connect(inventory, hosts, listener) as cluster:
         logs, errors = split_results(
             cluster.each(
                 lambda host: HostLog(cluster.connector(host), inventory, program).last(count), hosts
@@ -94,7 +104,11 @@ def follow(
         except CommandError as error:
             lost[host] = error
 
-    with Hosts(inventory) as cluster, ExitStack() as ends, suppress(KeyboardInterrupt):
+    with (
+        _connect(inventory, hosts, listener) as cluster,
+        ExitStack() as ends,
+        suppress(KeyboardInterrupt),
+    ):
         for one in hosts:  # so that no thread starts a command after Ctrl-C
             ends.callback(cluster.connector(one).end)
         logs, errors = split_results(

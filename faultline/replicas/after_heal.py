@@ -17,7 +17,7 @@ PROBE_SECONDS = 3.0
 
 def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     """Report how many of the latest job's splits each replica is missing."""
-    if not report.answer.get("reachable") or len(inventory.replicas) < 2:
+    if not report.answer.get("reachable") or len(inventory.replicas) < 2 or report.mismatch:
         return
     with JobHosts(inventory) as cluster:
         answers = ask(cluster, "")

@@ -33,6 +33,8 @@ from faultline_common.reporting.formats import format_duration
 from faultline_common.reporting.output import with_program_name
 from faultline_common.reporting.result import Listener, Result, Verbatim
 from faultline_common.wording import plural
+from provision import ownership
+from provision.connect.rosters import InventoryMismatch
 from provision.host import solution_files
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, QuantityOption, listed
@@ -137,6 +139,7 @@ class Solution:
         return Result({"job": name}, [f"No more files will be added to {name}."])
 
     def _start(self, *arguments: Any) -> Plan:
+        ownership.require_ours(self._inventory, self._drivers.read_rosters())
         earlier, plan = self._drivers.current_plan(), jobs.start(self._drivers, *arguments)
         erased = f", in place of {earlier.name} and its counts" if earlier else ""
         self._say(f"Started {plan.name} on your solution{erased}.")
@@ -175,9 +178,10 @@ class Solution:
 
     def heal(self, **_: object) -> Outcome:
         result = self._usual()
-        if job := (status := gather(self._drivers))["job"]:
-            self._say(explain(status))
-            result.answer.update(job=job["name"], missing=job["missing"])
+        with suppress(InventoryMismatch):  # healing has already reported it
+            if job := (status := gather(self._drivers))["job"]:
+                self._say(explain(status))
+                result.answer.update(job=job["name"], missing=job["missing"])
         return result
 
     def read_repair(self, job: str | None = None, check: bool = False) -> Outcome:

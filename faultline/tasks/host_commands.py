@@ -51,6 +51,9 @@ class HostCommands(Commands):
             "Update this many running hosts at a time (default: 1 if Redis has data and must"
             " restart, otherwise all).",
         ] = None,
+        take_over: Annotated[
+            bool, "Go ahead even if the cluster runs the programs of another project."
+        ] = False,
     ) -> "Result[Recap]":
         """Create or update the hosts. Safe to run repeatedly.
 
@@ -64,7 +67,7 @@ class HostCommands(Commands):
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
         size = units.count(1, 999).optional("--serial", serial, 0)
-        options = Options(check, diff, size, verbose)
+        options = Options(check, diff, size, verbose, take_over)
         return provisioning.run(inventory, hosts, options, self._listener)
 
     @own_process

@@ -108,7 +108,7 @@ class Reservation:
         machines = crc32(repr(sorted((host.ssh_address, host.port) for host in hosts)).encode())
         self._wait(f"{self._name}.{machines:x}.lock", obstacle(self.inventory))
         # Other users and other controllers can only see locks on the hosts.
-        connections = self._stack.enter_context(Hosts(self.inventory))
+        connections = self._stack.enter_context(Hosts(self.inventory, may_differ=True))
         self._stack.enter_context(exclusive_hosts(connections, hosts, PYTEST))
         if is_absent(self.inventory):
             self._stack.callback(self._destroy_remote)

@@ -32,6 +32,7 @@ from provision.connect.factory import capabilities
 from provision.connect.placement import remapped_address_error
 from provision.host.layout import program_names
 from provision.inventory.schema import Inventory
+from provision.ownership import OtherProject
 
 #: How many lines from the end of each program's log to show if provisioning fails.
 LOG_LINES = 20
@@ -262,6 +263,8 @@ def _keeping_logs(cluster: CoreCluster, inventory: Inventory, shown: int = 0) ->
     try:
         yield
     except Error as error:
+        if error.answer.get("error", {}).get("kind") == OtherProject.kind:
+            raise  # the logs would be that project's
         if not (logs := _read_logs(cluster, inventory)):
             raise
         parts = [str(error)]

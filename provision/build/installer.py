@@ -7,7 +7,8 @@ pip, ensurepip or python3-venv, so it does pip's job: it unpacks the wheels and 
 writes the entry point scripts and compiles the modules.
 
 The caller must hold a lock. TARGET/.complete is written last, and a target without that marker is
-rebuilt from scratch. The exit code is 0 if the bundle is now installed, or 1 if it was rejected.
+rebuilt from scratch. The marker lists the installed files, so that damage can be detected later.
+The exit code is 0 if the bundle is now installed, or 1 if it was rejected.
 """
 
 from __future__ import annotations
@@ -30,11 +31,17 @@ from {module} import {name}
 if __name__ == "__main__":
     sys.exit({function}())
 """
+#: Lists the mode and owner of everything in the current directory, and each file's size and mtime.
+#: That is much faster than reading the files. The directory itself comes last.
+LIST_FILES = (
+    *("find", ".", "-depth"),
+    *("-type", "f", "-printf", "f %m %U %s %Ts %p\\n"),
+    *("-o", "-printf", "%y %m %U %l %p\\n"),
+)
 
 
 def main(bundle: str, target: Path) -> int:
-    marker = target / ".complete"
-    if marker.exists():
+    if (target / ".complete").exists():
         return 0
     os.umask(0o022)  # an unprivileged user runs programs from here
     shutil.rmtree(target, ignore_errors=True)
@@ -51,10 +58,17 @@ def main(bundle: str, target: Path) -> int:
         compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=min(4, os.cpu_count() or 1))
     except OSError:  # a process pool needs /dev/shm, which some containers lack
         compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
+    mark_complete(target)
+    return 0
+
+
+def mark_complete(target: Path) -> None:
+    listing = subprocess.check_output(LIST_FILES, cwd=target)
+    unfinished = target / ".listing"
+    unfinished.write_bytes(listing)
     # Otherwise, a hard reset could leave empty files in an environment that is marked as complete.
     subprocess.run(["sync", "-f", target], check=True)
-    marker.touch()
-    return 0
+    unfinished.rename(target / ".complete")
 
 
 def install(name: str, wheel: bytes, site: Path, target: Path) -> None:

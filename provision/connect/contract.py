@@ -15,7 +15,7 @@ import shlex
 import signal
 import subprocess
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -93,6 +93,18 @@ class RawResult:
         return ShellResult(command, self.exit_code, stdout, stderr)
 
 
+@dataclass(frozen=True)
+class Greeting:
+    """A command that runs as root while a remote connection is opened, and so costs no round trip.
+
+    `command` must be a single line. `receive` gets its output, along with anything that the login
+    shell printed, and raises an exception if the connection must not be used.
+    """
+
+    command: str
+    receive: Callable[[str], None]
+
+
 class Connector(ABC):
     """A thread-safe connection that runs commands on one host as root.
 
@@ -110,6 +122,7 @@ class Connector(ABC):
 
     def __init__(self, host: Host) -> None:
         self.host = host
+        self.greeting: Greeting | None = None
         self._ended = False
 
     @abstractmethod
@@ -121,6 +134,9 @@ class Connector(ABC):
     @abstractmethod
     def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
         """Yield output lines (without newlines) as they arrive, followed by the exit code."""
+
+    def open(self) -> None:  # noqa: B027 - local hosts have no connection
+        """Connect now instead of on first use. Raises ConnectionFailed if that fails."""
 
     @abstractmethod
     def close(self) -> None:

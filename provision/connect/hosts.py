@@ -5,12 +5,14 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from provision.agent.protocol import Request
-from provision.connect import agent
-from provision.connect.contract import Connector
-from provision.connect.factory import connect
+from provision.connect import agent, rosters
+from provision.connect.contract import Connector, Greeting
+from provision.connect.factory import capabilities, connect
+from provision.connect.rosters import InventoryMismatch, Roster
 from provision.inventory.schema import Host, Inventory
 
 T = TypeVar("T")
@@ -21,10 +23,20 @@ SIGNAL_SECONDS = 0.2
 
 
 class Hosts:
-    """Connections to a cluster's hosts. Use it as a context manager to close them on exit."""
+    """Connections to a cluster's hosts. Use it as a context manager to close them on exit.
 
-    def __init__(self, inventory: Inventory) -> None:
+    The hosts' rosters are read before the first command: from the disk for local hosts, and as part
+    of opening each connection for SSH hosts. If they differ from the inventory, the command does
+    not run, and InventoryMismatch is raised. Set `may_differ` if the caller deals with differences.
+    """
+
+    def __init__(self, inventory: Inventory, *, may_differ: bool = False) -> None:
         self.inventory = inventory
+        #: The rosters that have been read so far, by host name.
+        self.rosters: dict[str, Roster] = {}
+        self._may_differ = may_differ
+        self._has_unread_local_rosters = capabilities(inventory).is_local
+        self._reading = threading.Lock()
         self._connectors = self._connect()
         self._of_thread = threading.local()
 
@@ -35,7 +47,43 @@ class Hosts:
         self.close()
 
     def _connect(self) -> dict[str, Connector]:
-        return {host.name: connect(self.inventory, host) for host in self.inventory.hosts}
+        connectors = {host.name: connect(self.inventory, host) for host in self.inventory.hosts}
+        for connector in connectors.values():
+            command = rosters.read_command(self._host_folders(connector.host))
+            connector.greeting = Greeting(command, self._receive_greeting)
+        return connectors
+
+    def _host_folders(self, host: Host) -> str:
+        """Return a glob for all of the cluster's hosts on a machine, whatever their names."""
+        return f"{self.inventory.cluster_folder(host)}/*"
+
+    def _receive_greeting(self, output: str) -> None:
+        self._accept(rosters.from_output(self.inventory, output))
+
+    def _read_local_rosters(self, host: Host) -> None:
+        with self._reading:
+            if self._has_unread_local_rosters:
+                self._accept(rosters.on_this_machine(self.inventory, self._host_folders(host)))
+                self._has_unread_local_rosters = False
+
+    def _accept(self, by_folder: Mapping[Path, Roster]) -> None:
+        by_name = {folder.name: roster for folder, roster in by_folder.items()}
+        self.rosters.update(by_name)
+        if not self._may_differ:
+            rosters.require_match(self.inventory, by_name)
+
+    def read_rosters(self, hosts: Iterable[Host] | None = None) -> dict[str, Roster]:
+        """Connect to the given hosts, or to all, and return the rosters on their machines."""
+        self.each(lambda host: self.connector(host).open(), hosts)
+        return self.rosters
+
+    def mismatch(self) -> str:
+        """Describe how the inventory differs from the rosters that have been read, if it does."""
+        try:
+            rosters.require_match(self.inventory, self.rosters)
+        except InventoryMismatch as error:
+            return str(error)
+        return ""
 
     def close(self) -> None:
         """Close all connections, killing any commands that are still running."""
@@ -44,6 +92,7 @@ class Hosts:
 
     def connector(self, host: Host) -> Connector:
         """Return the connector for a host. The connection is opened on first use."""
+        self._read_local_rosters(host)
         connectors = getattr(self._of_thread, "connectors", self._connectors)
         return connectors[host.name]  # type: ignore[no-any-return]
 
@@ -60,9 +109,9 @@ class Hosts:
         """Call `work(host)` in parallel for the given hosts, or for all hosts by default.
 
         Return a dict, in host order, that maps each host name to its result or exception. A failure
-        on one host does not affect the others. On Ctrl-C, all connections are closed so that no
-        further commands start, and the interrupt is re-raised. Cleanup code then gets fresh
-        connections.
+        on one host does not affect the others, except that InventoryMismatch is re-raised. On
+        Ctrl-C, all connections are closed so that no further commands start, and the interrupt is
+        re-raised. Cleanup code then gets fresh connections.
         """
         selected = list(self.inventory.hosts if hosts is None else hosts)
         results: dict[str, T | Exception] = {}
@@ -83,6 +132,9 @@ class Hosts:
                 for connector in connectors.values():
                     connector.end()
                 raise
+        for result in results.values():
+            if isinstance(result, InventoryMismatch):
+                raise result
         return results
 
 

@@ -10,6 +10,7 @@ side.
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import stat
 import sysconfig
@@ -105,7 +106,7 @@ def data_note(inventory: Inventory) -> str:
     data = inventory.hosts[0].data
     if linked := inventory.cluster.linked_data:
         return f"Data is stored in {linked}, which the hosts reach through a link as {data}."
-    if data != _temporary_folder():
+    if data != _temporary_folder(os.geteuid()):
         return ""
     return (
         f"Data is stored in {data}, which some systems clean. New clusters use"
@@ -131,16 +132,27 @@ def remapped_address_error(inventory: Inventory, text: str) -> str:
     return ""
 
 
-def _folders() -> list[str]:
+def data_folders() -> list[str]:
     """Return candidate data directories for plain-process hosts, in order of preference."""
     if os.geteuid() == 0 and os.access(os.path.dirname(DEFAULT_DATA), os.W_OK):
         return [DEFAULT_DATA]
     own = os.path.realpath(own_namespaces.folder())
-    return [os.path.realpath(f"{own}/hosts"), f"{own}/{data_link.LINKED}", _temporary_folder()]
+    return [
+        os.path.realpath(f"{own}/hosts"),
+        f"{own}/{data_link.LINKED}",
+        _temporary_folder(os.geteuid()),
+    ]
 
 
-def _temporary_folder() -> str:
-    return f"{os.path.realpath('/var/tmp')}/faultline-{os.geteuid()}"  # noqa: S108
+def default_data_folders_of(user: pwd.struct_passwd) -> list[str]:
+    """Return the directories in which an ordinary user's clusters are stored by default."""
+    own = own_namespaces.default_folder(Path(user.pw_dir))
+    folders = [f"{own}/{name}" for name in ("lib/faultline", "hosts", data_link.LINKED)]
+    return [*folders, _temporary_folder(user.pw_uid)]
+
+
+def _temporary_folder(uid: int) -> str:
+    return f"{os.path.realpath('/var/tmp')}/faultline-{uid}"  # noqa: S108
 
 
 def _existing(name: str) -> tuple[str, str]:
@@ -149,12 +161,21 @@ def _existing(name: str) -> tuple[str, str]:
     The directory is "" unless the hosts run as plain processes. Both values are "" if the cluster
     does not exist.
     """
-    for data in filter(_is_ours, _folders()):
-        with suppress(OSError):
-            if LOOPBACK in Path(data, name, MARK).read_text():
-                return LOOPBACK, data
+    for data in filter(_is_ours, data_folders()):
+        if _has_plain_processes(Path(data, name)):
+            return LOOPBACK, data
     data = DEFAULT_DATA if os.geteuid() == 0 else f"{own_namespaces.folder()}/lib/faultline"
     return NETNS if os.path.exists(f"{data}/{name}/{MARK}") else "", ""
+
+
+def _has_plain_processes(cluster_folder: Path) -> bool:
+    with suppress(OSError):
+        if LOOPBACK.encode() in (cluster_folder / MARK).read_bytes():
+            return True
+    # The marker may be damaged. Only plain processes have a directory of simulated partitions.
+    with suppress(OSError):
+        return any(b'"cuts"' in path.read_bytes() for path in cluster_folder.glob("*/etc/wc.json"))
+    return False
 
 
 def _new_folder(inventory: Inventory) -> str:
@@ -164,7 +185,7 @@ def _new_folder(inventory: Inventory) -> str:
     embed in config files.
     """
     longest = max(len(host.name) for host in inventory.hosts)
-    for data in _folders():
+    for data in data_folders():
         socket = f"{data}/{inventory.cluster.name}/{'h' * longest}/run/supervisor.sock"
         there = next(filter(os.path.exists, (Path(data), *Path(data).parents)))
         is_plain = re.fullmatch(r"[\w./-]+", data, re.ASCII) and len(socket) <= SOCKET_PATH_BYTES
@@ -172,8 +193,8 @@ def _new_folder(inventory: Inventory) -> str:
         if data == DEFAULT_DATA or (is_usable and _is_ours(data)):
             return data
     raise UsageError(
-        f"Cannot find a usable data directory (tried {', '.join(_folders())}). Set XDG_DATA_HOME"
-        " to a directory that you own."
+        f"Cannot find a usable data directory (tried {', '.join(data_folders())}). Set"
+        " XDG_DATA_HOME to a directory that you own."
     )
 
 

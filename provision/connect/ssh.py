@@ -62,11 +62,12 @@ USABLE_FOLDER = re.compile(r"[A-Za-z0-9_./+-]{1,56}")
 FALLBACK_FOLDERS = ("/tmp", "/var/tmp")  # noqa: S108 - we create a private directory in them
 
 # FIRST runs on the master connection. It prints the OS name if the host is unsupported (GUARD needs
-# bash, and our wheels need glibc), and then echoes its input.
+# bash, and our wheels need glibc), runs the connector's greeting, and then echoes its input.
 UNFIT = "faultline-unfit"
 FIRST = (
     "if command -v bash >/dev/null; then case $(ldd --version 2>&1) in *musl*) false;; esac;"
-    f" else false; fi || echo {UNFIT} $(grep ^PRETTY_NAME= /etc/os-release); exec cat"
+    f" else false; fi || echo {UNFIT} $(grep ^PRETTY_NAME= /etc/os-release);"
+    " echo; {greeting} </dev/null 2>/dev/null; exec cat"
 )
 
 # GUARD wraps every command in a new session on the host. To work in any login shell, including
@@ -119,6 +120,17 @@ class SshConnector(Connector):
         return f"{self.host.name} ({target.user}@{target.address} port {target.port})"
 
     def command_line(self, words: list[str]) -> list[str]:
+        connection = self._connected()
+        return [*connection.through, self._as_root(words)]
+
+    def open(self) -> None:
+        self._connected()
+
+    def _as_root(self, words: list[str]) -> str:
+        command = shlex.join(words)
+        return command if self._target().user == "root" else f"sudo -n -- {command}"
+
+    def _connected(self) -> _Connection:
         leases.require_held(self.host)
         with self._opening:
             connection = self._connection
@@ -128,25 +140,30 @@ class SshConnector(Connector):
                 self.close()
                 connection = None
             if connection is None:
-                self._target()
-                self._connection = connection = _Connection(self.host, self._known_hosts)
-                if not connection.opened():
-                    self._require_not_ended()  # another thread may have called `end`
-                    reason = self._explain(connection.log())
+                try:
+                    connection = self._connect()
+                except BaseException:
                     self.close()
-                    raise ConnectionFailed(f"{self._where()}: {reason}")
-                if connection.unfit_system:
-                    self.close()
-                    raise ConnectionFailed(
-                        f"{self._where()}: {connection.unfit_system} is missing bash or glibc."
-                        " Install bash. If the system uses musl, as Alpine does, switch to a"
-                        " distribution such as Debian."
-                    )
+                    raise
         self._require_not_ended()
-        command = shlex.join(words)
-        if self._target().user != "root":
-            command = f"sudo -n -- {command}"
-        return [*connection.through, command]
+        return connection
+
+    def _connect(self) -> _Connection:
+        self._target()
+        greeting = self._as_root(["sh", "-c", self.greeting.command]) if self.greeting else ":"
+        self._connection = connection = _Connection(self.host, self._known_hosts, greeting)
+        if not connection.opened():
+            self._require_not_ended()  # another thread may have called `end`
+            raise ConnectionFailed(f"{self._where()}: {self._explain(connection.log())}")
+        if connection.unfit_system:
+            raise ConnectionFailed(
+                f"{self._where()}: {connection.unfit_system} is missing bash or glibc. Install"
+                " bash. If the system uses musl, as Alpine does, switch to a distribution such as"
+                " Debian."
+            )
+        if self.greeting:
+            self.greeting.receive("".join(connection.first_lines))
+        return connection
 
     def _explain(self, log: str) -> str:
         """Turn the log of a failed connection into an error message with advice."""
@@ -293,7 +310,7 @@ class _Connection:
     interrupt it.
     """
 
-    def __init__(self, host: Host, known_hosts: Path | None) -> None:
+    def __init__(self, host: Host, known_hosts: Path | None, greeting: str) -> None:
         self._folder = _private_folder()
         folder = Path(self._folder.name)
         (folder / "config").write_bytes(os.fsencode(ssh_config.config()))
@@ -301,7 +318,7 @@ class _Connection:
         settings = OPTIONS | _host_key_options(host, known_hosts, folder) | {"ControlMaster": "yes"}
         words = ssh_config.options(host)
         words += [*(f"-o{key}={value}" for key, value in settings.items()), socket]
-        first = f"sh -c {shlex.quote(FIRST)}"
+        first = f"sh -c {shlex.quote(FIRST.format(greeting=greeting))}"
         self._process = subprocess.Popen(
             ["ssh", "-F", folder / "config", *words, "--", host.ssh_address, first],
             stdin=subprocess.PIPE,
@@ -316,6 +333,8 @@ class _Connection:
         self.through = ["ssh", "-F", "/dev/null", socket, "-oProxyCommand=false", "host"]
         #: The host's OS name, if `opened` found that it is unsupported.
         self.unfit_system = ""
+        #: What the host printed while `opened` was waiting.
+        self.first_lines: list[str] = []
 
     def opened(self) -> bool:
         """Wait until the connection is ready. Return False if it closes first."""
@@ -328,7 +347,9 @@ class _Connection:
         for line in self._process.stdout:
             if line.rstrip().endswith(mark):
                 return True
-            _, unfit, name = line.decode("utf-8", "replace").partition(UNFIT)
+            text = line.decode("utf-8", "replace")
+            self.first_lines.append(text)
+            _, unfit, name = text.partition(UNFIT)
             if unfit:
                 self.unfit_system = name.partition("=")[2].strip('"\r\n') or "The host"
         return False

@@ -19,7 +19,7 @@ from provision.host import server_commands
 from provision.host.facts import Facts
 from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
-from provision.host.supervision import RELOAD, program_groups, terminate
+from provision.host.supervision import RELOAD, stop_to_restart
 from provision.inventory.schema import Host, Inventory
 
 MOVE_SECONDS = 3600
@@ -80,13 +80,8 @@ def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> It
         make = ManageDisk(step="make", size=size)
         yield command(f"create a {size >> 20:,} MiB disk", inventory, host, make)
     if f"{folder}/run" in facts.paths:
-        users = [inventory.worker_user, inventory.redis_user]
-        end = terminate(server_commands.python(inventory), folder, users)
-        # They are started again once the data has been moved.
-        names = tuple(program_groups(program_names(inventory, host)))
-        reason = f"{end.reason}, to restart {', '.join(names)}"
-        yield Command(
-            reason, f"{save_redis} </dev/null && {end.command}", end.stdin, restarts=names
-        )
+        python = server_commands.python(inventory)
+        stop = stop_to_restart(python, folder, inventory.users, program_names(inventory, host))
+        yield replace(stop, command=f"{save_redis} </dev/null && {stop.command}")
     place = "the host's disk" if size else "the machine's disk"
     yield command(f"move data to {place}", inventory, host, ManageDisk(step="move", size=size))

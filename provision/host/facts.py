@@ -21,8 +21,8 @@ from provision.agent.protocol import ON_DISK
 from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.placement import MARK
-from provision.host import server_commands
-from provision.host.layout import ROSTER, managed_paths, tls_files
+from provision.host import integrity, server_commands
+from provision.host.layout import managed_paths, tls_files
 from provision.host.server_commands import exposed_script
 from provision.inventory.schema import Host, Inventory
 
@@ -34,10 +34,17 @@ MEMORY = (
     "while read -r key kib _; do [ $key = MemTotal: ] && echo $((kib * 1024)); done </proc/meminfo;"
     " cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
 )
-# A directory is ours if root owns it and it is marked, empty or otherwise recognizable.
+# `ours PATH BASE` tests whether we control a directory below the base directory, and whether it is
+# marked, empty or otherwise recognizable. We still control it after a `chown`, provided that no
+# other user could have put it there.
 OURS = f"""
+controlled() {{
+    [ "$(stat -c %u "$1")" != "$(id -u)" ] || return 0
+    [ "$1" != "$2" ] && [ -e "$1/{MARK}" ] || return 1
+    [ -z "$(find "${{1%/*}}/" -maxdepth 0 -perm /022)" ] && controlled "${{1%/*}}" "$2"
+}}
 ours() {{
-    [ "$(stat -c %u "$1")" = "$(id -u)" ] || return 1
+    controlled "$1" "$2" || return 1
     [ -e "$1/{MARK}" ] || [ -z "$(ls -A "$1")" ] \\
         || {old_installations.IS_UNMARKED_FOLDER}
 }}
@@ -99,8 +106,13 @@ class Facts:
     systemd: bool = False
     users: dict[str, UserFact] = field(default_factory=dict)
     paths: dict[str, PathFact] = field(default_factory=dict)
-    environments: frozenset[str] = frozenset()  # fully installed Python environments
+    #: The state of each Python environment, such as `integrity.INTACT`, by name.
+    environments: dict[str, str] = field(default_factory=dict)
     unused_environments: frozenset[str] = frozenset()  # no link or process refers to these
+    wrong_trees: frozenset[str] = frozenset()  # directories with a wrong owner or mode inside
+    has_lost_supervisord: bool = False  # whether it is running although run/ was deleted
+    is_noexec: bool = False  # whether the data directory's file system forbids running programs
+    lacks_address: bool = False  # whether none of an SSH host's interfaces has its address
     pending: frozenset[str] = frozenset()  # programs that still need a restart
     listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, directory
     #: Each program's state, or None if supervisord is not running in the host's network.
@@ -112,8 +124,6 @@ class Facts:
     foreign: frozenset[str] = frozenset()  # directories at our paths that we did not create
     #: Which of the base directory and its parents non-root users can modify.
     exposed: frozenset[str] = frozenset()
-    #: The cluster's hosts by name, as recorded by earlier runs.
-    roster: dict[str, dict[str, Any]] = field(default_factory=dict)
     append_only: str = ""  # the `appendonly` value in redis.conf, or "" if the file is missing
     programs_conf: str = ""  # the contents of programs.conf
     has_raft_log: bool = False  # whether the host's Raft node has joined a cluster
@@ -188,7 +198,7 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
     etc = f"{folder}/etc"
     base = server_commands.python(inventory)
     owners = "root|root" if inventory.cluster.one_user else "%u|%g"
-    foreign = f"for f in {cluster} {folder}; do [ ! -d $f ] || ours $f || echo $f; done"
+    foreign = f"for f in {cluster} {folder}; do [ ! -d $f ] || ours $f {host.data} || echo $f; done"
     return [
         *machine_facts(inventory, host),
         Fact("python_path", f"echo {base}", str.strip),
@@ -209,16 +219,12 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
             f" for f in {quoted}; do [ -f $f ] && echo $f; done | xargs -r sha256sum --",
             paths,
         ),
-        Fact(
-            "environments",
-            f"for e in {cluster}/env/*/.complete;"
-            ' do [ -e "$e" ] && basename "$(dirname "$e")"; done',
-            words,
-        ),
+        *integrity_facts(inventory, host),
+        Fact("has_lost_supervisord", _lost_supervisord_script(folder), bool),
+        *placement_facts(inventory, host),
         Fact("unused_environments", unused_script(cluster), words),
         Fact("foreign", f"{OURS}\n{foreign}", words),
         Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),
-        Fact("roster", f"cat {cluster}/*/etc/{ROSTER}", roster),
         Fact("config", f"cat {etc}/wc.json", json_object),
         Fact("ca_certificate", f"base64 {tls_files(folder)['ca']}", b64decode),
         Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
@@ -236,6 +242,36 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
         Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
         Fact("library", _library_command(inventory, host), json_object),
     ]
+
+
+def integrity_facts(inventory: Inventory, host: Host) -> list[Fact]:
+    """Return the facts about damage inside a host's directories."""
+    return [
+        Fact("environments", integrity.environments_script(inventory.cluster_folder(host)), pairs),
+        Fact("wrong_trees", integrity.wrong_trees_script(inventory, host), words),
+    ]
+
+
+def placement_facts(inventory: Inventory, host: Host) -> list[Fact]:
+    """Return the facts about whether a host can use its data directory and its address."""
+    options = f'{nearest_existing(host.data)}; findmnt -no OPTIONS -T "$p" | tail -n 1'
+    facts = [Fact("is_noexec", f"{options} | grep -w noexec", bool)]
+    if not capabilities(inventory).is_local:
+        is_local = f"ip route get {host.address} | grep -q ^local"  # this sends no packets
+        command = f"command -v ip >/dev/null && ! {is_local} && echo yes"
+        facts.append(Fact("lacks_address", command, bool))
+    return facts
+
+
+def nearest_existing(path: str) -> str:
+    """Return a command that sets $p to `path`, or else to its closest parent that exists."""
+    return f'p={shlex.quote(path)}; until [ -e "$p" ]; do p=$(dirname "$p"); done'
+
+
+def _lost_supervisord_script(folder: str) -> str:
+    # The path is assembled at run time, or this script would find its own command line.
+    search = f"f={folder}; echo $f/env/bin/supervisord | grep -lsFf - /proc/[0-9]*/cmdline"
+    return f"[ -d {folder}/run ] || {{ {search}; }}"
 
 
 def _library_command(inventory: Inventory, host: Host) -> str:
@@ -347,6 +383,12 @@ def words(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
+def pairs(text: str) -> dict[str, str]:
+    """Parse lines in the format `key value`."""
+    rows = (line.rpartition(" ") for line in text.splitlines() if line)
+    return {key: value for key, _, value in rows}
+
+
 def users(text: str) -> dict[str, UserFact]:
     """Parse lines in the format `name|group|uid|comment`."""
     rows = [line.split("|", 3) for line in text.splitlines() if line]
@@ -380,15 +422,3 @@ def json_object(text: str) -> dict[str, Any]:
     except ValueError:
         return {}
     return answer if isinstance(answer, dict) else {}
-
-
-def roster(text: str) -> dict[str, dict[str, Any]]:
-    """Merge lists of cluster members into one dict, keyed by host name.
-
-    Each line of `text` holds one list, encoded as a JSON object. Invalid lines are skipped.
-    """
-    hosts: dict[str, dict[str, Any]] = {}
-    for line in text.splitlines():
-        entries = json_object(line).get("hosts", [])
-        hosts |= {entry["name"]: entry for entry in entries if "name" in entry}
-    return hosts

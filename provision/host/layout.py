@@ -5,6 +5,7 @@ from __future__ import annotations
 from provision.agent.protocol import ON_DISK
 from provision.build import raft
 from provision.connect.placement import MARK
+from provision.connect.rosters import ROSTER
 from provision.host.redis_users import USERS
 from provision.inventory.schema import Host, Inventory
 
@@ -79,6 +80,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     programs = [ProgramPaths(folder, program.name) for program in inventory.programs_of(host)]
     return [
         host.data,
+        f"{host.data}/{MARK}",
         cluster,
         f"{cluster}/{MARK}",
         f"{cluster}/env",
@@ -90,12 +92,10 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
         *tls_paths(folder),
         *(path for paths in programs for path in vars(paths).values()),
         unit_path(inventory.cluster.name),
+        unit_link(inventory.cluster.name),
     ]
 
 
-#: The file in etc/ that lists the cluster's hosts. Hosts that were removed from the inventory stay
-#: listed until they are destroyed.
-ROSTER = "hosts.json"
 #: The archive in etc/ that holds a student's solution.
 SOLUTION = "solution.files"
 
@@ -143,3 +143,8 @@ def unit_name(cluster: str) -> str:
 
 def unit_path(cluster: str) -> str:
     return f"/etc/systemd/system/{unit_name(cluster)}"
+
+
+def unit_link(cluster: str) -> str:
+    """Return the link that `systemctl enable` creates, which starts the unit at boot."""
+    return f"/etc/systemd/system/multi-user.target.wants/{unit_name(cluster)}"

@@ -15,8 +15,10 @@ from dataclasses import dataclass, replace
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
+from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.connect.placement import MARK
-from provision.host.facts import Facts, unused_script
+from provision.host.facts import Facts, PathFact, unused_script
+from provision.host.integrity import INTACT, IS_INTACT
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
 # lock file behind.
@@ -80,7 +82,10 @@ class Command:
 
 @dataclass(frozen=True)
 class WriteFile:
-    """A file to write. If `secret` is set, its content is never shown, even with `--diff`."""
+    """A file to write. If `secret` is set, its content is never shown, even with `--diff`.
+
+    If `is_bookkeeping` is set, the write has no effect on the host, and is not counted as a change.
+    """
 
     reason: str
     path: str
@@ -90,6 +95,7 @@ class WriteFile:
     mode: int = 0o644
     secret: bool = False
     notify: tuple[str, ...] = ()
+    is_bookkeeping: bool = False
 
 
 Action = NoOp | Command | WriteFile
@@ -179,15 +185,21 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
     Raises PreconditionError if non-root users could replace the directory.
     """
     if facts.exposed:
+        exposed = sorted(facts.exposed)
+        words = " ".join(exposed)
+        chown = f"chown root {words} && " if facts.is_root else ""
         raise PreconditionError(
             f"The data directory {path} is unsafe, because non-root users can write to"
-            f" {', '.join(sorted(facts.exposed))} and could plant symlinks there. Remove their"
-            " write permission, or set `data` to another directory."
+            f" {', '.join(exposed)} and could plant symlinks there. If they do not need to, run"
+            f" `{chown}chmod go-w {words}`. Otherwise, set `data` to another directory."
         )
-    if path in facts.paths:
+    current = facts.paths.get(path)
+    if not current:
+        yield Command(f"create {path}", locked(_create_base_script(facts, path)))
+    elif f"{path}/{MARK}" in facts.paths and current.kind == "directory":
+        yield from directory(facts, path, "root", "root", _base_mode(facts))
+    else:
         yield NoOp(f"{path} exists")
-        return
-    yield Command(f"create {path}", locked(_create_base_script(facts, path)))
 
 
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
@@ -196,11 +208,12 @@ def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterat
     This also creates the shared `base` directory, in case it was just removed when another cluster
     was destroyed.
     """
-    (action,) = marked_folder(facts, path, kind)
-    if isinstance(action, Command):
-        script = f"{_create_base_script(facts, base)} && {action.command}"
-        action = replace(action, command=locked(script))
-    yield action
+    for action in marked_folder(facts, path, kind):
+        if isinstance(action, Command) and path not in facts.paths:
+            script = f"{_create_base_script(facts, base)} && {action.command}"
+            yield replace(action, command=locked(script))
+        else:
+            yield action
 
 
 def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action]:
@@ -208,30 +221,36 @@ def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action
 
     Raises PreconditionError if the directory exists and was not created by provisioning.
     """
+    marker = f"{path}/{MARK}"
     if path in facts.foreign:
         raise PreconditionError(
-            f"{path} already exists and was not created by faultline (it has no {MARK} file)."
-            " Move it out of the way, or choose another `data` directory or cluster name."
+            f"{path} already exists and was not created by faultline (it has no {MARK} file, or"
+            " another user controls it). Move it out of the way, or choose another `data` directory"
+            f" or cluster name. If it is this cluster's, run `chown root {path} && touch {marker}`."
         )
-    mark = f"echo {content} >>{path}/{MARK}" if content else f"touch {path}/{MARK}"
     (action,) = directory(facts, path, "root", "root", 0o755)
-    if isinstance(action, Command):
+    if isinstance(action, Command) and path not in facts.paths:
+        mark = f"printf %s '{content}' >{marker} && chmod 644 {marker}"
         yield replace(action, command=f"{action.command} && {mark}")
-    elif f"{path}/{MARK}" not in facts.paths:
-        yield Command(f"mark {path} as created by faultline", mark)
     else:
         yield action
+        yield from file(facts, marker, content.encode())
+
+
+def _base_mode(facts: Facts) -> int:
+    return 0o755 if facts.is_root else 0o700
 
 
 def _create_base_script(facts: Facts, base: str) -> str:
-    mode = 755 if facts.is_root else 700
-    make = f"mkdir -p {base} && chmod {mode} {base} && touch {base}/{MARK}"
+    make = f"mkdir -p {base} && chmod {_base_mode(facts):o} {base} && touch {base}/{MARK}"
     # Without root, the parent may be world-writable, so check that nobody else got there first.
     own = "" if facts.is_root else f" && [ -O {base} ] && [ ! -L {base} ]"
     return f"{{ [ -d {base} ] || {{ {make}; }}; }}{own}"
 
 
-def directory(facts: Facts, path: str, owner: str, group: str, mode: int) -> Iterator[Action]:
+def directory(
+    facts: Facts, path: str, owner: str, group: str, mode: int, *, notify: tuple[str, ...] = ()
+) -> Iterator[Action]:
     current = facts.paths.get(path)
     if current and current.kind != "directory":
         raise PreconditionError(f"{path} exists but is not a directory. {MOVE_IT}")
@@ -240,7 +259,17 @@ def directory(facts: Facts, path: str, owner: str, group: str, mode: int) -> Ite
         return
     reason = f"set the owner and mode of {path}" if current else f"create {path}"
     owned = f" -o {owner} -g {group}" if facts.is_root else ""
-    yield Command(reason, f"install -d{owned} -m {mode:o} {path}")
+    # With fewer than five digits, the mode would not clear a directory's setgid bit.
+    command = f"install -d{owned} -m {mode:05o} {path}"
+    restarts = notify if _lacks_access(current, owner, group, mode) else ()
+    yield Command(reason, command, notify=restarts)
+
+
+def _lacks_access(current: PathFact | None, owner: str, group: str, mode: int) -> bool:
+    """Return True if programs may have been unable to use a path, and so need a restart."""
+    if not current or (current.owner, current.group) != (owner, group):
+        return True
+    return bool(mode & ~int(current.mode, 8))
 
 
 def file(
@@ -274,7 +303,9 @@ def file(
     else:
         quoted = shlex.quote(path)
         chown = f"chown {owner}:{group} {quoted} && " if facts.is_root else ""
-        yield Command(f"set the owner and mode of {path}", f"{chown}chmod {mode:o} {quoted}")
+        command = f"{chown}chmod {mode:o} {quoted}"
+        restarts = notify if _lacks_access(current, owner, group, mode) else ()
+        yield Command(f"set the owner and mode of {path}", command, notify=restarts)
 
 
 def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
@@ -297,22 +328,31 @@ def quarantine_data(path: str) -> Iterator[Action]:
     )
 
 
-def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) -> Iterator[Action]:
-    """Install a Python environment at `folder/name`, unless it is already installed.
+def environment(
+    facts: Facts, name: str, content: bytes, folder: str, run: str, *, notify: tuple[str, ...] = ()
+) -> Iterator[Action]:
+    """Install a Python environment at `folder/name`, unless it is already there and intact.
 
     `content` is the installation bundle, which is first uploaded to the `run` directory.
     """
     target = f"{folder}/{name}"
-    if name in facts.environments:
+    if facts.environments.get(name) == INTACT:
         yield NoOp(f"{target} is installed")
         return
     bundle = f"{run}/{name}.pyz"
     yield WriteFile(f"upload the Python environment {name}", bundle, content)
-    # An install from an interrupted run may still be in progress. If so, it finishes first and
-    # deletes the bundle.
-    python = shlex.quote(facts.python_path)
-    script = f"[ -e {target}/.complete ] || {python} -I {bundle} {target} && rm -f {bundle}"
-    yield Command(f"install {target}", locked(script, f"flock {folder}"))
+    # Another local host, or an interrupted run, may install it first and delete the bundle.
+    script = f"""{IS_INTACT}
+set -e
+if ! is_intact {target}; then
+    [ ! -e {target} ] || find {target} {shlex.join(UNLOCK_DIRECTORIES)}
+    rm -rf {target}
+    {shlex.quote(facts.python_path)} -I {bundle} {target}
+fi
+rm -f {bundle}
+"""
+    reason = f"reinstall {target}" if name in facts.environments else f"install {target}"
+    yield Command(reason, locked(script, f"flock {folder}"), notify=notify)
 
 
 def unused_environments(
@@ -323,7 +363,7 @@ def unused_environments(
     `current` and `linked` identify environments that are known to be in use. The facts may be out
     of date, so the removal command checks again on the host before it deletes anything.
     """
-    others = facts.environments - {current, *linked}
+    others = facts.environments.keys() - {current, *linked}
     if not (others if facts.stale else facts.unused_environments):
         yield NoOp("no unused environments")
         return

@@ -9,6 +9,7 @@ import difflib
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import TypeGuard
 
 from provision.agent.inspection import Inspect
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ConnectorError
@@ -42,13 +43,15 @@ class Options:
     """Provisioning options. `check` enables a dry run, and `diff` shows changes to files.
 
     `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
-    `verbose` lists every change, as `check` and `diff` also do.
+    `verbose` lists every change, as `check` and `diff` also do. `take_over` allows replacing the
+    programs of another project.
     """
 
     check: bool = False
     diff: bool = False
     serial: int = 0
     verbose: bool = False
+    take_over: bool = False
 
 
 class Plan:
@@ -98,7 +101,7 @@ class Plan:
             if stage.step:
                 self.reporter.step(host.name, stage.step)
             actions = list(stage.actions(facts))
-            todo = [action for action in actions if not isinstance(action, NoOp)]
+            todo = [action for action in actions if _is_change(action)]
             self.reporter.counts[host.name].ok += sum(type(action) is NoOp for action in actions)
             restarts = {name for action in todo for name in action.notify}
             if restarts and not self.options.check:
@@ -118,6 +121,11 @@ class Plan:
 
     def _perform(self, host: Host, action: Command | WriteFile) -> None:
         connector = self.cluster.connector(host)
+        if not _is_change(action):
+            self.reporter.counts[host.name].ok += 1
+            if not self.options.check:
+                _execute(connector, action)
+            return
         restarts = action.restarts if isinstance(action, Command) else ()
         self.restarted[host.name].update(restarts)
         detail = _difference(connector, action) if self.options.diff else ""
@@ -144,6 +152,12 @@ class Plan:
     def report_change(self, host: Host, text: str) -> None:
         """Report a routine change that was made outside the stages."""
         self.reporter.event(host.name, self._kind, text, is_routine=True)
+
+
+def _is_change(action: Action) -> TypeGuard[Command | WriteFile]:
+    if isinstance(action, WriteFile):
+        return not action.is_bookkeeping
+    return isinstance(action, Command)
 
 
 def _execute(connector: Connector, action: Command | WriteFile) -> None:

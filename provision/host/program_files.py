@@ -46,20 +46,20 @@ def install(
             # Create the link first, or another local host could remove the environment as unused.
             yield from operations.link(facts, paths.packages, python)
             yield from operations.environment(
-                facts, bundle.name, bundle.content, environments, f"{root}/run"
+                facts, bundle.name, bundle.content, environments, f"{root}/run", notify=(name,)
             )
         elif paths.packages in facts.paths:
             yield Command(f"remove {paths.packages}", f"rm -f {paths.packages}")
         scripts = _Scripts(program, inventory, host, python)
         yield from operations.directory(facts, f"{root}/programs", "root", "root", 0o755)
         for path in (paths.work, paths.state):
-            yield from operations.directory(facts, path, inventory.worker_user, group, 0o700)
-        words = [word for line in scripts.words.values() for word in line]
-        words += scripts.environment.values()
+            yield from operations.directory(
+                facts, path, inventory.worker_user, group, 0o700, notify=(name,)
+            )
         extra = solution_files.of_program(inventory, host, program, facts.server)
         contents = {
             paths.archive: pack_files(
-                name, words, scripts.files, inventory.path.parent, paths.work, extra
+                name, scripts.arguments, scripts.files, inventory.path.parent, paths.work, extra
             ),
             paths.start: scripts.start(),
         }
@@ -69,6 +69,16 @@ def install(
             )
         if "ready" in scripts.words:
             yield from operations.file(facts, paths.check, scripts.check(), group=group, mode=0o640)
+
+
+def shipped_files(inventory: Inventory, program: UserProgram) -> list[str]:
+    """Return the files and directories that any host gets with a program."""
+    names: set[str] = set()
+    for host in map(inventory.host, program.hosts):
+        scripts = _Scripts(program, inventory, host, python="")
+        work = ProgramPaths(inventory.folder(host), program.name).work
+        names.update(scripts.files, _named_files(scripts.arguments, inventory.path.parent, work))
+    return sorted(names)
 
 
 class _Scripts:
@@ -92,6 +102,12 @@ class _Scripts:
         self.words = {key: [*map(filled, split(line))] for key, line in lines.items()}
         self.files = [filled(path).removeprefix(f"{self._paths.work}/") for path in program.files]
         self.environment = {name: filled(value) for name, value in program.environment}
+
+    @property
+    def arguments(self) -> list[str]:
+        """The words of all command lines and the values of all variables, which may name files."""
+        words = [word for line in self.words.values() for word in line]
+        return [*words, *self.environment.values()]
 
     def start(self) -> bytes:
         words = [f"{self._root}/env/bin/python", "-I", "-m", prepare.__name__]
@@ -145,12 +161,16 @@ def pack_files(
     Raises PreconditionError if a file is missing or outside `folder`, if a symlink forms a loop, or
     if the files exceed the size limit.
     """
-    parts = (part.removeprefix(f"{data}/") for word in words for part in _parts(word))
-    named = [part for part in parts if not os.path.isabs(part) and os.path.isfile(folder / part)]
+    named = _named_files(words, folder, data)
     try:
         return pack([*named, *files], folder, "inventory", extra)
     except ArchiveError as error:
         raise PreconditionError(f"[[programs]] {program}: {error}") from None
+
+
+def _named_files(words: Iterable[str], folder: Path, data: str) -> list[str]:
+    parts = (part.removeprefix(f"{data}/") for word in words for part in _parts(word))
+    return [part for part in parts if not os.path.isabs(part) and os.path.isfile(folder / part)]
 
 
 def _parts(word: str) -> Iterator[str]:

@@ -1,30 +1,33 @@
 """The desired state of a host, expressed as an ordered list of stages.
 
 Each stage examines facts about the host and yields the actions to take. The facts are gathered
-again only after packages are installed or the disk is changed. Any other change just marks the
-facts as stale and records which programs must restart.
+again only after packages are installed, the disk is changed or the host is stopped. Any other
+change just marks the facts as stale and records which programs must restart.
 """
 
 from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from threading import Lock
 from zlib import crc32
 
-from provision import rosters, system_programs
+from provision import system_programs
 from provision.agent.programs import reaper
 from provision.build import raft
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
+from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
+from provision.connect.rosters import ROSTER, Roster
 from provision.host import (
     config_files,
     disk_image,
+    integrity,
     isolation_prefix,
     layout,
     operations,
@@ -36,7 +39,14 @@ from provision.host import (
 )
 from provision.host.config_files import render
 from provision.host.facts import REDIS_AT_LEAST, Facts, dotted, redis_failure
-from provision.host.operations import Action, Command, NoOp, PreconditionError, StepHeading
+from provision.host.operations import (
+    Action,
+    Command,
+    NoOp,
+    PreconditionError,
+    StepHeading,
+    WriteFile,
+)
 from provision.host.plan import Stage
 from provision.host.redis_users import USERS, commands
 from provision.host.secrets import host_tls
@@ -59,7 +69,7 @@ _building = Lock()
 class Site:
     """The provisioning stages for one host.
 
-    `orphans` lists hosts that belong to the cluster but are no longer in the inventory. `identity`
+    `roster` is the roster to store, and `old_roster` is the one that the host has now. `identity`
     has the host's keys and certificates, or is None if TLS is off. `is_new_cluster` is True if no
     host has been provisioned yet.
     """
@@ -67,7 +77,8 @@ class Site:
     inventory: Inventory
     host: Host
     secrets: Mapping[str, Key]
-    orphans: Sequence[Host] = ()
+    roster: Roster = Roster(members=())  # noqa: RUF009 - it is immutable
+    old_roster: Roster | None = None
     identity: Identity | None = None
     is_new_cluster: bool = False
 
@@ -90,9 +101,11 @@ class Site:
         self.stages = (
             Stage(self.software, gather_again=True, step="system packages"),
             Stage(lambda facts: disk_image.mounted(facts, inventory, host), gather_again=True),
+            Stage(self.stranded_redis, gather_again=True),
             Stage(self.base, step="ports and users"),
             *([raft_files.stage(inventory, host)] if self.copies_raft else []),
             Stage(self.files, step="Python environment"),
+            Stage(self.contents, gather_again=True, step="data files"),
             Stage(
                 lambda facts: disk_image.moved(facts, inventory, host, self._save_redis()),
                 gather_again=True,
@@ -108,8 +121,25 @@ class Site:
         For local hosts, the programs have already been installed on this machine.
         """
         check_format(facts)
+        if problems := list(placement_problems(facts, self.inventory, self.host)):
+            raise PreconditionError(" ".join(problems))
         if not self.shares_machine:
             yield from software(facts)
+
+    def stranded_redis(self, facts: Facts) -> Iterator[Action]:
+        """Kill the host's programs if Redis's directory was deleted while it was running.
+
+        Redis can then neither save its data nor shut down. It gets the data back from the saved
+        results and the other replicas.
+        """
+        deleted = f"{self.folder}/redis (deleted)"
+        if not any(directory == deleted for *_, directory in facts.listeners):
+            return
+        config = f"{self.folder}/etc/wc.json"
+        save = f"{self.folder}/env/bin/python -P -m wc results --save --config {config}"
+        command = f"{run_as(self.inventory.worker_user)}{save} || :"  # its files may be gone too
+        yield Command("save the results, because Redis has lost its directory", command)
+        yield self._stop_everything(facts, now=True)
 
     def base(self, facts: Facts) -> Iterator[Action]:
         """Check the Redis version and ports, then create users and directories."""
@@ -136,26 +166,40 @@ class Site:
 
     def _directories(self, facts: Facts) -> Iterator[Action]:
         directory, folder = partial(operations.directory, facts), self.folder
-        for path in (self.environments, f"{folder}/etc", f"{folder}/log", f"{folder}/run"):
+        for path in (self.environments, f"{folder}/etc", f"{folder}/run"):
             yield from directory(path, "root", "root", 0o755)
+        # Running programs do not recover if they lose a directory, or their access to it.
+        running = supervision.program_groups(facts.programs or ())
+        reload = (RELOAD,) if running else ()
+        yield from directory(f"{folder}/log", "root", "root", 0o755, notify=reload)
         worker, redis = self.inventory.worker_user, self.inventory.redis_user
         if self.counting:
             group = self._worker_group(facts)
             yield from directory(f"{folder}/etc/secrets", "root", "root", 0o711)
+            notify = reload if REDIS in running else ()
             # The driver needs to see checkpoint sizes, but only Redis may read the files.
-            yield from directory(f"{folder}/redis", redis, group, 0o710)
-            yield from directory(f"{folder}/jobs", worker, group, 0o755)
+            yield from directory(f"{folder}/redis", redis, group, 0o710, notify=notify)
+            notify = reload if WORKERS in running else ()
+            yield from directory(f"{folder}/jobs", worker, group, 0o755, notify=notify)
             yield from directory(f"{folder}/crash", worker, group, 0o755)
         if self.has_sentinel:  # the files that Redis and Sentinel write here contain a password
-            yield from directory(f"{folder}/sentinel", redis, redis, 0o700)
+            notify = reload if SENTINEL in running else ()
+            yield from directory(f"{folder}/sentinel", redis, redis, 0o700, notify=notify)
 
     def files(self, facts: Facts) -> Iterator[Action]:
         """Set up the Python environment, secrets and configuration."""
         built = _bundle(facts)
-        yield from operations.environment(
-            facts, built.name, built.content, self.environments, f"{self.folder}/run"
-        )
         environment = f"{self.environments}/{built.name}"
+        link = facts.paths.get(f"{self.folder}/env")
+        is_in_use = environment in facts.programs_conf or bool(link and link.target == environment)
+        yield from operations.environment(
+            facts,
+            built.name,
+            built.content,
+            self.environments,
+            f"{self.folder}/run",
+            notify=(RELOAD,) if is_in_use else (),
+        )
         yield from operations.link(facts, f"{self.folder}/env", environment)
         group = self._worker_group(facts)
         driver = (DRIVER,) if self.is_origin else ()
@@ -184,8 +228,7 @@ class Site:
             yield from self._convert_data(facts)
             yield from self._redis_files(facts, values)
         yield from config
-        names = rosters.roster_file([*self.inventory.hosts, *self.orphans])
-        yield from operations.file(facts, f"{etc}/{layout.ROSTER}", names)
+        yield from self._roster_file(facts)
         for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
             content = render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
@@ -196,10 +239,32 @@ class Site:
         if self.has_sentinel and self.is_new_cluster and self.is_origin:
             # This lets the first primary start before the other servers are up.
             yield from operations.file(facts, f"{etc}/new-cluster", b"")
-        if self._unit(facts):
+        if unit := self._unit(facts):
             content = render("faultline.service", values)
             path = layout.unit_path(self.inventory.cluster.name)
             yield from operations.file(facts, path, content, notify=(RELOAD,))
+            is_enabled = layout.unit_link(self.inventory.cluster.name) in facts.paths
+            if facts.programs is not None and not is_enabled:  # starting it also enables it
+                yield Command(f"enable {unit}", f"systemctl enable --quiet {unit}")
+
+    def contents(self, facts: Facts) -> Iterator[Action]:
+        """Repair the owners and modes of the files that programs have written.
+
+        They are wrong after a `chown -R`, or a change of [workers] user. The second pass catches
+        any files that were written in the meantime. The first lets the programs save their data.
+        """
+        trees = integrity.trees(self.inventory, self.host)
+        wrong = [tree for tree in trees if tree.path in facts.wrong_trees]
+        if not wrong:
+            yield NoOp("the programs' files have the right owners and modes")
+            return
+        repair = "; ".join(tree.repair_command() for tree in wrong)
+        stop = self._stop_everything(facts)
+        yield replace(
+            stop, command=f"{{ {repair}; {self._save_redis()}; }} </dev/null && {stop.command}"
+        )
+        paths = ", ".join(tree.path for tree in wrong)
+        yield Command(f"set the owners and modes of the files in {paths}", f"set -e; {repair}")
 
     def programs(self, facts: Facts) -> Iterator[Action]:
         # If counting is off, the log may belong to a user program named redis.
@@ -216,7 +281,7 @@ class Site:
             supervision.supervised(
                 replace(facts, pending=_pending(facts)),
                 self.folder,
-                [self.inventory.worker_user, self.inventory.redis_user],
+                self.inventory.users,
                 layout.program_names(self.inventory, self.host),
                 self._unit(facts),
                 self._save_redis(),
@@ -272,6 +337,26 @@ class Site:
             or ("tls" in facts.config) != redis.tls
             or bool(self.identity and self.identity.ca_certificate != facts.ca_certificate)
         )
+
+    def _stop_everything(self, facts: Facts, *, now: bool = False) -> Command:
+        """Return a command that stops the host's processes. The `programs` stage starts them."""
+        names = layout.program_names(self.inventory, self.host)
+        python = shlex.quote(facts.python_path)
+        return supervision.stop_to_restart(
+            python, self.folder, self.inventory.users, names, now=now
+        )
+
+    def _roster_file(self, facts: Facts) -> Iterator[Action]:
+        """Write the roster. Provisioning the same cluster from somewhere else is not a change."""
+        path = f"{self.folder}/etc/{ROSTER}"
+        previous_project = self.old_roster.project if self.old_roster else None
+        with_previous = replace(self.roster, project=previous_project).encode()
+        (otherwise,) = operations.file(facts, path, with_previous)
+        for action in operations.file(facts, path, self.roster.encode()):
+            if isinstance(action, WriteFile) and isinstance(otherwise, NoOp):
+                yield replace(action, is_bookkeeping=True)
+            else:
+                yield action
 
     def _redis_files(self, facts: Facts, values: dict[str, object]) -> Iterator[Action]:
         """Write the configuration of Redis, and of Sentinel in wait mode."""
@@ -439,6 +524,23 @@ def check_format(facts: Facts) -> None:
             f"This host was provisioned by faultline {facts.config.get('version')} (format"
             f" {facts.config['format']}), but version {version()} only supports formats up to"
             f" {FORMAT}. Use the newer version to manage or destroy the host."
+        )
+
+
+def placement_problems(facts: Facts, inventory: Inventory, host: Host) -> Iterator[str]:
+    """Yield the reasons why a host cannot run with its data directory and its address."""
+    if facts.is_noexec:
+        is_local = capabilities(inventory).is_local
+        setting = "XDG_DATA_HOME (without root)" if is_local else "`data`"
+        yield (
+            f"{host.data} is on a file system that is mounted noexec, so the host cannot execute"
+            f" its programs. Remount it with exec, or set {setting} to another directory."
+        )
+    if facts.lacks_address and host in inventory.redis_hosts:
+        yield (
+            f"None of this host's interfaces has the address {host.address}, so Redis cannot listen"
+            " on it. If the host is behind NAT, set `address` to its private address, and"
+            " `ssh_address` to its public one."
         )
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.deferral import DeferPrograms
@@ -25,7 +26,8 @@ RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf c
 REDIS, DRIVER, REPAIR, WORKERS = "redis", "driver", "repair", "workers"
 SENTINEL = "sentinel"
 RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
-STOPPED = {"STOPPED", "EXITED", "FATAL"}
+#: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
+STOPPED = {"STOPPED", "EXITED", "FATAL", "BACKOFF"}
 START_SECONDS = 60  # Python takes seconds to start on an emulated machine
 #: A Python program that connects to a Unix socket.
 CONNECT = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])"
@@ -44,6 +46,15 @@ def terminate(python: str, folder: str, users: list[str], *, now: bool = False) 
     """
     command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
     return Command(f"stop the processes in {folder}", command, stdin)
+
+
+def stop_to_restart(
+    python: str, folder: str, users: list[str], programs: list[str], *, now: bool = False
+) -> Command:
+    """Like `terminate`, but also report that `programs` will be started again."""
+    stop = terminate(python, folder, users, now=now)
+    groups = tuple(program_groups(programs))
+    return replace(stop, reason=f"{stop.reason}, to restart {', '.join(groups)}", restarts=groups)
 
 
 def kill(folder: str, *names: str) -> Command:
@@ -81,7 +92,7 @@ def supervised(
     clear, groups = f"rm -rf {folder}/run/pending", tuple(program_groups(programs))
     if facts.programs is None:
         # A killed supervisord leaves its programs running, and Redis holds its port.
-        if f"{folder}/run" in facts.paths:
+        if f"{folder}/run" in facts.paths or facts.has_lost_supervisord:
             yield terminate(shlex.quote(facts.python_path), folder, users)
         # supervisord starts listening before it daemonizes, so there is no need to wait. If an
         # instance from an interrupted run wins the race, this one fails and we wait for the winner.
@@ -112,11 +123,7 @@ def supervised(
         # The update restarts these with their new files. A second restart would be a second outage.
         done = restarts.intersection(updated or (), RESTART_ORDER)
         restarts -= done
-        # `update` fails while programs are stopping, for example on the scaler's request.
-        update = f"n=0; until {supervisorctl(folder)} update; do n=$((n + 1)); [ $n -lt 8 ]"
-        update += " || exit 1; sleep 1; done"
-        cleared = "; ".join(_not_pending(folder, key) for key in (*sorted(done), UPDATE))
-        update = f"{save_redis} && {{ {update}; {cleared}; }}"
+        update = f"{save_redis} && {{ {_update(folder, sorted(done))}; }}"
         running = [key for key in changed if key in program_groups(facts.programs)]
         yield Command(_restarting("update programs", running), update, restarts=changed)
     # User programs are restarted last, in alphabetical order.
@@ -168,6 +175,21 @@ def sections(config: str) -> dict[str, list[str]]:
         elif line and not line.startswith(";"):
             lines.append(line)
     return found
+
+
+def _update(folder: str, restarted: list[str]) -> str:
+    """Return a command that applies programs.conf, and makes sure that `restarted` do restart.
+
+    supervisord leaves a program alone if the file was only restored to what it had already read.
+    """
+    control = supervisorctl(folder)
+    # `update` fails while programs are stopping, for example on the scaler's request.
+    lines = [f"n=0; until output=$({control} update); do n=$((n + 1))"]
+    lines.append('[ $n -lt 8 ] || { echo "$output" >&2; exit 1; }; sleep 1; done')
+    for key in restarted:
+        lines.append(f"echo \"$output\" | grep -q '^{key}: ' || {control} restart '{key}:*'")
+    lines += [_not_pending(folder, key) for key in (*restarted, UPDATE)]
+    return "; ".join(lines)
 
 
 def _restarting(reason: str, names: Collection[str]) -> str:

@@ -45,7 +45,8 @@ def with_current_name(inventory: Inventory) -> Inventory:
         return inventory
     if not re.fullmatch(NAME, name):
         raise UsageError(f"{variable} must be {NAME_ALLOWED}, got {name!r}.")
-    return replace(inventory, cluster=replace(inventory.cluster, name=name))
+    is_copy = name != inventory.cluster.name
+    return replace(inventory, cluster=replace(inventory.cluster, name=name, is_copy=is_copy))
 
 
 def _variable(name: str) -> str:

@@ -9,6 +9,7 @@ The cluster's name appears in the names of its directories, users and namespaces
 removes resources that carry this name.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
@@ -57,6 +58,8 @@ class ClusterSettings:
     - `fallback`: the reason why namespaces are unavailable.
     - `written`: the original host addresses, if they were remapped to loopback addresses.
     - `linked_data`: the real data directory, if the hosts reach it through a link.
+
+    `is_copy` is True if provision/inventory/renaming.py has replaced the name.
     """
 
     #: The cluster's name, which appears in the names of its directories, users and namespaces.
@@ -87,6 +90,7 @@ class ClusterSettings:
     fallback: str = ""
     written: tuple[str, ...] = ()
     linked_data: str = ""
+    is_copy: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -325,6 +329,10 @@ class Inventory:
         names = [host.name for host in self.hosts]
         raise KeyError(f'There is no host "{name}" in {self.path}. {nearest(name, names)}')
 
+    def with_hosts(self, others: Iterable[Host]) -> "Inventory":
+        """Return a copy that also has `others`, for connecting to hosts that are not listed."""
+        return replace(self, hosts=(*self.hosts, *others))
+
     def credentials(self) -> bytes:
         """Return the `[job] credentials` file as NAME=VALUE lines, or b"" if there is no file."""
         return read_credentials(self.job.credentials).encode() if self.job.credentials else b""
@@ -348,11 +356,20 @@ class Inventory:
 
     @property
     def worker_user(self) -> str:
-        return self.workers.user or self._user(f"fl-{self.cluster.name}")
+        return self.workers.user or self.default_worker_user
+
+    @property
+    def default_worker_user(self) -> str:
+        return self._user(f"fl-{self.cluster.name}")
 
     @property
     def redis_user(self) -> str:
         return self._user(f"fl-{self.cluster.name}-redis")
+
+    @property
+    def users(self) -> list[str]:
+        """The users that the hosts' programs run as."""
+        return [self.worker_user, self.redis_user]
 
     def _user(self, name: str) -> str:
         """Return `name`, or "root" if this cluster cannot create system users."""

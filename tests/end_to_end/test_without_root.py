@@ -16,10 +16,13 @@ import pytest
 from faultline.grader.course_environment import prepare, with_greenlet
 from faultline_common.reporting.result import Listener
 from provision.build.cache import cache
+from provision.connect.placement import MARK
+from provision.host.operations import MACHINE_LOCK
 from tests.docs.blocks import shell_blocks
+from tests.environments import CREATE_FOLDER
 from tests.large import large
 from tests.machine import require_root
-from tests.netns import CHECKOUT, poll, unique_name
+from tests.netns import CHECKOUT, TestCluster, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -193,6 +196,21 @@ def test_a_program_runs_as_the_user_and_sees_its_own_host_name(student):
         student.run(f".venv/bin/python -c '{USE_TEST_HELPERS}'")
     finally:
         student.run(f"{fab} destroy --yes")
+
+
+def test_fab_destroy_suggests_sudo_if_only_root_has_the_cluster(student):
+    name = unique_name()
+    (student.home / CLONE / "roots.toml").write_text(SMALL_CLUSTER.replace("small", name))
+    as_root = TestCluster(student.home / CLONE / "roots.toml")
+    folder = as_root.folder("h1").parent
+    script = CREATE_FOLDER.format(base=folder.parent, cluster=folder, mark=MARK, kind="")
+    subprocess.run([*MACHINE_LOCK.split(), "sh", "-ec", script], check=True, umask=0o022)
+    try:
+        printed = student.run(".venv/bin/fab destroy --yes --inventory roots.toml", code=2)
+    finally:
+        as_root.fab("destroy", "--yes")
+    assert "created by root" in printed
+    assert "`sudo " in printed
 
 
 def test_a_separate_worker_user_requires_root(student):

@@ -14,6 +14,7 @@ from threading import Thread
 import pytest
 
 from faultline.testing.host_network import inside
+from provision.connect.rosters import ROSTER, Roster, shared_settings
 from tests.end_to_end.support import wait_until_ready
 from tests.netns import ssh_cluster
 from tests.wc.inputs.test_storage import TEXT, Handler
@@ -33,7 +34,7 @@ def disk() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory, disk):
+def provisioned(tmp_path_factory, disk):
     """Two SSH hosts, each of which counts its own files."""
     tables = {"workers": {"per_host": 1}, "repair": {"interval_seconds": 0}}
     with ssh_cluster(tmp_path_factory.mktemp("own"), 2, disk, **tables) as cluster:
@@ -42,13 +43,25 @@ def cluster(tmp_path_factory, disk):
         yield cluster
 
 
-@pytest.fixture(scope="module")
-def single(cluster):
-    """The same hosts with replication = "single", so that new jobs only count the files on h1.
+@pytest.fixture
+def cluster(provisioned):
+    return as_if_provisioned(provisioned)
 
-    The controller chooses a job's hosts, so the cluster need not be provisioned again.
-    """
-    return cluster.edited_copy(lambda document: document.update(redis={"replication": "single"}))
+
+@pytest.fixture
+def single(cluster):
+    """The same hosts with replication = "single", so that new jobs only count the files on h1."""
+    redis = {"replication": "single"}
+    return as_if_provisioned(cluster.edited_copy(lambda document: document.update(redis=redis)))
+
+
+def as_if_provisioned(cluster):
+    """Update only the rosters. That is enough, because the controller chooses a job's hosts."""
+    inventory = cluster.inventory
+    roster = Roster(inventory.hosts, settings=shared_settings(inventory))
+    for host in inventory.hosts:
+        (cluster.folder(host.name) / "etc" / ROSTER).write_bytes(roster.encode())
+    return cluster
 
 
 def write(disk: Path, name: str, **texts: str) -> str:
@@ -84,7 +97,7 @@ def test_a_file_is_counted_once_if_both_hosts_have_identical_copies(cluster, sin
     # The job stays on h1 even if the inventory now says "crdt". Updating the job would skip this
     # new file on h2, so the update is refused.
     write(disk, "copies/b", h2="two")
-    message = cluster.error("start-job", "--update", "--name", "copies")
+    message = as_if_provisioned(cluster).error("start-job", "--update", "--name", "copies")
     assert "copies/b on h2 is not on h1" in message
     assert "Start a new job" in message
 
@@ -101,6 +114,16 @@ def test_shared_files_are_compared_only_on_reachable_hosts(single, disk):
     assert "Cannot tell whether h2 has files" in unshared.error(*start_job)
 
 
+def test_ssh_hosts_run_nothing_for_an_outdated_inventory_except_healing(cluster, disk):
+    outdated = cluster.edited_copy(lambda document: document["hosts"].pop())
+    glob = write(disk, "skipped/a", h1="one", h2="two")
+    assert "host h2" in outdated.error("start-job", "--input", glob, "--name", "skipped")
+    assert not (cluster.folder("h1") / "jobs/skipped").exists()
+
+    cluster.call("pause", "--host", "h2", "--process", "worker-0", "--for", "600")
+    assert [fault["host"] for fault in outdated.call("heal", "--all")["healed"]] == ["h2"]
+
+
 def test_a_url_is_counted_once_rather_than_once_per_host(cluster):
     sshd = cluster.path.with_name("h1.pid").read_text().strip()
     with inside(Path(f"/proc/{sshd}/ns/net")):
@@ -114,9 +137,8 @@ def test_a_url_is_counted_once_rather_than_once_per_host(cluster):
     assert max(dict(answer["words"]).values()) == max(Counter(TEXT.split()).values())
 
 
-@pytest.fixture(scope="module")
 def without_h2(cluster):
-    return cluster.edited_copy(lambda document: document["hosts"].pop())
+    return as_if_provisioned(cluster.edited_copy(lambda document: document["hosts"].pop()))
 
 
 @pytest.mark.parametrize(
@@ -125,21 +147,19 @@ def without_h2(cluster):
     ids=["h1 has no such file", "h1 has a different file"],
 )
 def test_fab_verify_explains_that_it_cannot_recount_the_files_of_a_removed_host(
-    cluster, without_h2, disk, job, texts
+    cluster, disk, job, texts
 ):
     cluster.call("start-job", "--input", write(disk, f"{job}/a", **texts), "--name", job)
-    reason = without_h2.call("verify", "--job", job, code=2)["reason"]
+    reason = without_h2(cluster).call("verify", "--job", job, code=2)["reason"]
     assert "files on h2 cannot be recounted" in reason
     assert "no longer in the inventory" in reason
     assert "--update" not in reason
 
 
-def test_fab_verify_does_not_suggest_updating_a_job_if_a_host_was_removed(
-    cluster, without_h2, disk
-):
+def test_fab_verify_does_not_suggest_updating_a_job_if_a_host_was_removed(cluster, disk):
     cluster.call("start-job", "--input", write(disk, "changed/a", h1="one"), "--name", "changed")
     write(disk, "changed/a", h1="three")
-    reason = without_h2.call("verify", "--job", "changed", code=2)["reason"]
+    reason = without_h2(cluster).call("verify", "--job", "changed", code=2)["reason"]
     assert "has changed" in reason
     assert "no longer in the inventory" in reason
     assert "--update" not in reason

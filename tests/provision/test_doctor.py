@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -13,7 +14,7 @@ from provision.build.cache import version
 from provision.doctor import Finding, examine, summary
 from provision.host import namespaces
 from tests.machine import require_root
-from tests.netns import TestCluster, poll, unique_name, write_inventory
+from tests.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("ssh")]
 
@@ -88,6 +89,25 @@ def test_doctor_finds_system_tools_for_a_user_who_is_not_root(
     levels = {finding.subject: finding.level for finding in examine(inventory)}
     assert levels["root"] == "problem"
     assert levels["ip"] == levels["iptables"] == levels["redis-server"] == "ok"
+
+
+def test_doctor_and_provision_name_a_data_directory_or_an_address_that_cannot_work(tmp_path):
+    """The host's data directory is mounted noexec, and its address belongs to a NAT gateway."""
+    require_root()
+    with TemporaryDirectory(dir="/var/tmp") as data:
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "noexec,mode=755", "tmpfs", data], check=True)
+        try:
+            with ssh_cluster(tmp_path, hosts=1) as cluster:
+                settings = {"data": data, "address": "198.18.0.9", "ssh_address": "198.18.0.1"}
+                cluster.edit(lambda document: document["hosts"][0].update(settings))
+                findings = cluster.call("doctor", code=1)["findings"]
+                error = cluster.call("provision", code=1)["hosts"]["h1"]["error"]
+        finally:
+            subprocess.run(["umount", data], check=True)
+    problems = " ".join(finding["text"] for finding in findings if finding["level"] == "problem")
+    for text in (problems, error):
+        assert "noexec" in text
+        assert "has the address 198.18.0.9" in text
 
 
 def test_doctor_examines_each_ssh_host(over_ssh: TestCluster) -> None:

@@ -19,6 +19,10 @@ With --operate, there are no random faults. Instead, each sequence changes the
 mode and durability, adds, replaces, removes and wipes hosts, and stops and
 starts servers. Every verified job must be intact afterward.
 
+With --drift, each round deletes, truncates or changes the owner or mode of a few
+things that provisioning manages. `fab provision --check` must notice, one
+`fab provision` must repair them, and the verified job must be intact.
+
 exit codes:
   0  no problems found
   1  a wrong count, a job timeout, a failed command or a leftover resource
@@ -39,12 +43,13 @@ def options() -> argparse.Namespace:
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--simulate", action="store_true", help="Run the seeded simulation.")
     kinds.add_argument("--operate", action="store_true", help="Perform random operator actions.")
+    kinds.add_argument("--drift", action="store_true", help="Damage hosts and provision them.")
     parser.add_argument("--commit", default="", help="With --operate, test this commit instead.")
     given = parser.parse_args()
     if given.simulate and given.keep:
         parser.error("--keep cannot be used with --simulate. Rerun the printed test instead.")
-    if given.operate and given.keep:
-        parser.error("--keep cannot be used with --operate. Rerun the printed seed instead.")
+    if (given.operate or given.drift) and given.keep:
+        parser.error("--keep cannot be used with --operate or --drift. Rerun the printed seed.")
     if given.commit and not given.operate:
         parser.error("--commit can only be used with --operate.")
     return given

@@ -118,6 +118,8 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
         if program["name"] in wanted - kept_down:
             if program["statename"] == "STOPPING":  # supervisord would ignore the start
                 _leave_state(folder, program["name"], "STOPPING")
+            if program["statename"] == "BACKOFF":  # it would wait out a delay that keeps growing
+                stop(folder, [program["name"]])
             if program["statename"] not in ("STARTING", "RUNNING"):
                 with suppress(OSError):  # the log may be missing, or the disk full
                     size = os.path.getsize(f"{folder}/log/{program['name']}.log")

@@ -25,7 +25,8 @@ HOST = '[[hosts]]\nname = "h{0}"\naddress = "198.18.0.{0}"\n'
 class FakeConnector:
     """A connector that only records whether it has been closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: Host) -> None:
+        self.host = host
         self.closed = threading.Event()
 
     def close(self) -> None:
@@ -36,7 +37,7 @@ class FakeConnector:
 
 @pytest.fixture
 def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hosts:
-    monkeypatch.setattr(module, "connect", lambda *_: FakeConnector())
+    monkeypatch.setattr(module, "connect", lambda _, host: FakeConnector(host))
     path = tmp_path / "inventory.toml"
     path.write_text(INVENTORY + "".join(HOST.format(n) for n in (1, 2, 3)))
     return Hosts(load(path))

@@ -36,7 +36,7 @@ def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
     The first candidate for the data folder is unusable, because its name is not ASCII.
     """
     monkeypatch.setattr(placement, "namespace_problem", lambda: "they are forbidden")
-    monkeypatch.setattr(placement, "_folders", lambda: [f"{data}/josé", str(data)])
+    monkeypatch.setattr(placement, "data_folders", lambda: [f"{data}/josé", str(data)])
 
     def place(name: str = "placed", connection: str = "auto", **tables: Any) -> Inventory:
         path = data / "inventory.toml"
@@ -122,7 +122,7 @@ def test_a_data_directory_whose_path_is_not_utf8_is_refused(
 def test_a_cluster_in_the_temporary_directory_stays_there_with_a_notice(
     home: Path, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(placement, "_temporary_folder", lambda: str(data))
+    monkeypatch.setattr(placement, "_temporary_folder", lambda _: str(data))
     (data / "linked").mkdir()
     (data / "linked" / placement.MARK).write_text("loopback\n")
     inventory = placement.placed(load(home / "inventory.toml"))

@@ -37,7 +37,6 @@ def decode(value: Any) -> Any:
 def facts_from(raw: dict[str, Any]) -> Facts:
     built: dict[str, Any] = dict(raw)
     for name in (
-        "environments",
         "unused_environments",
         "pending",
         "foreign",

@@ -1,0 +1,234 @@
+"""The roster, a file on each host that says what the cluster consists of and where it came from.
+
+The inventory says what is wanted, and the rosters say what exists. Only `provision` and `destroy`
+act on a difference between them. For other commands, `Hosts` calls `require_match` on the way to
+every host.
+
+A roster has the hosts' addresses, but not their SSH proxy commands or keys, because data from a
+host must never control what runs on the controller. To connect to a host that is not in the
+inventory, the controller borrows those settings from the first host that is.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from glob import glob
+from pathlib import Path
+from socket import gethostname
+from typing import Any
+
+from faultline_common.reporting.exit_codes import CommandError
+from provision import old_installations
+from provision.connect.factory import capabilities
+from provision.inventory.fields import read_table
+from provision.inventory.schema import LOCAL_HOST, SSH_HOST, Host, Inventory
+
+#: The name of the roster in a host's etc/ directory.
+ROSTER = "hosts.json"
+#: The word count's configuration, which fills the gaps in the rosters of older versions.
+CONFIG = "wc.json"
+#: The keys of a [[hosts]] table that a roster records.
+PLACE = ("name", "address", "user", "port", "ssh_address", "data")
+
+
+class InventoryMismatch(CommandError):
+    """The inventory does not describe the cluster that exists."""
+
+    kind = "mismatch"
+
+
+@dataclass(frozen=True)
+class Project:
+    """The inventory that a cluster was provisioned from, and the code that came with it."""
+
+    machine: str
+    inventory: str
+    #: The names of its programs, separated by commas.
+    programs: str
+    #: A checksum of its programs and solution.
+    checksum: str
+
+    @property
+    def location(self) -> str:
+        is_here = self.machine == gethostname()
+        return self.inventory if is_here else f"{self.inventory} on {self.machine}"
+
+    def has_inventory(self, inventory: Inventory) -> bool:
+        return (self.machine, self.inventory) == (gethostname(), str(inventory.path.resolve()))
+
+
+@dataclass(frozen=True)
+class Roster:
+    """The cluster according to one host.
+
+    `orphans` have been removed from the inventory, but have not been destroyed yet. `settings` is
+    the result of `shared_settings`. Older versions recorded fewer settings, and no project.
+    """
+
+    members: tuple[Host, ...]
+    orphans: tuple[Host, ...] = ()
+    settings: Mapping[str, object] = field(default_factory=dict)
+    project: Project | None = None
+
+    def without(self, names: Collection[str]) -> Roster:
+        members = tuple(host for host in self.members if host.name not in names)
+        orphans = tuple(host for host in self.orphans if host.name not in names)
+        return replace(self, members=members, orphans=orphans)
+
+    def encode(self) -> bytes:
+        """Return the roster as a single line of JSON, which older versions can read too."""
+        hosts = (*self.members, *self.orphans)
+        document = {
+            "hosts": [{key: getattr(host, key) for key in PLACE} for host in hosts],
+            "members": [host.name for host in self.members],
+            "settings": self.settings,
+            "project": asdict(self.project) if self.project else None,
+        }
+        return (json.dumps(document) + "\n").encode()
+
+
+def shared_settings(inventory: Inventory) -> dict[str, object]:
+    """Return the settings that the controller must share with the hosts to get right answers."""
+    settings: dict[str, object] = {
+        "[cluster] counting": inventory.cluster.counting,
+        "[workers] user": inventory.workers.user,
+    }
+    if inventory.cluster.counting:
+        settings["[redis] replication"] = inventory.redis.replication
+        settings["[redis] port"] = inventory.redis.port
+    replicas = inventory.replicas or inventory.solution_replicas
+    if len(replicas) == 1:  # the only replica is named after the first host
+        settings["The first host"] = replicas[0].name
+    return settings
+
+
+def read_command(host_folders: str) -> str:
+    """Return a shell command that prints the rosters in the directories that match a glob."""
+    return f"grep -aHs '' {host_folders}/etc/{ROSTER} {host_folders}/etc/{CONFIG}"
+
+
+def from_output(inventory: Inventory, output: str) -> dict[Path, Roster]:
+    """Return the rosters that `read_command` printed, by host directory."""
+    files: dict[Path, str] = {}
+    for line in output.splitlines():
+        name, _, text = line.partition(":")
+        if name.endswith((f"/etc/{ROSTER}", f"/etc/{CONFIG}")):
+            files[Path(name)] = files.get(Path(name), "") + text
+    return _from_files(inventory, files)
+
+
+def on_this_machine(inventory: Inventory, host_folders: str) -> dict[Path, Roster]:
+    """Return the readable rosters in the directories that match a glob, by host directory."""
+    files = {}
+    for name in (ROSTER, CONFIG):
+        for path in map(Path, glob(f"{host_folders}/etc/{name}")):
+            with suppress(OSError):
+                files[path] = path.read_text("utf-8", "replace")
+    return _from_files(inventory, files)
+
+
+def _from_files(inventory: Inventory, files: Mapping[Path, str]) -> dict[Path, Roster]:
+    rosters = {}
+    for etc in sorted({path.parent for path in files}):
+        document = _json_object(files.get(etc / ROSTER, ""))
+        with suppress(KeyError, TypeError):  # the files are damaged, which `provision` repairs
+            if "members" not in document:
+                config = _json_object(files.get(etc / CONFIG, ""))
+                document = old_installations.upgraded_roster(document, config)
+            if (roster := _decode(inventory, document)).members:
+                rosters[etc.parent] = roster
+    return rosters
+
+
+def _json_object(text: str) -> dict[str, Any]:
+    with suppress(ValueError):
+        if isinstance(document := json.loads(text), dict):
+            return document
+    return {}
+
+
+def _decode(inventory: Inventory, document: Mapping[str, Any]) -> Roster:
+    hosts = [host for entry in document["hosts"] if (host := _decode_host(inventory, entry))]
+    project = document["project"]
+    return Roster(
+        members=tuple(host for host in hosts if host.name in document["members"]),
+        orphans=tuple(host for host in hosts if host.name not in document["members"]),
+        settings=document["settings"],
+        project=Project(**project) if project else None,
+    )
+
+
+def _decode_host(inventory: Inventory, entry: Mapping[str, Any]) -> Host | None:
+    """Return the host that an entry describes, or None if the entry is invalid."""
+    fields = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
+    keys = [key for key in PLACE if key in entry and key in fields]
+    # An unset user or port is stored as "" or 0, which would fail validation.
+    explicit = {key: entry[key] for key in keys if entry[key] != fields[key].default}
+    problems: list[str] = []
+    values = read_table("", explicit, fields, problems)
+    if problems:
+        return None
+    place = {key: values[key] for key in keys}
+    place["ssh_address"] = place.get("ssh_address") or values["address"]
+    return replace(inventory.hosts[0], **place)
+
+
+def current(inventory: Inventory, rosters: Mapping[str, Roster]) -> dict[str, Roster]:
+    """Leave out the rosters of orphans, which are out of date, unless there are no others."""
+    listed = {host.name: rosters[host.name] for host in inventory.hosts if host.name in rosters}
+    return listed or dict(rosters)
+
+
+def unlisted(inventory: Inventory, hosts: Iterable[Host]) -> list[Host]:
+    """Return those of `hosts` that are not in the inventory, once each and sorted by name."""
+    listed = {host.name for host in inventory.hosts}
+    by_name = {host.name: host for host in hosts}
+    return [by_name[name] for name in sorted(by_name.keys() - listed)]
+
+
+def orphans(inventory: Inventory, rosters: Mapping[str, Roster]) -> list[Host]:
+    """Return the hosts that a roster lists, but that are not in the inventory."""
+    hosts = (host for roster in rosters.values() for host in (*roster.members, *roster.orphans))
+    return unlisted(inventory, hosts)
+
+
+def require_match(inventory: Inventory, rosters: Mapping[str, Roster]) -> None:
+    """Raise InventoryMismatch if the inventory differs from the rosters, given by host name."""
+    for name, roster in current(inventory, rosters).items():
+        if not (differences := " ".join(_differences(inventory, roster))):
+            continue
+        remedy = "Run `fab provision` to apply it, or undo your changes."
+        if not (roster.project and roster.project.has_inventory(inventory)):
+            source = f" ({roster.project.location})" if roster.project else ""
+            remedy = (
+                f"Use the inventory that the cluster was provisioned from{source}, or run"
+                " `fab provision` to change the cluster."
+            )
+        raise InventoryMismatch(
+            f"{inventory.path} does not match cluster {inventory.cluster.name}, according to"
+            f" {name}. {differences} {remedy}"
+        )
+
+
+def _differences(inventory: Inventory, roster: Roster) -> Iterator[str]:
+    for host in unlisted(inventory, roster.members):
+        yield f"The cluster has a host {host.name} ({host.address}) that is not in the inventory."
+    members = {host.name: host for host in roster.members}
+    for host in inventory.hosts:
+        if not (member := members.get(host.name)):
+            yield f"{host.name} is in the inventory, but has not been added to the cluster."
+        elif member.address != host.address:
+            yield f"The address of {host.name} is {member.address}, not {host.address}."
+        elif member.data != host.data:
+            yield f"The data directory of {host.name} is {member.data}, not {host.data}."
+    for label, wanted in shared_settings(inventory).items():
+        actual = roster.settings.get(label, wanted)
+        if actual != wanted:
+            yield f"{label} is {_show(actual)} on the hosts, but {_show(wanted)} in the inventory."
+
+
+def _show(value: object) -> str:
+    return "unset" if value == "" else json.dumps(value)

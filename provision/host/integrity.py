@@ -1,0 +1,107 @@
+"""Shell commands that check whole directory trees, which are too large to list as facts.
+
+Both `provision` and `doctor` use them.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from provision.build import installer
+from provision.connect.contract import run_as
+from provision.host.layout import ProgramPaths
+from provision.inventory.schema import Host, Inventory
+
+#: A shell function that tests whether the Python environment "$1" still has every file that the
+#: installer listed. Additional files are allowed. The list is complete if it ends with ".".
+IS_INTACT = f"""
+is_intact() (
+    cd "$1" 2>/dev/null && [ -O .complete ] && [ "$(tail -c 3 .complete)" = ' .' ] || exit 1
+    ! {shlex.join(installer.LIST_FILES)} | LC_ALL=C grep -qvxFf - .complete
+)
+"""
+#: The states of an environment. Older versions did not list their files, so they cannot be checked.
+INTACT, DAMAGED, UNLISTED = "intact", "damaged", "unlisted"
+#: The `find` test for files that their owner cannot use, or that anyone can change.
+WRONG_MODE = "-type d ! -perm -700 -o ! -type l ! -perm -600 -o -type d,f -perm -002"
+#: Stands for the ID of a user that does not exist yet, and so owns nothing.
+UNUSED_ID = 2**32 - 2
+
+
+@dataclass(frozen=True)
+class Tree:
+    """A directory whose contents are written by programs, and must all belong to `user`.
+
+    The modes in a user program's directory are up to that program, so `checks_modes` is False.
+    `skipped` names a subdirectory that is left alone.
+    """
+
+    path: str
+    user: str
+    checks_modes: bool = True
+    skipped: str = ""
+
+    def check_command(self) -> str:
+        """Return a command that prints the directory's path if anything in it needs repair."""
+        wrong = f"{self._has_other_owner} -o {WRONG_MODE}"
+        test = wrong if self.checks_modes else self._has_other_owner
+        first = f"{self._contents} \\( {test} \\) -print -quit"
+        return f'[ -z "$({first})" ] || echo {self.path}'
+
+    def repair_command(self) -> str:
+        """Return a command that repairs the contents, without following the user's symlinks."""
+        owner = f"{self._id('u')}:{self._id('g')}"
+        chown = f"{self._contents} {self._has_other_owner} -execdir chown -fh {owner} {{}} +"
+        if not self.checks_modes:
+            return chown
+        chmod = f"{self._contents} \\( {WRONG_MODE} \\) -exec chmod u+rwX,o-w {{}} \\;"
+        return f"{chown}; {run_as(self.user)}{chmod}"
+
+    @property
+    def _contents(self) -> str:
+        find = f"find {self.path}/ -xdev -ignore_readdir_race -mindepth 1"
+        return f"{find} -path {self.path}/{self.skipped} -prune -o" if self.skipped else find
+
+    @property
+    def _has_other_owner(self) -> str:
+        return f"! -uid {self._id('u')}"
+
+    def _id(self, kind: str) -> str:
+        if self.user == "root":  # in a single-user cluster, this stands for the current user
+            return f"$(id -{kind})"
+        return f"$(id -{kind} {self.user} || echo {UNUSED_ID})"
+
+
+def trees(inventory: Inventory, host: Host) -> Iterator[Tree]:
+    folder = inventory.folder(host)
+    yield Tree(f"{folder}/log", "root")
+    yield Tree(f"{folder}/run", "root", skipped="postgresql")  # see isolation_prefix.py
+    if inventory.cluster.counting:
+        yield Tree(f"{folder}/redis", inventory.redis_user)
+        yield Tree(f"{folder}/sentinel", inventory.redis_user)
+        yield Tree(f"{folder}/jobs", inventory.worker_user)
+        yield Tree(f"{folder}/crash", inventory.worker_user)
+    for program in inventory.programs_of(host):
+        paths = ProgramPaths(folder, program.name)
+        yield Tree(paths.work, inventory.worker_user, checks_modes=False)
+        yield Tree(paths.state, inventory.worker_user)
+
+
+def wrong_trees_script(inventory: Inventory, host: Host) -> str:
+    """Return a script that prints the directories whose contents have the wrong owner or mode."""
+    return "\n".join(tree.check_command() for tree in trees(inventory, host))
+
+
+def environments_script(cluster_folder: str) -> str:
+    """Return a script that prints the name and state of each Python environment, one per line."""
+    return f"""{IS_INTACT}
+for e in {cluster_folder}/env/*; do
+    if [ ! -d $e ]; then continue
+    elif is_intact $e; then state={INTACT}
+    elif [ -f $e/.complete ] && [ ! -s $e/.complete ]; then state={UNLISTED}
+    else state={DAMAGED}
+    fi
+    echo ${{e##*/}} $state
+done"""

@@ -1,0 +1,66 @@
+"""One run of `fab provision` repairs a host, whatever has happened to its files."""
+
+import pwd
+import shutil
+import subprocess
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.netns import netns_cluster
+from tests.provision.support import MINIMAL
+from tests.soak.drift import PROGRAM, STRANGER, Vandal
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def vandal(tmp_path_factory):
+    tables = {"programs": [PROGRAM], **MINIMAL}
+    with (
+        TemporaryDirectory(prefix="faultline-", dir="/var/tmp") as inputs,
+        netns_cluster(tmp_path_factory.mktemp("drift"), 2, **tables) as cluster,
+    ):
+        Path(inputs).chmod(0o755)
+        yield Vandal(cluster, Path(inputs), seed=1)
+
+
+def problems(cluster):
+    findings = cluster.call("doctor", code=(0, 1))["findings"]
+    return {finding["subject"] for finding in findings if finding["level"] == "problem"}
+
+
+def test_random_damage_is_reported_and_repaired(vandal):
+    """This is a short sample of what `scripts/soak --drift` does."""
+    for _ in range(2):
+        vandal.play_round()
+
+
+def test_a_deleted_package_and_a_recursive_chown_are_reported_and_repaired(vandal):
+    cluster = vandal.cluster
+    (package,) = cluster.folder("h1").glob("env/lib/python3*/site-packages/redis")
+    shutil.rmtree(package)
+    subprocess.run(["chown", "-hR", str(STRANGER), cluster.folder("h2")], check=False)
+    assert problems(cluster) == {"h1 environment", "h2 environment", "h2 files"}
+    vandal.assert_repaired()
+    assert not problems(cluster)
+
+
+def test_directories_can_be_deleted_while_their_programs_are_running(vandal):
+    for host, name in (("h1", "redis"), ("h2", "run")):
+        shutil.rmtree(vandal.cluster.folder(host) / name)
+    vandal.assert_repaired()
+
+
+def test_results_stay_usable_after_the_workers_user_has_changed(vandal):
+    """This test destroys the shared cluster, so it must run last."""
+    cluster = vandal.cluster
+    old_user = cluster.inventory.worker_user
+    cluster.edit(lambda document: document["workers"].update(user="nobody"))
+    assert "[workers] user" in cluster.error("jobs")
+    vandal.assert_repaired()
+    vandal.count("afterward")
+
+    cluster.fab("destroy", "--yes")
+    assert old_user not in [entry.pw_name for entry in pwd.getpwall()]
