@@ -9,19 +9,20 @@ and the others may need them. In a new cluster, that is every host.
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
 from faultline_common.reporting.formats import format_list, format_not_ready
 from provision import redis_queries
-from provision.agent.programs.ready import AwaitReady
+from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts, split_results
 from provision.host import layout
 from provision.host.facts import Facts
 from provision.host.plan import Plan
+from provision.host.progress_deadline import ProgressDeadline
 from provision.host.supervision import REDIS, STOPPED, WORKERS, supervisorctl
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
@@ -101,37 +102,66 @@ def must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
 
 
 def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
-    """Wait until the word count's programs are ready on the hosts that have changed.
+    """Wait until the word count's programs are ready on the hosts that have changed."""
+    if not plan.inventory.cluster.counting:
+        return
+    changed = [host for host in hosts if plan.reporter.counts[host.name].changed]
+    plan.reporter.successes(plan.cluster.each(partial(_await_host, plan), changed))
+
+
+def _await_host(plan: Plan, host: Host) -> None:
+    """Wait for the word count's programs on one host, for as long as they are making progress.
 
     A program that is the target of a fault may never become ready, so it only gets a note.
     """
-    cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
+    reporter = plan.reporter
+    checks = _word_count_checks(plan, host)
+    faults = plan.facts[host.name].faults
+    faulty = {fault["target"] for fault in faults if not fault["keeps_down"]}
+    started = time.monotonic()
+    deadline = ProgressDeadline(plan.inventory.cluster.ready_seconds, started)
 
-    def wait(host: Host) -> None:
-        own = [program.name for program in inventory.programs_of(host)]
-        worker_check = "worker" if WORKERS in plan.restarted[host.name] else ""
-        checks = {
-            name: worker_check if name.startswith(f"{WORKERS}:") else ""
-            for name in layout.program_names(inventory, host)
-            if name not in own
-        }
-        faulty = {one["target"] for one in plan.facts[host.name].faults if not one["keeps_down"]}
-        deadline = time.monotonic() + inventory.cluster.ready_seconds
-        reporter.event(host.name, "begin", "starting the workers")
-        while True:
-            found = cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
-            checks = {name: checks[name] for name in found}
-            if set(map(short_name, found)) <= faulty or time.monotonic() >= deadline:
-                break
-            reporter.waiting(host.name, f"starting {', '.join(map(short_name, checks))}")
-        text = "; ".join(f"{short_name(n)}: {format_not_ready(found[n]['reason'])}" for n in found)
-        if not set(map(short_name, found)) <= faulty:
-            raise ConnectorError(
-                f"Some programs are not ready after {inventory.cluster.ready_seconds} s ({text})."
-                " Run `fab logs` to see why, or increase ready_seconds under [cluster]."
-            )
-        if found:
-            reporter.note(f"Faults on {host.name} keep programs from being ready ({text}).")
+    reporter.event(host.name, "begin", "starting the workers")
+    while True:
+        not_ready = plan.cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
+        awaited = {name: why for name, why in not_ready.items() if short_name(name) not in faulty}
+        if not awaited:
+            break
+        now = time.monotonic()
+        deadline.observe(awaited, now)
+        if deadline.has_expired(now):
+            raise _timeout(not_ready, now - started, is_stalled=deadline.is_stalled(now))
+        checks = {name: checks[name] for name in not_ready}
+        reporter.waiting(host.name, f"starting {', '.join(map(short_name, checks))}")
 
-    changed = [h for h in hosts if inventory.cluster.counting and reporter.counts[h.name].changed]
-    reporter.successes(cluster.each(wait, changed))
+    if not_ready:
+        reasons = _format_reasons(not_ready)
+        reporter.note(f"Faults on {host.name} keep programs from being ready ({reasons}).")
+
+
+def _word_count_checks(plan: Plan, host: Host) -> dict[str, str]:
+    """Return the readiness checks for faultline's own programs, in `AwaitReady` format."""
+    user_programs = [program.name for program in plan.inventory.programs_of(host)]
+    worker_check = "worker" if WORKERS in plan.restarted[host.name] else ""
+    return {
+        name: worker_check if name.startswith(f"{WORKERS}:") else ""
+        for name in layout.program_names(plan.inventory, host)
+        if name not in user_programs
+    }
+
+
+def _timeout(
+    not_ready: Mapping[str, NotReady], seconds: float, *, is_stalled: bool
+) -> ConnectorError:
+    state = "are making no progress" if is_stalled else "are still busy"
+    return ConnectorError(
+        f"Some programs are not ready after {seconds:.0f} s, and {state}"
+        f" ({_format_reasons(not_ready)}). Run `fab logs` to see why, or increase ready_seconds"
+        " under [cluster]."
+    )
+
+
+def _format_reasons(not_ready: Mapping[str, NotReady]) -> str:
+    return "; ".join(
+        f"{short_name(name)}: {format_not_ready(why['reason'])}" for name, why in not_ready.items()
+    )

@@ -84,7 +84,8 @@ class ClusterSettings:
     #: The size of a virtual disk for each host, which `power-cut` and `fill-disk` need. By default,
     #: hosts use the machine's disk.
     disk: Annotated[int, size(64 << 20)] = 0
-    #: How many seconds to wait for your programs to become ready.
+    #: How many seconds to wait for your programs to become ready. The word count's programs get
+    #: longer while they are making progress.
     ready_seconds: Annotated[int, number(1, 86400)] = READY_SECONDS
     one_user: bool = False
     fallback: str = ""

@@ -6,8 +6,9 @@ import socket
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
+from cgroups import processes
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.capture import unstamped
 from provision.agent.programs.deferral import is_deferred
@@ -23,16 +24,25 @@ OUTPUT_BYTES = 300
 NOT_FOUND = "no such program on this host"
 
 
+class ProcessUsage(TypedDict):
+    """A program's main process, and the CPU time that it has used so far."""
+
+    pid: int
+    cpu_seconds: float
+
+
 class NotReady(TypedDict):
     """The reason why a program is not ready.
 
     `ended_at` is the time at which the program exited, or 0 if it has not exited recently.
     `is_final` is True if the last attempt failed in a way that only the user can fix.
+    `process` is missing if the program is down or paused, or if the host runs an older version.
     """
 
     reason: str
     ended_at: int
     is_final: bool
+    process: NotRequired[ProcessUsage]
 
 
 class AwaitReady(Request[dict[str, NotReady]]):
@@ -88,7 +98,8 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
     except OSError as error:
         return _not_ready(str(error))
     pid, start, stop, state = (info[key] for key in ("pid", "start", "stop", "statename"))
-    if pid and process_tree.main_process(pid).state in "Tt":
+    main = process_tree.main_process(pid)
+    if pid and main.state in "Tt":
         return _not_ready("is paused")  # the kernel still accepts connections for it
     begun = float(start)
     with suppress(FileNotFoundError):  # only the user's programs have it (prepare.py)
@@ -111,7 +122,11 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
     ended_at = stop if has_exited else 0
     if reason and ended_at and (line := _last_line(folder, name)).endswith(NOT_FOUND):
         return _not_ready(line, ended_at, is_final=True)
-    return _not_ready(reason, ended_at)
+    not_ready = _not_ready(reason, ended_at)
+    if pid:
+        cpu_seconds = processes.cpu_ns(main.pid) / 1e9
+        not_ready["process"] = ProcessUsage(pid=main.pid, cpu_seconds=cpu_seconds)
+    return not_ready
 
 
 def _has_pid_file(folder: str, name: str, start: float) -> bool:
